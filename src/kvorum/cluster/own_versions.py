@@ -1,7 +1,7 @@
 """Writes corosync.conf to the store when Kvorum changes the file automatically, as in a rollback.
 
-The module also reports why a version of the file was refused. Kvorum writes only a limited number of
-automatic versions in a row (``config_adoption.AutoVersionRecord``).
+The module also reports why a version of the file was refused. After ``MAX_IN_A_ROW`` automatic changes,
+Kvorum makes no more until an admin has changed the file (see ``config_adoption.AutoVersionRecord``).
 """
 
 from __future__ import annotations

@@ -18,7 +18,11 @@ NODE = "pve-ssl"
 
 
 def active_certificate_name(store: Store, node: str) -> str:
-    """Returns which certificate the web interface of a node uses: ``OWN``, ``FORMER`` or ``NODE``."""
+    """Returns the file name, without its suffix, of the certificate that a node's web interface uses.
+
+    The first choice is a certificate that an admin has installed (``OWN``). The second is the node's
+    certificate from before its join (``FORMER``). The last is the one from the cluster's CA (``NODE``).
+    """
     names = store.names(f"nodes/{node}")
     for name in (OWN, FORMER):
         if {f"{name}.pem", f"{name}.key"} <= set(names):

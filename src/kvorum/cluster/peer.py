@@ -104,7 +104,7 @@ class RemotePeer:
     def __init__(
         self, remote: RemoteNode, node: str, parameters: Mapping[str, str], secret: str | None = None
     ) -> None:
-        """Set up the calls for the join of ``node``.
+        """Prepare the API calls that ``node`` makes over ``remote`` to join the cluster.
 
         ``secret`` is the secret of a join token. If it is ``None``, ``remote`` must be logged in.
         """
@@ -135,7 +135,10 @@ class RemotePeer:
 
 
 class JournaledPeer:
-    """The admitting node of an interrupted join. Its address comes from the journal, and no login is used."""
+    """The cluster node that was asked to admit this node, in a join that was then interrupted.
+
+    Its address comes from the join's journal (``notes``). Calls to it use no login.
+    """
 
     def __init__(self, node: str, notes: Mapping[str, str], port: int = PORT) -> None:
         self._node, self._notes, self._port = node, notes, port

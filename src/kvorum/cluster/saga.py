@@ -76,14 +76,14 @@ class State:
 
 @dataclass(frozen=True, slots=True)
 class Do:
-    """Carry out this step."""
+    """The decision to carry out the step named ``step`` next."""
 
     step: str
 
 
 @dataclass(frozen=True, slots=True)
 class Undo:
-    """Undo this step."""
+    """The decision to undo the step named ``step`` next."""
 
     step: str
 
@@ -99,7 +99,7 @@ Action: TypeAlias = Do | Undo | Done
 
 
 def decide(plan: Plan[C], state: State) -> Action:
-    """Returns the next action."""
+    """Returns what a plan does next: carry out a step, undo a step, or end."""
     if state.failure:
         remaining = [step for step in state.begun if step not in state.undone]
         return Undo(remaining[-1]) if remaining else Done(state.failure)

@@ -1,4 +1,7 @@
-"""Preserves the passwords of a joining node's storages when they are imported (see ``guest_import``)."""
+"""Preserves the passwords of a joining node's storages.
+
+The join imports these storages into the cluster's configuration (see ``guest_import``).
+"""
 
 from __future__ import annotations
 
@@ -25,7 +28,9 @@ def storage_secrets(store: Store) -> dict[str, str]:
 
 
 async def keep_storage_secrets(store: Store, notes: Mapping[str, str]) -> None:
-    """Copy the secrets of this node's imported storages from the join's journal to the cluster's store.
+    """Restore the secrets of the storages that this node has brought into the cluster with its join.
+
+    The secrets are copied from the join's journal (``notes``) to the cluster's store.
 
     Raises the errors of ``Store.transact``.
     """

@@ -24,7 +24,11 @@ RETRY_FOR_S = 86_400.0
 The admitting node keeps the join's secret at least this long.
 """
 MAX_QUEUED_S = 150.0
-"""How long a join request may stay queued at the admitting node behind other joins, in seconds."""
+"""Seconds for which a withdrawal is retried if the admitting node has no record of the join.
+
+This applies only if that node never answered the join request. The request may then still be queued there
+behind other joins.
+"""
 
 
 class Withdraw(Protocol):
@@ -62,13 +66,16 @@ class Withdrawal:
 
 
 class Withdrawals:
-    """The file that lists this node's failed joins whose withdrawal has yet to reach the admitting node."""
+    """The file that lists this node's pending withdrawals.
+
+    A withdrawal asks the admitting node to undo a failed join. It is pending until that node has received it.
+    """
 
     def __init__(self, path: Path) -> None:
         self._path = path
 
     def read(self) -> list[Withdrawal]:
-        """Returns the list. A file that can't be read counts as empty."""
+        """Returns the pending withdrawals. A file that can't be read counts as empty."""
         try:
             return [Withdrawal(**row) for row in json.loads(self._path.read_text())]
         except (FileNotFoundError, ValueError, TypeError):

@@ -64,7 +64,7 @@ class Recovery:
         self._finishers.append(_Finisher(kind, finish, needs_recovery, interval_without_quorum_s))
 
     async def run(self) -> None:
-        """Call the finishers until this is cancelled."""
+        """Call each registered recovery function whenever it has work to do. Runs until cancelled."""
         async with asyncio.TaskGroup() as group:
             for finisher in self._finishers:
                 group.create_task(self._keep_finishing(finisher), name=f"recovery: {finisher.kind}")
@@ -99,7 +99,10 @@ class _Finisher:
     """The last failure that was logged."""
 
     async def attempt(self) -> None:
-        """Call ``finish`` once. If it fails, as on a read-only disk, log the error and request a retry."""
+        """Call ``finish`` once. If it fails, log the error and request a retry.
+
+        It can fail because a disk is read-only, for example.
+        """
         self.needs_recovery.clear()
         try:
             await self.finish()

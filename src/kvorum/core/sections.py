@@ -62,7 +62,10 @@ class Section:
     A flag that is written without a value gets the value ``1``. Any other key without a value is left out.
     """
     line: int = field(default=0, compare=False)
-    """The line number of the section's header. A newly added section gets a number above all the others."""
+    """The line number of the section's header.
+
+    A newly added section gets a higher number than any other section.
+    """
     problems: tuple[Problem, ...] = field(default=(), compare=False)
     above: tuple[str, ...] = field(default=(), compare=False, repr=False)
     """The comment lines directly above the section.

@@ -124,7 +124,8 @@ def _node_errors(
 def _link_errors(old: Configuration, new: Configuration) -> list[str]:
     """Returns error messages for link settings that Corosync would refuse.
 
-    These are a node that lacks an address on a link, and an address that differs between ``old`` and ``new``.
+    Corosync refuses two things: a node that has no address on one of the links, and an address that differs
+    between ``old`` and ``new``.
     """
     errors = []
     if without_link0 := [node.name for node in new.nodes if 0 not in node.addresses and 0 in old.links]:

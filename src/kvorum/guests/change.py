@@ -319,7 +319,7 @@ def _check_revert(config: GuestConfig, unplugging: Set[str]) -> None:
     """Raise ``ParameterError`` if it is too late to revert a pending change.
 
     It is too late once the guest has been asked to release a device, because that request can't be withdrawn.
-    ``unplugging`` contains the keys to revert whose devices are being unplugged.
+    ``unplugging`` contains the keys of such devices, limited to those that the user wants to revert.
     """
     errors = {
         key: "can't revert: the guest was asked to release the device, and may still do so until it reboots; "

@@ -35,7 +35,7 @@ class Change:
     before: Mapping[str, str]
     after: Mapping[str, str]
     before_options: Mapping[str, str] = field(default_factory=dict)
-    """The options of the link in totem's ``interface`` section."""
+    """The link's options before the change, from its ``interface`` section in corosync.conf."""
     after_options: Mapping[str, str] = field(default_factory=dict)
 
     @property
@@ -82,7 +82,7 @@ class Change:
         return config.with_link(self.link, self.after, self.after_options).bumped()
 
     def describe_version(self, new: Configuration) -> str:
-        """Returns a log line that describes a new version."""
+        """Returns a log line that says what changes in ``new``, the next version of corosync.conf."""
         return f"link {self.link}: {'added' if self.link in new.links else 'removed'}"
 
     def without(self, node: str) -> Change:

@@ -266,6 +266,8 @@ class Relinker:
     ) -> None:
         """Write each new version of corosync.conf that the change needs, and wait for the nodes to apply it.
 
+        With ``is_first``, the first write also records the change as pending in the store.
+
         Raises ``KvorumError`` if an online node does not apply a version in time. During an undo or a
         recovery (``recovering``), such a delay is only logged.
         """
@@ -371,8 +373,8 @@ class Relinker:
         """Regain quorum in a two-node cluster if the other node has not returned after its address change.
 
         This node subtracts the missing node's votes from the expected votes, as ``methods.withdrawing`` does.
-        The missing node can't have quorum at the same time, because ``judge`` has checked that its votes
-        alone are no majority in any version of corosync.conf.
+        This is safe, because the missing node can't have quorum on its own. ``judge`` has checked that the
+        missing node lacks a majority in every version of corosync.conf.
         """
         if self._store.membership.quorate or not change.removed_node or change.removed_node in self._online():
             return

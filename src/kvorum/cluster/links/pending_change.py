@@ -27,12 +27,12 @@ class PendingLinkChange:
     node: str
 
     def text(self) -> str:
-        """Returns the text for the store."""
+        """Returns this record as JSON, to be saved in the store."""
         return json.dumps({"node": self.node, **self.change.fields()}, indent=1) + "\n"
 
     @classmethod
     def read(cls, text: str) -> PendingLinkChange:
-        """Parse the store's text. Raises ``ValueError`` if it is invalid."""
+        """Parse the JSON that was saved in the store. Raises ``ValueError`` if it is invalid."""
         try:
             raw = json.loads(text)
             record = msgspec.convert(raw, _Record)

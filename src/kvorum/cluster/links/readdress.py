@@ -71,7 +71,7 @@ class Readdress(Change):
         return config.with_node(replace(self.listed, addresses=addresses)).bumped()
 
     def describe_version(self, new: Configuration) -> str:
-        """Returns a log line that describes a new version."""
+        """Returns a log line that says what changes in ``new``, the next version of corosync.conf."""
         if new.node(self.removed_node) is None:
             return f"{self.removed_node} stops corosync while its address changes"
         return f"{self.removed_node} now has {self.after[self.removed_node]} and starts corosync again"

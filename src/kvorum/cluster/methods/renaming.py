@@ -28,7 +28,7 @@ from kvorum.store import Store
 from kvorum.tasks import TaskRunner
 
 LINGER_S = 3.0
-"""Seconds between the end of the task and the daemon's restart, so that clients can read the result."""
+"""Seconds between the end of a rename task and the daemon's restart, so that clients can read the result."""
 
 
 class NewName(Parameters):

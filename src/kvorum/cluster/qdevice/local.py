@@ -65,7 +65,10 @@ class LocalDevice:
         return ""
 
     def imported_digest(self) -> str:
-        """Returns the digest of the imported bundle, or an empty text if none was imported completely."""
+        """Returns the digest of the certificates that ``import_bundle`` has imported.
+
+        The result is empty if no import was completed.
+        """
         try:
             return (self.database / _DIGEST_FILE).read_text()
         except FileNotFoundError:

@@ -43,7 +43,10 @@ class Explanation:
     needed: int
     """The number of votes that are needed for quorum."""
     may_fail: int
-    """How many voters may fail at once without ending quorum, in the worst case. 0 if there is no quorum."""
+    """How many voters can fail together without ending quorum, in the worst case.
+
+    The number is 0 if the cluster has no quorum.
+    """
     fatal: tuple[str, ...]
     """The single points of failure: quorum ends if any one of these voters fails."""
     missing: tuple[str, ...]

@@ -73,9 +73,9 @@ class LocalName:
             await self._host.restart_corosync()
 
     def forget_marker(self) -> None:
-        """Remove the marker file that allows the store to start under the old or the new name.
+        """Remove the marker file that records the node's old and new name during a rename.
 
-        See ``kvorum.store.rename_marker``.
+        The file lets the store start under either name (see ``kvorum.store.rename_marker``).
         """
         self._marker.unlink(missing_ok=True)
 

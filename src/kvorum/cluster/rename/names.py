@@ -16,7 +16,7 @@ from kvorum.replication import failover
 
 FORMER = "renamed-nodes.json"
 MAX_FORMER_NAMES = 100
-"""The maximum number of former names in the list. Beyond that, the oldest are dropped."""
+"""The maximum number of former node names in ``renamed-nodes.json``. Beyond that, the oldest are dropped."""
 _HOST = re.compile(r"[^\s,]+")
 _BY_NODE = ("node_status", "node_request")
 """The JSON fields that hold an object with node names as its keys."""
@@ -55,7 +55,8 @@ def with_former(text: str, former: FormerName) -> str:
 def present_name(text: str, name: str) -> str:
     """Returns the current name of the node that was once called ``name``.
 
-    If ``name`` is not in the list of former names, it is returned unchanged.
+    ``text`` is the content of ``renamed-nodes.json``, which lists the former names. If ``name`` is not listed
+    there, it is returned unchanged.
     """
     new_names = {row.old: row.new for row in read_former(text)}
     for _ in new_names:

@@ -5,8 +5,8 @@ while it is a member. Once the transaction has taken effect, the renaming can't 
 are retried until they succeed.
 
 If the store's answer is lost, the node has to find out whether the transaction took effect. With quorum, the
-node reads its own store. Without quorum, it asks the other nodes. The node can lack quorum because Corosync
-exits when its corosync.conf is outdated, for example.
+node reads its own store. Without quorum, it asks the other nodes. The node may lack quorum at this point: for
+example, Corosync exits if its corosync.conf is outdated.
 
 If the node loses power between two steps, its host name may differ from its name in corosync.conf. A marker
 file records both names, so that the store can start under either one (``kvorum.store.rename_marker``).

@@ -83,7 +83,11 @@ async def rename(store: Store, old: str, new: str, who: str, addresses: Sequence
 def _move_folder(
     store: Store, source: str, target: str, replaced: dict[str, bytes], expect: list[Expect]
 ) -> list[Operation]:
-    """Returns the operations that move a folder's content. The files keep their modification times."""
+    """Returns the operations that move a folder's content. The files keep their modification times.
+
+    The files named in ``replaced`` are deleted instead, because the caller writes new ones. For each moved
+    file, a precondition is appended to ``expect``.
+    """
     operations: list[Operation] = [MakeDirectory(target)]
     for name in store.names(source):
         file = store.read(f"{source}/{name}")

@@ -1,8 +1,8 @@
 """Clones a guest: copies its settings to a new id, and copies its disks or creates linked ones.
 
 The new guest is created with the lock ``clone``. A final write to the store removes the lock and commits the
-clone. Until then, the clone is not a valid guest. If cloning is interrupted, the service ``Unfinished``
-removes the clone's configuration and volumes, which it has recorded for this purpose.
+clone. Until then, the clone is not a valid guest. The service ``Unfinished`` keeps a record of the clone and
+its volumes. If cloning is interrupted, that service removes the clone's configuration and volumes.
 """
 
 from __future__ import annotations
@@ -212,8 +212,9 @@ class Clones:
     ) -> tuple[Disk, int]:
         """Create the empty target volume for a drive. Returns the new drive and its size in bytes.
 
-        The volume gets the drive's current size. When a snapshot is cloned, it gets the size that the drive
-        had in that snapshot.
+        The volume gets the drive's current size. For a running guest, the caller passes this size as
+        ``visible_size``. When a snapshot is cloned, the volume gets the size that the drive had in that
+        snapshot.
         """
         assert copy.disk.volume is not None
         size = copy.disk.size_bytes if options.snapshot else visible_size

@@ -53,7 +53,7 @@ async def copy_running(
 
 
 async def cancel_stale_clone_jobs(manager: GuestManager, guest: RunningGuest) -> None:
-    """Cancel the mirror jobs left over from cloning a guest before the daemon restarted.
+    """Cancel the mirror jobs that are still running because a restart of the daemon interrupted a clone.
 
     Does nothing if the guest is migrating.
     """

@@ -30,9 +30,9 @@ from kvorum.storage import Storages
 
 
 class Conversion(msgspec.Struct, frozen=True):
-    """Records on disk that only one of a new template's disks is to be converted to a base image.
+    """The record of a conversion to a template in which only one disk becomes a base image.
 
-    If a template has no such record, all its disks are converted.
+    The record is kept in a file. If a template has no such record, all its disks are converted.
     """
 
     disk: str
@@ -50,7 +50,10 @@ class Templates(Recoverer):
         self._directory = directory
 
     def check(self, vmid: int, disk: str = "") -> GuestConfig:
-        """Raise ``KvorumError`` if the guest can't become a template. Changes nothing."""
+        """Check that the guest can become a template, and return its configuration.
+
+        Raises ``KvorumError`` if the check fails. Changes nothing.
+        """
         self._manager.check_quorum()
         config = self._registry.config(vmid)
         self._manager.check_unlocked(config)
@@ -117,7 +120,7 @@ class Templates(Recoverer):
     # Clean-up
 
     async def recover_interrupted(self, task_log: TaskLog | None = None) -> None:
-        """Complete interrupted conversions. This needs quorum."""
+        """Finish all interrupted conversions of guests to templates. This needs quorum."""
         await self._recover_each(
             "a template",
             self._is_converting,
@@ -129,7 +132,10 @@ class Templates(Recoverer):
         return config.template and config.lock == plan.LOCK
 
     async def _finish_conversion(self, vmid: int, log: TaskLog) -> None:
-        """Convert the remaining disks of one guest. If this fails, logs a warning and retries later."""
+        """Finish an interrupted conversion to a template: turn the remaining disks into base images.
+
+        If this fails, log a warning. If the guest is then still locked, request another attempt.
+        """
         only_disk = ""
         try:
             if self._is_converting(vmid):

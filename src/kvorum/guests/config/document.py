@@ -286,7 +286,10 @@ def _last_text(lines: Sequence[str]) -> int:
 
 
 def _comment(text: str) -> list[str]:
-    """Convert notes to comment lines. Percent-encodes only ``%`` and characters that could end a line."""
+    """Convert the description of a guest or a section to comment lines.
+
+    Only ``%``, ASCII control characters and other characters that could end a line are percent-encoded.
+    """
     lines = text.removesuffix("\n").split("\n") if text else []
     return [
         "#" + "".join(quote(c) if c < " " or c == "%" or c in _BREAKS else c for c in line) for line in lines

@@ -19,7 +19,10 @@ _MAX_CPU = 8191
 
 
 def check_known_keys(parts: Mapping[str, str], setting: str, names: Iterable[str]) -> None:
-    """Raise ``ValueError`` if ``parts`` has a key that is not in ``names``. ``setting`` names the setting."""
+    """Raise ``ValueError`` if ``parts`` has a key that is not in ``names``.
+
+    ``parts`` is a parsed property string. ``setting`` is the name of its setting, for the error message.
+    """
     allowed = tuple(names)
     for key in parts:
         if key not in allowed:

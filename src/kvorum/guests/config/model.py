@@ -118,7 +118,7 @@ class GuestConfig:
         return self.edit({**changes, **unused}, delete | reattached_unused_keys(self.settings, changes))
 
     def with_unused(self, disk: Disk) -> GuestConfig:
-        """Add a drive's volume as ``unused``."""
+        """Returns a copy that lists the drive's volume under the first free ``unusedN`` key."""
         return self.edit({self.free_unused: disk.file})
 
     @property

@@ -58,7 +58,10 @@ class Pending:
         return document.with_section(SECTION, settings)
 
     def stage(self, changes: Mapping[str, str], delete: Iterable[str], *, force: bool = False) -> Pending:
-        """Add changes. They replace earlier pending changes of the same settings."""
+        """Returns a copy with more pending changes. They replace earlier changes of the same settings.
+
+        ``delete`` lists the settings to delete. With ``force``, their volumes are to be destroyed too.
+        """
         deletions = dict.fromkeys(delete, force)
         touched = changes.keys() | deletions.keys()
         return Pending(

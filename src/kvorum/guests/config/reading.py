@@ -77,7 +77,10 @@ class Reading:
 
 
 def read(document: Document, section: str = "") -> Reading:
-    """Read the main part or a section. Never raises."""
+    """Returns the settings and the errors in one section of a guest's configuration. Never raises.
+
+    If ``section`` is empty, this reads the main part, which is the text before the first section.
+    """
     settings: dict[str, str] = {}
     ignored: dict[str, str] = {}
     faults: list[Fault] = []
