@@ -117,7 +117,7 @@ class NbdClient:
         self.close()
 
     def close(self) -> None:
-        """Close the connections."""
+        """Close all connections to the NBD server."""
         for connection in self._connections:
             connection.close()
 
@@ -145,10 +145,10 @@ class NbdClient:
         return b"".join(parts)
 
     def read_ahead(self, ranges: Sequence[Extent]) -> Iterator[tuple[int, bytes]]:
-        """Yields the offset and the data of each piece. Requests the next pieces in advance.
+        """Yields the offset and the data of each range in ``ranges``, and requests later data in advance.
 
-        Each piece is held in memory, so it should be a few MiB at most. Do not use the client for anything
-        else until the last piece has been yielded.
+        Each range is held in memory, so it should be a few MiB at most. Do not use the client for anything
+        else until the last range has been yielded.
         """
         chunks = (chunk for extent in ranges for chunk in self._chunks(extent.offset, extent.length))
         count = sum(-(-extent.length // CHUNK_BYTES) for extent in ranges)

@@ -132,7 +132,10 @@ class Registry:
         who: str,
         digest: str = "",
     ) -> GuestConfig:
-        """Change settings. Raises ``Conflict`` if somebody else has changed the file meanwhile."""
+        """Change or delete settings of a guest, and return its new configuration.
+
+        Raises ``Conflict`` if somebody else has changed the file meanwhile.
+        """
         file = self.file(vmid)
         config = GuestConfig.parse(vmid, file.text, file.path, file.version).edit(changes, delete)
         expect = expect_digest(file, file.path, digest) if digest else Expect(file.path, file.version)
@@ -143,7 +146,8 @@ class Registry:
         """Replace the configuration ``before`` with ``after``.
 
         ``before`` must be a configuration that this registry has returned, or the last one that it has
-        written for the guest. Raises ``Conflict`` if the file has changed since then.
+        written for the guest. Raises ``Conflict`` if the file has changed since then, or if ``digest`` is
+        given and does not match the file.
         """
         file = self.file(before.vmid)
         written, version = self._written.get(before.vmid, (None, None))

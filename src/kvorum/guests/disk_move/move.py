@@ -46,7 +46,10 @@ class Mover:
         self._unfinished = unfinished
 
     def check(self, options: DiskMoveOptions) -> GuestConfig:
-        """Raise ``GuestError`` or ``StorageError`` if the disk can't be moved. Changes nothing."""
+        """Check that a disk can be moved, and return the guest's configuration.
+
+        Changes nothing. Raises ``GuestError`` or ``StorageError`` if the check fails.
+        """
         self._manager.check_quorum()
         registry = self._manager.registry
         registry.check_digest(options.vmid, options.digest or None)

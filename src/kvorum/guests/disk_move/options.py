@@ -55,7 +55,11 @@ def snapshots_with(config: GuestConfig, volume: VolumeId) -> list[str]:
 
 
 def check(config: GuestConfig, options: DiskMoveOptions, old_format: str, format: str) -> None:
-    """Raise ``GuestError`` if a move has no effect, or would remove a volume that a snapshot needs."""
+    """Raise ``GuestError`` if a move is not allowed.
+
+    A move is refused if it would change nothing, convert the TPM's state to a format other than raw, or
+    remove a volume that a snapshot needs.
+    """
     volume = volume_of(config, options.key)
     if options.storage == volume.storage and format == old_format:
         raise GuestError(

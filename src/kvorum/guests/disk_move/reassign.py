@@ -53,7 +53,11 @@ def reassigned(
 
 
 def check(source: GuestConfig, target: GuestConfig, move: Reassignment, running: frozenset[int]) -> VolumeId:
-    """Returns the volume to reassign. Raises ``GuestError`` if it can't be reassigned."""
+    """Returns the volume to reassign. Raises ``GuestError`` if it can't be reassigned.
+
+    The volume passes from the guest ``source`` to the guest ``target``. ``running`` contains the ids of
+    running guests.
+    """
     volume = volume_of(source, move.key)
     if move.vmid == move.target_vmid:
         raise GuestError(f"VM {move.vmid} already has {move.key}; choose another VM as the target")
@@ -96,7 +100,10 @@ class Reassigner:
         self._unfinished = unfinished
 
     def check(self, move: Reassignment) -> VolumeId:
-        """Raise ``KvorumError`` if the disk can't be reassigned. Changes nothing."""
+        """Check that a disk can be reassigned to another guest, and return the id of its volume.
+
+        Changes nothing. Raises ``KvorumError`` if the check fails.
+        """
         manager, registry = self._manager, self._manager.registry
         manager.check_quorum()
         if (owner := registry.owner(move.target_vmid)) not in (None, manager.store.node):

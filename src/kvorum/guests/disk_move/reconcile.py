@@ -76,7 +76,8 @@ class DiskReconciler:
     ) -> None:
         """Change the configuration so that the drive ``key`` names the volume that QEMU really uses.
 
-        ``qemu_path`` is the path of that volume.
+        ``qemu_path`` is the path of that volume. The volume must be among the guest's unused volumes or in
+        ``recorded``, which lists the volumes of the interrupted move. Otherwise raises ``GuestError``.
         """
         config = self._manager.registry.config(guest.vmid)
         unused = [disk.volume for disk in config.unused.values()]

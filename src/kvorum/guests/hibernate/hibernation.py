@@ -45,7 +45,10 @@ class Hibernator(Recoverer):
         manager.set_wake(self.wake)
 
     def check(self, vmid: int, storage: str, *, skiplock: bool = False) -> GuestConfig:
-        """Raise ``KvorumError`` if a guest can't be hibernated. Changes nothing."""
+        """Check that a guest can be hibernated, and return its configuration.
+
+        Changes nothing. Raises ``KvorumError`` if the check fails.
+        """
         self._manager.check_quorum()
         config = self._registry.config(vmid)
         self._manager.check_unlocked(config, skiplock)

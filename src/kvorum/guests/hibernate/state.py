@@ -53,7 +53,11 @@ def cleanup_action(lock: str | None, status: str | None, needs_resume: bool) -> 
 
 
 def may_be_committed(lock: str | None, status: str) -> bool:
-    """Returns whether a guest must stay paused, because its hibernation may have been committed."""
+    """Returns whether a guest may already be recorded as hibernated. If so, it must stay paused.
+
+    The write that sets ``lock: suspended`` commits a hibernation. Once QEMU has saved the whole memory, that
+    write may be under way even though ``lock`` is still ``suspending``. ``status`` is QEMU's run state.
+    """
     return lock == SUSPENDED or (lock == SUSPENDING and status == _SAVED)
 
 
@@ -65,7 +69,8 @@ def begun(config: GuestConfig) -> GuestConfig:
 def suspended(config: GuestConfig, memory_settings: Mapping[str, str]) -> GuestConfig:
     """Returns the configuration with ``lock: suspended`` and the settings in ``memory_settings``.
 
-    ``memory_settings`` names the volume with the saved memory, the machine type and the CPU.
+    These settings name the volume that holds the saved memory. They also name the machine type and the CPU
+    model that QEMU needs to load that memory.
     """
     return config.edit({**memory_settings, "lock": SUSPENDED})
 

@@ -23,7 +23,10 @@ class Removal:
         self._unfinished = unfinished
 
     async def check(self, vmid: int, *, skiplock: bool = False) -> GuestConfig:
-        """Raise ``KvorumError`` if the guest can't be destroyed. Changes nothing."""
+        """Check that a guest can be destroyed, and return its configuration.
+
+        Changes nothing. Raises ``KvorumError`` if the check fails.
+        """
         manager = self._manager
         manager.registry.file(vmid)
         manager.check_quorum()

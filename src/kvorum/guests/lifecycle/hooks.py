@@ -27,7 +27,7 @@ _MAX_LINES = 1000
 
 
 class Phase(Enum):
-    """The phases in which the script runs."""
+    """The phases of a guest's start and stop in which its hook script runs."""
 
     PRE_START = "pre-start"
     POST_START = "post-start"

@@ -153,7 +153,7 @@ class GuestManager:
         return bool(self._mutexes.purpose(vmid))
 
     def check_unlocked(self, config: GuestConfig, skip: bool = False) -> None:
-        """Raise ``GuestLocked`` if the configuration has a lock."""
+        """Raise ``GuestLocked`` if the configuration has a lock, unless ``skip`` is set."""
         if config.lock and not skip:
             raise GuestLocked(locked(config.vmid, config.lock))
 

@@ -62,7 +62,10 @@ async def applied(
 
 
 async def with_cloudinit(registry: Registry, storages: Storages, config: GuestConfig) -> GuestConfig:
-    """Update the content of the guest's cloud-init drive."""
+    """Update the content of the guest's cloud-init drive, if it has one.
+
+    Saves and returns the updated configuration, which records the settings that are now on the drive.
+    """
     after = await CloudInit(storages).refresh(config)
     if after is not config:
         await registry.replace(config, after, who="root@pam")

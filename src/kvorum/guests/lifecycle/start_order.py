@@ -24,7 +24,10 @@ class Group:
 
 
 def groups(startups: Mapping[int, Startup]) -> list[Group]:
-    """Returns the groups in start order. The guests in each are sorted by id."""
+    """Groups the guests by the ``order`` number in their ``startup`` settings.
+
+    Returns the groups in start order. The guests in each group are sorted by id.
+    """
 
     def rank(vmid: int) -> tuple[bool, int]:
         order = startups[vmid].order
@@ -36,5 +39,5 @@ def groups(startups: Mapping[int, Startup]) -> list[Group]:
 
 
 def backwards(startups: Mapping[int, Startup]) -> Sequence[Group]:
-    """Returns the groups in shutdown order, without delays between them."""
+    """Groups the guests as ``groups`` does, but in shutdown order and without delays between the groups."""
     return [Group(group.vmids, 0) for group in reversed(groups(startups))]

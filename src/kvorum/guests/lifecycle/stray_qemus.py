@@ -29,7 +29,10 @@ _POLL_S = 0.1
 
 
 def read_strays(store: Store) -> Mapping[str, list[GuestRecord]]:
-    """Returns the guests that run without a configuration, by node. Skips nodes whose list is invalid."""
+    """Returns the guests that run without a configuration, by node.
+
+    Each node publishes its own list of these guests. A node is left out if its list can't be decoded.
+    """
     return read_records(store, key=KEY)
 
 

@@ -22,8 +22,12 @@ from kvorum.store.options import cluster_option
 def rate_kib_s(ctx: Context, operation: str, requested: int | None, storages: Iterable[str]) -> int:
     """Returns the bandwidth limit for a copy that uses these storages, in KiB/s; 0 for no limit.
 
-    If ``storages`` is empty, the cluster's limit applies, and only users who may change the cluster's options
-    (``Sys.Modify``) may exceed it. Raises ``StorageError`` for a storage that does not exist.
+    ``operation`` selects the entry of the ``bwlimit`` options, such as ``restore``. ``requested`` is the
+    limit that the user has asked for, if any.
+
+    If ``storages`` is empty, the cluster's limit applies. Only users with ``Sys.Modify``, who may change the
+    cluster's options, may then request a higher limit. Raises ``StorageError`` for a storage that does not
+    exist.
     """
     config = ctx.service(Storages).config()
     used = [

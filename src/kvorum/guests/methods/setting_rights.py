@@ -166,7 +166,7 @@ def _check_snippets(ctx: Context, value: str) -> None:
 
 
 def _bridge_and_vlans(value: str) -> tuple[str | None, str, str]:
-    """Returns the bridge and the VLANs of a card."""
+    """Returns the options ``bridge``, ``tag`` and ``trunks`` of a network card's setting."""
     nic = Nic.parse(value)
     return nic.bridge, nic.options.get("tag", ""), nic.options.get("trunks", "")
 

@@ -1,6 +1,6 @@
 """Selects the address at which the target receives a migration's memory and disks.
 
-Pure, except for ``own_addresses``.
+Does no I/O, except in ``own_addresses``.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ import psutil
 
 
 def own_addresses() -> list[str]:
-    """Returns this node's addresses, without those that need a scope (fe80::1%eth0)."""
+    """Returns this node's IP addresses, except those with an interface suffix, such as ``fe80::1%eth0``."""
     families = (socket.AF_INET, socket.AF_INET6)
     entries = (entry for addresses in psutil.net_if_addrs().values() for entry in addresses)
     return [entry.address for entry in entries if entry.family in families and "%" not in entry.address]

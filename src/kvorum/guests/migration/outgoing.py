@@ -97,7 +97,7 @@ class Outgoing:
             )
 
     async def _check_no_linked_clones(self, request: Request) -> None:
-        """Raise ``GuestError`` if the template has a local disk on which linked clones depend."""
+        """Raise ``GuestError`` if the guest is a template, and linked clones need one of its local disks."""
         for disk in request.disks:
             volume = VolumeId.parse(disk.volid)
             if disk.shared or not (clones := await self._storages.of(volume).clones(volume)):

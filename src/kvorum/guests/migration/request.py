@@ -138,7 +138,7 @@ class TargetFacts(msgspec.Struct, frozen=True, kw_only=True):
     unshared: Collection[str] = ()
     """Storages that are not shared between the nodes."""
     bridges: Collection[str]
-    """The requested bridges that exist."""
+    """The bridges that the guest needs and that exist on the target."""
     busy: bool = False
     """Whether the target already runs a QEMU for this guest, or is receiving it in another migration."""
     owner: str | None = None

@@ -66,7 +66,7 @@ def write(path: Path, resources: HostResources, vmid: int, key: str) -> None:
 
 
 def remove(path: Path) -> None:
-    """Remove the key's directory."""
+    """Remove the directory that holds a migration's TLS key."""
     shutil.rmtree(path, ignore_errors=True)
 
 

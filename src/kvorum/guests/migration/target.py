@@ -113,7 +113,10 @@ class Incoming:
             await self._roll_back(session, source_has_disks=True)
 
     async def recover(self, waiting: list[RunningGuest]) -> None:
-        """Complete or undo the migrations that a restart of the daemon has interrupted."""
+        """Complete or undo the migrations that a restart of the daemon has interrupted.
+
+        ``waiting`` lists the guests whose QEMU on this node is waiting for an incoming migration.
+        """
         guests = {guest.vmid: guest for guest in waiting}
         for intent, record in await asyncio.to_thread(self._intents.unfinished):
             try:

@@ -68,7 +68,10 @@ class PointDisk:
 
     @property
     def incremental(self) -> bool:
-        """Whether ``extents`` reports only the blocks changed since the base point, instead of all data."""
+        """Whether ``NbdClient.extents`` reports only the changed blocks of this disk, instead of all data.
+
+        The changes are those since an earlier point in time, which was passed to ``take`` as ``base``.
+        """
         return bool(self.record)
 
     @property
@@ -94,9 +97,9 @@ class PointInTime:
     purpose: str
     id: str
     at: float
-    """The instant, in Unix seconds."""
+    """When the disks were captured, in Unix seconds."""
     config: GuestConfig
-    """The guest's configuration at that instant."""
+    """The guest's configuration at the instant when the disks were captured."""
     disks: dict[str, PointDisk] = field(default_factory=dict)
     lost_reason: str = ""
     """Why the disks can't be read any more; empty while they can."""
@@ -184,8 +187,8 @@ class PointsInTime:
         explains ``tracker`` and ``base``.
 
         Raises ``GuestLocked`` while another reader uses the disks or a backup has locked the guest. Raises
-        ``GuestError`` if the point can't be created or becomes invalid. Other exceptions from the block pass
-        through.
+        ``GuestError`` if the disks can't be captured, or if the captured view becomes invalid. Other
+        exceptions from the block pass through.
         """
         active = await self._begin(vmid, purpose, task_log, wanted, tracker, base)
         point = active.point
@@ -203,7 +206,10 @@ class PointsInTime:
             raise GuestError(f"VM {vmid}: {point.lost_reason}")
 
     async def forget(self, vmid: int, tracker: str) -> None:
-        """Remove the dirty bitmaps of ``tracker``. Raises ``GuestError``."""
+        """Remove the dirty bitmaps that ``take`` has started under the name ``tracker``.
+
+        Raises ``GuestError``.
+        """
         guest = self._manager.running(vmid)
         if guest is not None and guest.responsive.is_set():
             await running.forget(guest.monitor, list(guest.config.disks), tracker)

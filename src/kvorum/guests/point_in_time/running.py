@@ -187,9 +187,9 @@ async def dirty_bitmaps(monitor: Monitor, keys: Sequence[str]) -> dict[str, dict
 
 
 async def forget(monitor: Monitor, keys: Sequence[str], tracker: str, keep: str = "") -> frozenset[str]:
-    """Remove all dirty bitmaps of ``tracker``, except for the bitmap named ``keep``.
+    """Remove all dirty bitmaps whose names begin with ``tracker`` and a dot, except the one named ``keep``.
 
-    Returns the keys of the disks that have this remaining bitmap. Raises ``QmpError``.
+    Returns the keys of the disks that have the bitmap ``keep``. Raises ``QmpError``.
     """
     nodes = await block_nodes.query_nodes(monitor)
     bitmaps = _dirty_bitmaps(nodes, keys)

@@ -122,7 +122,10 @@ async def serving(
 
 
 async def _end(process: asyncio.subprocess.Process) -> None:
-    """Terminate the server so that it closes its images. Kill it if it has not exited after ``END_S``."""
+    """Terminate qemu-storage-daemon, so that it closes its images.
+
+    Kills it if it has not exited after ``END_S``.
+    """
     with contextlib.suppress(ProcessLookupError):
         process.terminate()
     try:

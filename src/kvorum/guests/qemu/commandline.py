@@ -1,4 +1,6 @@
-"""Builds QEMU's command line from a guest's configuration. Pure; the tests compare it with golden files.
+"""Builds QEMU's command line from a guest's configuration. Does no I/O.
+
+The tests compare the generated command lines with golden files.
 
 The daemon opens sockets and taps and passes their descriptors, so QEMU needs no permission to create them.
 

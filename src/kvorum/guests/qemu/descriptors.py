@@ -1,6 +1,6 @@
 """Gives QEMU access to files that the guest does not own: CD images, other guests' volumes, and host paths.
 
-QEMU runs with the guest's own uid, which may not have access to these files. Their owner and mode must not
+QEMU runs with the guest's own uid, which might lack access to these files. Their owner and mode must not
 change. So the daemon opens each file, and passes the descriptor to QEMU in an fd set with a fixed number
 (``-add-fd``). If the drive is read-only, the file is opened only for reading.
 
@@ -29,8 +29,10 @@ _DENIED = re.compile(r"'(/[^']+)': Permission denied")
 def open_all(vmid: int, disks: Mapping[str, Disk], drives: Mapping[str, Drive]) -> dict[str, int]:
     """Open the drive files that QEMU gets as descriptors. Returns the descriptors by drive key.
 
-    This call blocks. The caller closes the descriptors. Raises ``GuestError`` if a file can't be opened. The
-    error names the file. If permission was denied, the error also shows the mode at fault and how to fix it.
+    This call blocks. The caller closes the descriptors.
+
+    Raises ``GuestError`` with the file's name if a file can't be opened. If permission was denied, the error
+    also says which file mode denies access, and how to fix it.
     """
     fds: dict[str, int] = {}
     try:

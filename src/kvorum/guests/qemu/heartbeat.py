@@ -44,11 +44,11 @@ class NoMonitor(Monitor):
         self, command: str, arguments: Mapping[str, object] | None = None, *, deadline_s: float = DEADLINE_S,
         oob: bool = False,
     ) -> Any:  # fmt: skip
-        """Raises ``QmpLate``."""
+        """Always raises ``QmpLate``, because QEMU does not answer."""
         raise QmpLate(f"{self.name}: QEMU does not answer, so '{command}' can't be run")
 
     async def send_fd(self, descriptor: int, command: str, arguments: Mapping[str, object]) -> Any:
-        """Raises ``QmpLate``."""
+        """Always raises ``QmpLate``, because QEMU does not answer."""
         return await self.execute(command)
 
     async def close(self) -> None:

@@ -14,7 +14,7 @@ from kvorum.guests.qemu import spice
 WATCHDOG, RNG, AUDIO, VIOMMU = "0x4", "0x10", "0x11", "0x9"
 """The PCI addresses of these devices. The IOMMU is on the bus pcie.0, and the others are on pci.0."""
 VIRTIO_SERIAL = "virtio-serial-pci,id=vserial0,bus=pci.0,addr=0x8"
-"""The ``-device`` value of the controller for the agents' ports (see ``has_virtio_serial``)."""
+"""The ``-device`` value of the virtio-serial controller, which the guest agent and the SPICE agents use."""
 TPM = "tpm"
 """The id of the character device that connects QEMU to the guest's swtpm."""
 TPM_BYTES = 4 << 20

@@ -108,7 +108,7 @@ class Process:
         return last_output(self._log)
 
     def detach(self) -> None:
-        """Stop watching. The process continues to run."""
+        """Stop watching for the exit of the process. The process continues to run."""
         if self._pidfd >= 0:
             asyncio.get_running_loop().remove_reader(self._pidfd)
             os.close(self._pidfd)

@@ -41,8 +41,8 @@ out-of-band, or if its own deadline is shorter than ``DEADLINE_S``.
 MAX_UNANSWERED = 6
 """The maximum number of commands in flight, not counting out-of-band ones.
 
-When eight commands are queued, QEMU stops reading from the socket, so even out-of-band commands don't get
-through (monitor/qmp.c in QEMU).
+The limit must stay below eight. When eight commands are queued, QEMU stops reading from the socket, so even
+out-of-band commands don't get through (monitor/qmp.c in QEMU).
 """
 _EVENT_QUEUE = 1000
 _UNDO_COMMANDS: Mapping[str, tuple[str, str, str]] = {
@@ -253,7 +253,8 @@ class Monitor:
     def _await_late(self, answer: asyncio.Task[Any], command: str, arguments: Mapping[str, object]) -> None:
         """Keep waiting for the answer to a command after its caller has given up.
 
-        If the command then succeeds and adds something to QEMU, such as a device, it is undone.
+        The command may still succeed. If it has added something to QEMU, such as a device, that addition is
+        removed again.
         """
 
         def on_answer(answer: asyncio.Task[Any]) -> None:

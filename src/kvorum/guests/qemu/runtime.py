@@ -73,7 +73,9 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
 def decode_record(data: bytes) -> RunRecord:
     """Decode the content of ``VMID.json``. Raises ``msgspec.MsgspecError``.
 
-    Older versions wrote no ``needs_thaw``. In their records, ``standing`` asks for both a resume and a thaw.
+    Records from older versions of Kvorum lack the field ``needs_thaw``. It then gets the value of
+    ``needs_resume``, which is called ``standing`` in the file. In those versions, that one flag meant that
+    the guest needed both a resume and a thaw.
     """
     fields = msgspec.json.decode(data, type=dict[str, object])
     fields.setdefault("needs_thaw", fields.get("standing", False))
@@ -111,7 +113,7 @@ class RunFiles:
         return self.directory / f"{vmid}.{name}"
 
     def prepare(self) -> None:
-        """Create the directory, if it is missing."""
+        """Create the directory for the files of running guests, if it is missing."""
         self.directory.mkdir(parents=True, exist_ok=True, mode=0o755)
 
     def listen(self, vmid: int, names: Iterable[str]) -> dict[str, socket.socket]:
@@ -150,9 +152,9 @@ class RunFiles:
         return record if start_time(record.pid) == record.started else None
 
     def vmids(self) -> list[int]:
-        """Returns the ids of all guests, running or not, that have files in the directory.
+        """Returns the ids of all guests, running or not, that have files in ``self.directory``.
 
-        Logs don't count.
+        A guest that has only log files is left out.
         """
         files = (path.name.partition(".") for path in self.directory.glob("*.*"))
         return sorted({int(vmid) for vmid, _, rest in files if vmid.isdigit() and not rest.endswith("log")})

@@ -296,9 +296,10 @@ class QemuStarter:
         return guest
 
     async def _open_usb(self, config: GuestConfig, links: dict[str, Link]) -> dict[str, int]:
-        """Open the guest's USB devices.
+        """Open the guest's USB devices, and return their descriptors by key.
 
-        On failure, closes the taps in ``links`` and raises ``GuestError``.
+        ``links`` contains the taps that were already opened for this start. On failure, closes these taps and
+        raises ``GuestError``.
         """
         try:
             return await asyncio.to_thread(usb.open_all, config)

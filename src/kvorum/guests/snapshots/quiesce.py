@@ -55,7 +55,10 @@ class Quiesce:
 
     @property
     def was_running(self) -> bool:
-        """Whether the guest was running on entry, and will therefore be resumed on exit."""
+        """Whether the guest was running when the ``with`` block began.
+
+        If so, it is resumed when the block ends.
+        """
         return self._will_resume
 
     async def freeze(self) -> None:
@@ -179,8 +182,8 @@ async def _retry_thaw(manager: GuestManager, guest: RunningGuest) -> None:
 async def _thaw(manager: GuestManager, guest: RunningGuest, task_log: TaskLog) -> None:
     """Have the guest's agent thaw the file systems. Clears ``needs_thaw`` if the agent confirms the thaw.
 
-    Does not ask while the guest is paused, because its agent can't answer then. While the file systems are
-    frozen, the agent accepts no other command, and may react slowly.
+    Skips a paused guest, because its agent can't answer. Otherwise tries up to ``TRIES`` times. The agent may
+    react slowly while the file systems are frozen, and accepts no other command until they are thawed.
     """
     if not guest.config.agent.freezes:  # the flag comes from an older record, see ``decode_record``
         _set_flags(manager, guest, needs_thaw=False)

@@ -52,7 +52,10 @@ class Snapshots(Recoverer):
     # Taking
 
     def check_taking(self, vmid: int, name: str) -> GuestConfig:
-        """Raise ``KvorumError`` if a snapshot with this name can't be taken. Changes nothing."""
+        """Check that a snapshot with this name can be taken, and return the guest's configuration.
+
+        Changes nothing. Raises ``KvorumError`` if the check fails.
+        """
         self._manager.check_quorum()
         config = self._registry.config(vmid)
         self._manager.check_unlocked(config)
@@ -74,7 +77,8 @@ class Snapshots(Recoverer):
     ) -> None:
         """Take a snapshot of all disks at one instant. ``with_memory`` adds a running guest's memory.
 
-        The guest continues to run. If this fails, removes the partial snapshot and raises ``KvorumError``.
+        A running guest continues to run. If taking the snapshot fails, removes the partial snapshot and
+        raises ``KvorumError``.
         """
         async with (
             self._manager.exclusive(vmid, f"snapshot '{name}'"),
@@ -158,7 +162,10 @@ class Snapshots(Recoverer):
     # Rolling back
 
     async def check_rollback(self, vmid: int, name: str) -> tuple[GuestConfig, Snapshot]:
-        """Raise ``KvorumError`` if the guest can't be rolled back to a snapshot. Changes nothing."""
+        """Check that a guest can be rolled back to the snapshot ``name``. Changes nothing.
+
+        Returns the guest's configuration and the snapshot. Raises ``KvorumError`` if the check fails.
+        """
         self._manager.check_quorum()
         config = self._registry.config(vmid)
         self._manager.check_unlocked(config)
@@ -248,7 +255,10 @@ class Snapshots(Recoverer):
     # Deleting
 
     def check_deleting(self, vmid: int, name: str) -> GuestConfig:
-        """Raise ``KvorumError`` if a snapshot can't be deleted. Changes nothing."""
+        """Check that a snapshot can be deleted, and return the guest's configuration.
+
+        Changes nothing. Raises ``KvorumError`` if the check fails.
+        """
         self._manager.check_quorum()
         config = self._registry.config(vmid)
         self._manager.check_unlocked(config)

@@ -48,7 +48,8 @@ class Leftover(msgspec.Struct, frozen=True, kw_only=True):
     - ``noted``: recorded by an interrupted operation, and cleaned up automatically
     - ``orphan``: a volume on a local storage, named after a guest that does not exist
     - ``unsure``: like ``orphan``, but on a shared storage, so it may belong to another cluster
-    - ``unnamed``: a volume missing from its guest's configuration, or a local one whose guest is elsewhere
+    - ``unnamed``: a volume that its guest's configuration does not name, or a volume on a local storage whose
+      guest is on another node
     - ``lock``: a guest's lock that no task holds
     - ``last-state``: a guest's old disk, kept after this node failed and the guest started from a replica
     """

@@ -30,7 +30,7 @@ class VolumeReference:
 
     vmid: int
     key: str
-    """The setting: ``scsi1``, ``unused0``, ``vmstate``."""
+    """The key of the setting that names the volume, such as ``scsi1``, ``unused0`` or ``vmstate``."""
     disk: Disk
     volume: VolumeId
     section: str = ""

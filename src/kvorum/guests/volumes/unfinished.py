@@ -58,11 +58,10 @@ class Note(msgspec.Struct, frozen=True, kw_only=True):
     A volume is renamed only after its new id appears in a configuration.
     """
     commit: tuple[str, str] = ("", "")
-    """For a migration, identifies the guest's new configuration on the target by its path and its SHA-1.
+    """The path and the SHA-1 of the configuration that a migration writes on its target node.
 
-    The clean-up removes the guest's volumes from this node only if the migration was committed. That is the
-    case if the current or an earlier version of the file has this SHA-1. For other operations, both strings
-    are empty.
+    The migration was committed if the current or an earlier version of that file has this SHA-1. Only then
+    does the clean-up remove the guest's volumes from this node. For other operations, both strings are empty.
     """
     creates_guest: bool = msgspec.field(default=False, name="created")
     """Whether the operation creates or clones a guest. If it is interrupted, the new guest is removed."""
