@@ -82,7 +82,7 @@ def outlook(status: ManagerStatus, facts: Facts, node: str) -> Outlook:
 
 
 def _survey(status: ManagerStatus, facts: Facts) -> tuple[Board, Mapping[str, Status]]:
-    """Returns the placement board, and the status of each resource by id.
+    """Returns a ``Board`` that tracks where the resources are, and the status of each resource by id.
 
     Resources that are about to start count as started.
     """

@@ -26,7 +26,7 @@ def imbalance(loads: Collection[float]) -> float:
 
 
 def _imbalance(count: int, total: float, squares: float) -> float:
-    """Returns the imbalance of ``count`` loads, computed from their sum and the sum of their squares."""
+    """Returns the same as ``imbalance`` for ``count`` loads, from their sum and the sum of their squares."""
     if count < 2 or total <= 0:
         return 0.0
     mean = total / count

@@ -95,8 +95,8 @@ class Judge:
         - No heartbeat has arrived from ``node``.
         - All heartbeats from ``node`` have said that it runs no HA guest.
 
-        In the second case, it is safe to assign the guests to other nodes, because ``node`` is outside the
-        quorate partition and can't start them.
+        Call this only for a node outside the quorate partition. Such a node can't start guests. So even in
+        the second case, it is safe to assign its guests to other nodes.
         """
         reports = self._reports(node, members, now)
         has_majority = self._ballots.majority(reports, device=True)

@@ -20,7 +20,10 @@ The short lease lasts 2 s, and heartbeats are sent every 0.5 s. Even if one hear
 renewed in time, after at most 0.5 + 0.5 + 0.7 = 1.7 s.
 """
 OUTAGE_S = 5.0
-"""Delays above this many seconds are ignored. They are outages, which would end a default lease too."""
+"""An echo that is more than this many seconds late counts as an outage, and its delay is ignored.
+
+Such a delay says nothing against a short lease, because a lease of the default length would expire too.
+"""
 
 
 class Jitter:
@@ -31,7 +34,7 @@ class Jitter:
         """Pairs of a minute's number and the longest delay in that minute, in seconds."""
 
     def record_delay(self, now: float, delay: float) -> None:
-        """Record a delay in seconds."""
+        """Record how many seconds late a heartbeat was echoed."""
         minute = int(now // 60)
         if delay > OUTAGE_S:
             return

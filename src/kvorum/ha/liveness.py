@@ -30,7 +30,7 @@ from kvorum.ha.timing import Timing
 
 
 class Question(NamedTuple):
-    """A request that the LRM send an empty transaction to the store.
+    """Asks the LRM to send an empty transaction to the store.
 
     The store's acknowledgement proves that all earlier changes are final. The fields say what the LRM needs
     this proof for.
@@ -42,9 +42,15 @@ class Question(NamedTuple):
     The store's acknowledgement proves that this node has received all changes made during these gaps.
     """
     version: int
-    """The store version on which the LRM wants to act, once it knows that this version is final."""
+    """The store version of the data that the LRM wants to act on.
+
+    The LRM must wait until the store can no longer roll this version back.
+    """
     records: Mapping[str, int]
-    """The deleted fencing records whose deletion may not be final yet. Maps node to record version."""
+    """The fencing records that were deleted, as a mapping from node to record version.
+
+    The store could still roll these deletions back. Its acknowledgement proves that they are final.
+    """
     beat: int = 0
     """The number of a heartbeat that needs the quorum device's vote, or 0 if none does.
 

@@ -54,9 +54,9 @@ def decide(status: ManagerStatus, facts: Facts) -> Decisions:
 
 
 def survey(status: ManagerStatus, facts: Facts) -> tuple[Board, Mapping[str, Status]]:
-    """Returns the placement board and the status of each resource, as a round would see them at its start.
+    """Returns a ``Board`` and the status of each resource, as a round of decisions would first see them.
 
-    The board contains only the online nodes.
+    The board tracks which resources are on which nodes. It contains only the online nodes.
     """
     round = Round(status, facts)
     _update_nodes(round)
@@ -119,7 +119,7 @@ def _cancel_fencing(round: Round, node: str) -> None:
 
 
 def _sync_resources(round: Round) -> None:
-    """Add newly configured resources to the record, and drop those that HA no longer manages."""
+    """Add new resources to the manager's record, and drop those that HA no longer manages."""
     for sid in [sid for sid in round.statuses if sid not in round.resources]:
         _drop(round, sid, "no_config")
     for sid, resource in round.resources.items():
@@ -183,7 +183,8 @@ def _handle_order(round: Round, order: Order) -> None:
 def _handle_off_order(round: Round, node: str) -> None:
     """Accept an administrator's confirmation that a lost node is off.
 
-    HA then recovers the node's guests on other nodes, including frozen guests.
+    HA then recovers the node's guests on other nodes. This includes guests in the state ``freeze``, which HA
+    otherwise leaves alone.
     """
     round.confirmed_off.add(node)
     round.log_event("fence_confirmed", node=node)

@@ -79,7 +79,7 @@ class Mode(StrEnum):
 
     ACTIVE = "active"
     RESTART = "restart"
-    """The LRM is exiting and will start again. Its resources are frozen in the meantime."""
+    """The LRM is exiting and will start again. Meanwhile, HA leaves the node's resources alone."""
     SHUTDOWN = "shutdown"
     """The node shuts down, and its resources may be recovered on other nodes."""
     MAINTENANCE = "maintenance"
@@ -197,9 +197,9 @@ class Disarm:
     """The state of HA while it is disarmed in the whole cluster."""
 
     freeze: bool
-    """Whether resources are frozen while HA is disarmed.
+    """Whether resources are kept in the state ``freeze`` while HA is disarmed.
 
-    If they are not frozen, administrators may start, stop and move guests directly.
+    If this is false, administrators may start, stop and move guests directly.
     """
     complete: bool = False
     """Whether every LRM has disarmed its watchdog."""

@@ -1,6 +1,6 @@
 """Predicts what happens to each guest of a node if the node fails, shuts down or reboots.
 
-    loss = node_loss("n1", outlook, running, facts)
+    loss = node_loss("n1", outlook, running, situation, quorate=True)
     for guest in loss.guests:
         print(guest.vmid, guest.target or guest.message)
 

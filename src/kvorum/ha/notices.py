@@ -13,7 +13,7 @@ from kvorum.store import File, Store
 
 
 def register(conditions: Conditions, store: Store) -> None:
-    """Register the conditions ``fencing`` and ``ha-error``."""
+    """Register the two conditions for which HA sends notifications: ``fencing`` and ``ha-error``."""
     parsed = Memo(_parse)
 
     async def fenced(reported: Collection[str], now: float) -> Collection[str]:

@@ -51,7 +51,7 @@ class Scheduler:
     rebalance_on_start: bool = False
     auto_rebalance: bool = False
     threshold: float = 0.3
-    """The imbalance above which resources are moved."""
+    """Resources are moved if the nodes' loads are more uneven than this (see ``balance.imbalance``)."""
     hold: int = 3
     """The number of rounds for which the load must be uneven before a resource is moved."""
     margin: float = 0.1

@@ -26,7 +26,7 @@ class Power:
 
     def __init__(self) -> None:
         self.off: dict[str, int] = {}
-        """The nodes that an agent has switched off, with the version of their fencing record at that time."""
+        """Maps each node that a fence agent has switched off to its fencing record's version at that time."""
         self._in_progress: dict[str, int] = {}
 
     def due(self, records: Mapping[str, Record], lost: Collection[str]) -> dict[str, int]:

@@ -1,4 +1,8 @@
-"""Holds the state of one round of decisions: the facts, the changing record, and the decisions so far."""
+"""Holds the state of one round of the HA manager's decisions.
+
+The state consists of the round's input (``Facts``), a working copy of the manager's record, and the decisions
+made so far.
+"""
 
 from __future__ import annotations
 
@@ -133,7 +137,7 @@ class Round:
         self.board = Board((), {}, facts.constraints, facts.scheduler)
 
     def build_board(self) -> None:
-        """Build the placement board from the online nodes and the resources' records."""
+        """Build this round's ``Board``, which tracks which resources are on which online nodes."""
         online = (node for name, node in self.facts.nodes.items() if self.online(name))
         self.board = Board(online, self.resources, self.facts.constraints, self.facts.scheduler)
         for sid, status in self.statuses.items():

@@ -26,7 +26,10 @@ from kvorum.tasks import TaskRunner
 
 @asynccontextmanager
 async def running(services: Services, store: Store, paths: Paths) -> AsyncIterator[None]:
-    """Register ``HighAvailability`` and run the guest agent, which is idle unless pve-ha-lrm is running."""
+    """Register the service ``HighAvailability``, and run HA's agent during the ``with`` block.
+
+    The agent starts, stops and moves this node's guests. It is idle unless pve-ha-lrm is running.
+    """
     services.add(HighAvailability, ManagedGuests(store))
     services.get(HostGuests).resume()  # must come after the line above: it asks which guests HA starts
     if (conditions := services.find(Conditions)) is not None:

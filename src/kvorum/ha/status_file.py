@@ -16,7 +16,7 @@ FILE = "ha/manager_status"
 
 
 def parse_status(text: str) -> ManagerStatus:
-    """Parse the file. An empty file is an empty record. Raises ``ValueError`` if it is invalid."""
+    """Parse ha/manager_status. Empty text gives an empty status, and invalid text raises ``ValueError``."""
     data = json.loads(text or "{}")
     if not isinstance(data, dict):
         raise ValueError(f"{FILE} is not a JSON object")

@@ -50,7 +50,8 @@ def announced_timing(usual: Timing, *, fast: bool, armed: float | None) -> Timin
     announce a shorter timeout than its watchdog really has. So the caller changes the timeout like this:
 
     - To shorten it, set the new timeout on the device first, and then call this function.
-    - To lengthen it, wait until the watchdog is armed again, and arm it with ``Lease.watchdog``.
+    - To lengthen it, leave an armed watchdog as it is. The next time the watchdog has to be armed, use the
+      timeout in ``Lease.watchdog``.
     """
     timing = FAST if fast else usual
     if armed is None:

@@ -20,7 +20,7 @@ from pathlib import Path
 DEFAULT = Path("/var/cache/kvorum/lab")
 
 _held: dict[Path, int] = {}
-"""The descriptors of the folders that this process has locked against removal until it ends."""
+"""Maps each folder that this process has locked against removal to the descriptor that holds the lock."""
 
 
 def cache_dir() -> Path:
@@ -73,8 +73,9 @@ def remove(folder: Path) -> bool:
 def exclusive_lock(folder: Path, log: Callable[[str], None]) -> Iterator[None]:
     """Hold the exclusive lock of the cache at ``folder`` during the ``with`` block.
 
-    The remains of interrupted builds and removals in ``folder`` are deleted first. So a build must hold the
-    lock of the folder in which it keeps its temporary files.
+    Once it has the lock, this function deletes the temporary folders that interrupted builds and removals
+    left in ``folder``. So a build must hold this lock while it has temporary files in ``folder``. Otherwise,
+    another process could delete them.
     """
     folder.mkdir(parents=True, exist_ok=True)
     with (folder / "lock").open("w") as file:

@@ -228,7 +228,7 @@ class Watches:
         return [chunk for watch in self.serial.values() for chunk in list(watch.chunks)]
 
     def failures(self) -> list[str]:
-        """Returns the errors of the watching threads themselves."""
+        """Returns an error message for each of these threads that ended with an exception."""
         return [w.failure for w in (*self.serial.values(), self.echo, self.page) if w.failure]
 
 

@@ -92,9 +92,10 @@ def audit(numbers: Sequence[int]) -> Audit:
 
 
 def longest_gap_s(arrivals: Sequence[float], begin_s: float, end_s: float) -> float:
-    """Returns the longest time without an echo between ``begin_s`` and ``end_s``.
+    """Returns the longest time without a UDP echo from the guest, between ``begin_s`` and ``end_s``.
 
-    The time before the first echo and the time after the last one count as gaps too.
+    ``arrivals`` are the times at which echoes arrived. The time before the first echo and the time after the
+    last one count as gaps too.
     """
     in_window = sorted(arrival for arrival in arrivals if begin_s <= arrival <= end_s)
     times = [begin_s, *in_window, end_s]

@@ -101,7 +101,7 @@ class SerialWatch(Watch):
             raise RuntimeError("the reader of the serial console ended by itself")
 
     def finish(self) -> None:
-        """End the reading process in the node."""
+        """End the process that reads the serial console on the node."""
         self._process.terminate()
         try:
             self._process.wait(STOP_TIMEOUT_S)
@@ -134,7 +134,7 @@ class EchoWatch(Watch):
         return 0 if self._first_answered is None else self._next_number - self._first_answered
 
     def watch(self) -> None:
-        """Send at fixed times, whether answers arrive or not."""
+        """Send a packet to the guest at fixed intervals, whether or not it has answered the last one."""
         self._socket.setblocking(False)
         due = time.monotonic()
         while not self._stop_event.is_set():
@@ -177,7 +177,7 @@ class PageWatch(Watch):
         self.first_answer = threading.Event()
 
     def watch(self) -> None:
-        """Request the counter repeatedly and record each answer. Failed requests are not recorded."""
+        """Poll the guest's counter over HTTP and record each answer. Failed requests are not recorded."""
         while not self._stop_event.wait(HTTP_INTERVAL_S):
             try:
                 page = self.fetch()
@@ -204,5 +204,5 @@ class PageWatch(Watch):
 
 
 def in_order(answers: Sequence[tuple[float, int]]) -> bool:
-    """Returns whether the counter never decreased."""
+    """Returns whether the guest's counter never decreased. Each answer is a pair (time, counter)."""
     return all(after[1] >= before[1] for before, after in itertools.pairwise(answers))

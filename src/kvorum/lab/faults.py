@@ -1,9 +1,9 @@
 """Parses faults of the lab's networks and generates the packet filter rules for them. Does no I/O.
 
 The lab's switch consists of three Linux bridges. Each fault is a rule in the ``forward`` hook of nftables'
-bridge family (nft(8)), so a fault also affects ARP, broadcasts and guests. The relayed web page and ``kvorum
-lab exec`` keep working during any fault, because only traffic from one bridge port to another passes that
-hook.
+bridge family (nft(8)), so a fault also affects ARP, broadcasts and guests. Only traffic from one bridge port
+to another passes that hook. So during any fault, the host can still reach Kvorum's web page, and
+``kvorum lab exec`` still works.
 """
 
 from __future__ import annotations

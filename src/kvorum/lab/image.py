@@ -159,7 +159,10 @@ def _make(apt: Apt, packages: Sequence[str], scratch: Path, log: Log) -> Path:
 
 
 def contents(root: Path, pulse: bytes, tools: Tools) -> dict[str, initramfs.Entry]:
-    """Returns the files of the guest's root file system, taken from the unpacked packages."""
+    """Returns the files of the guest's root file system.
+
+    ``root`` is the directory with the unpacked Debian packages, and ``pulse`` is the compiled guest/pulse.c.
+    """
     busybox = (root / "usr/bin/busybox").read_bytes()
     entries = {
         "init": initramfs.file((GUEST_FILES / "init").read_bytes(), executable=True),

@@ -192,7 +192,7 @@ class LossyDisk:
         gid: int | None = None,
         mtime_ns: int | None = None,
     ) -> None:
-        """Change an inode's attributes. ``mode`` are the permission bits."""
+        """Change an inode's attributes. ``mode`` holds the permission bits."""
         old = self.inode(ino)
         self._inodes[ino] = replace(
             old,

@@ -200,7 +200,7 @@ class MachinePlaces:
 
     @property
     def vz(self) -> Path:
-        """The storage ``local``."""
+        """The directory with the files of the node's storage ``local``."""
         return self.base / "vz"
 
     @property
@@ -220,7 +220,7 @@ class MachinePlaces:
 
     @property
     def lossy_backing(self) -> Path:
-        """The durable content of /var/lib/pve-cluster (``--lossy``)."""
+        """The directory with the synced data of /var/lib/pve-cluster, if the lab runs with ``--lossy``."""
         return self.base / "lossy.disk"
 
     @property

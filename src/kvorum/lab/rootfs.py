@@ -28,11 +28,14 @@ SUITE = "trixie"
 MIRROR = "http://deb.debian.org"
 """The source of Debian's packages, unless ``KVORUM_DEBIAN_MIRROR`` names another."""
 REPOSITORY = "usr/share/kvorum-lab/packages"
-"""The path of a local apt repository inside a root. Machines can install packages from it offline."""
+"""The path of a local apt repository in a root file system. Machines can install from it offline."""
 MAX_CACHED = 2
-"""The number of roots that stay in the cache, for each variant and layer."""
+"""The number of root file systems that stay in the cache for each variant, such as ``node``.
+
+Those with Kvorum's .deb and those without it are counted separately.
+"""
 FORMAT = 1
-"""A version number in every cache key. Increase it when this module builds roots differently."""
+"""A version number in every cache key. Increase it when this module builds file systems differently."""
 BUILD_S = 1800
 """The longest time for one step of a build, including downloads, in seconds."""
 BUILD_PACKAGES = (
@@ -306,10 +309,10 @@ def _run(command: Sequence[str], cause: str, environment: dict[str, str] | None 
 
 
 def _remove_old(folder: Path, variant: str, keep: set[Path]) -> None:
-    """Remove a variant's old roots from the cache.
+    """Remove the old root file systems of one variant, such as ``node``, from the cache.
 
-    The ``MAX_CACHED`` newest roots of each layer stay. So do the roots in ``keep``, and those that a process
-    has locked or mounted.
+    The ``MAX_CACHED`` newest ones with Kvorum's .deb stay, and so do the ``MAX_CACHED`` newest without it.
+    Those that are in ``keep``, or that a process has locked or mounted, stay too.
     """
     mounted = _mount_tables()
     for layer in ("base", "deb"):
@@ -324,7 +327,8 @@ def _remove_old(folder: Path, variant: str, keep: set[Path]) -> None:
 def _mount_tables() -> str:
     """Returns the mount tables of all processes as one text.
 
-    The text reveals roots that are still mounted although no process has locked them in the cache.
+    A cached root file system may still be mounted although no process has locked it. The caller searches this
+    text to avoid removing such a file system.
     """
     tables: dict[str, str] = {}
     for process in Path("/proc").glob("[0-9]*"):

@@ -305,7 +305,11 @@ def _run_as_init(child: int) -> int:
 
 
 def main() -> None:
-    """Start a lab for ``kvorum lab up``: ``python -m kvorum.lab.supervisor ORDER REPORT_FD [PAGE_FD]``."""
+    """Start a lab for ``kvorum lab up``: ``python -m kvorum.lab.supervisor SETTINGS REPORT_FD [PAGE_FD]``.
+
+    SETTINGS describes the lab in JSON. Success or an error is reported to the descriptor REPORT_FD. PAGE_FD
+    is a listening socket, whose connections are relayed to the web page of the first node.
+    """
     settings = json.loads(sys.argv[1])
     report_fd = int(sys.argv[2])
     page_fd = int(sys.argv[3]) if len(sys.argv) > 3 else None

@@ -51,7 +51,7 @@ Log = Callable[[str], None]
 
 @dataclass(frozen=True, slots=True)
 class VmImage:
-    """The paths of a machine's files."""
+    """The paths of the two disks, the kernel and the initramfs from which a ``vm.Vm`` boots."""
 
     root: Path
     modules: Path

@@ -224,7 +224,8 @@ class GuestAgent:
     def _start_must_wait(self, job: Job) -> bool:
         """Returns whether a start job must wait, because the guest is busy or is already running again.
 
-        A rollback or a backup may stop a guest for a while. That is not a failed start.
+        A rollback or a backup may stop a guest for a while. HA waits for such an operation to end, instead of
+        counting the stopped guest as a failed start.
         """
         vmid = vmid_of(job.sid)
         return job.action is Action.START and (self._guests.busy(vmid) or vmid in self._guests.running())
@@ -277,7 +278,10 @@ class GuestAgent:
                 return Work("qmigrate", str(vmid), relocate)
 
     async def _stop(self, job: Job, log: TaskLog) -> None:
-        """Stop a guest within the job's timeout, or at once if ``_start_job`` cuts the shutdown short."""
+        """Shut a guest down, and force it off after the job's timeout.
+
+        If an order to stop the guest at once arrives meanwhile, the guest is forced off right away.
+        """
         vmid = vmid_of(job.sid)
         if job.timeout != 0:
             cut_short = self._shutdowns[job.sid] = asyncio.Event()
@@ -306,7 +310,8 @@ class GuestAgent:
     async def _report(self, needed: bool, others: Collection[str]) -> None:
         """Publish the state of this LRM when it changes, and otherwise every ``REPORT_S`` seconds.
 
-        ``others`` contains the ids of the guests that run on this node but are not managed by HA.
+        ``needed`` is whether this node needs a lease. ``others`` contains the ids of the guests that run on
+        this node but are not managed by HA.
         """
         content = (
             "active" if needed and self._grant.until else "idle",

@@ -29,7 +29,7 @@ def secret_path(device: str) -> str:
 
 
 def devices_of(store: Store, node: str) -> list[list[FenceDevice]]:
-    """Returns the devices that switch a node off, grouped by level."""
+    """Returns the devices that switch a node off, as one list per fencing level, lowest level first."""
     return levels(fence_devices(read_file(store, FENCING)).entries.values(), node)
 
 

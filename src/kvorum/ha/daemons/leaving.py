@@ -9,7 +9,7 @@ from asyncio.subprocess import DEVNULL, PIPE
 from kvorum.ha.agent import Leaving
 
 LEAVE_S = {Leaving.RESTART: 25.0, Leaving.REBOOT: 900.0, Leaving.POWER_OFF: 900.0}
-"""The seconds that an exiting LRM waits for its resources to be frozen, stopped or moved.
+"""The seconds that an exiting LRM waits for its resources to stop, move or enter the state ``freeze``.
 
 The limit depends on whether the daemon restarts, the node reboots or the node powers off.
 """

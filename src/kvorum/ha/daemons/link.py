@@ -39,7 +39,11 @@ class Need(msgspec.Struct, frozen=True, tag="need"):
     version: int = 0
     """The highest version among the store's files that pvedaemon has read for its decisions."""
     frozen: bool = False
-    """Whether the LRM may exit, because this node's resources are frozen, stopped or moved away."""
+    """Whether the LRM may exit.
+
+    It may exit once each of this node's resources is stopped, has moved away, or is in the state ``freeze``,
+    in which HA leaves it alone.
+    """
     may_disarm: bool = msgspec.field(default=True, name="final")
     """Whether the LRM may disarm the watchdog (``agent.may_disarm``). Matters only if no lease is needed."""
 

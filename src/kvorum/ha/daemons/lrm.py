@@ -124,7 +124,9 @@ class Lrm:
             await self._guard.disk.close()
 
     async def leave(self) -> None:
-        """Prepare to exit: wait until the HA guests are frozen, stopped or moved, then disarm the watchdog.
+        """Prepare to exit: wait until the HA guests no longer need the watchdog, then disarm it.
+
+        Each guest must be stopped, have moved away, or be in the state ``freeze``, where HA leaves it alone.
 
         If the wait times out, the watchdog stays armed, because the manager may start the guests on another
         node. The watchdog then resets this node unless the daemon restarts in time.

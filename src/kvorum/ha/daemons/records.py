@@ -18,25 +18,25 @@ FOLDER = "ha/fence"
 
 
 class Content(msgspec.Struct, frozen=True):
-    """The content of a record."""
+    """The content of a fencing record."""
 
     boot: int
     """The lost node's boot number, as last known to the manager."""
 
 
 def path(node: str) -> str:
-    """Returns the path of a node's record."""
+    """Returns the path of a node's fencing record."""
     return f"{FOLDER}/{node}"
 
 
 def files(store: Store) -> dict[str, File]:
-    """Returns the files of all records, by node."""
+    """Returns the files of all fencing records, by node."""
     by_node = {node: store.read(path(node)) for node in store.names(FOLDER)}
     return {node: file for node, file in by_node.items() if file is not None}
 
 
 def versions(store: Store) -> dict[str, int]:
-    """Returns the version of each record, by node."""
+    """Returns the version of each fencing record, by node."""
     return {node: file.version for node, file in files(store).items()}
 
 

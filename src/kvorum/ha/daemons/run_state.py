@@ -51,7 +51,7 @@ class Run(msgspec.Struct, frozen=True):
 
     @property
     def incarnation(self) -> Incarnation:
-        """The boot and start numbers, which identify this run in heartbeats."""
+        """Identifies this run in heartbeats, by the node's boot number and the daemon's start number."""
         return Incarnation(self.boot, self.start)
 
 
@@ -85,13 +85,16 @@ def save_run(run_dir: Path, record: Run) -> None:
 
 
 def ballots(state_dir: Path, current: Ballot) -> list[Ballot]:
-    """Returns the saved ballots that are older than the ballot ``current``."""
+    """Returns the saved ballots (distributions of votes) that are older than ``current``."""
     saved = _read(state_dir / BALLOTS, list[Ballot]) or []
     return [ballot for ballot in saved if ballot.version < current.version]
 
 
 def save_ballots(state_dir: Path, active: Sequence[Ballot]) -> None:
-    """Save the ballots that some node may still use. Errors, such as a full disk, are ignored."""
+    """Save the ballots (distributions of votes) that some node may still use.
+
+    Errors, such as a full disk, are ignored.
+    """
     with contextlib.suppress(OSError):
         durable.write(state_dir / BALLOTS, msgspec.json.encode(active))
 

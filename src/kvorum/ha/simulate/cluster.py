@@ -137,7 +137,7 @@ class Cluster:
     def _manager(self) -> str:
         """Returns the name of the first member that runs a CRM, or an empty string if there is none.
 
-        This node makes the decisions for the cluster.
+        That member's CRM makes the decisions for the cluster.
         """
         return next((name for name in self._members() if self._machines[name].crm), "")
 

@@ -74,7 +74,7 @@ class Host:
     _lrm_inputs: object = None
     """The inputs of the LRM's last plan. The simulation skips the LRM's work until they change."""
     _crm_inputs: object = None
-    """The inputs of the CRM's last round. The simulation skips a round if these and ``_nodes`` are equal."""
+    """The inputs of the CRM's last round. The simulation skips rounds until they or ``_nodes`` change."""
     _nodes: object = None
     _asking: bool = False
     _confirming: bool = False

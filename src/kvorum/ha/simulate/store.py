@@ -44,13 +44,13 @@ def carry_out(change: Transaction, state: StoredState, version: int) -> StoredSt
 
 @dataclass(frozen=True, slots=True)
 class View:
-    """A membership that its members agreed on."""
+    """A cluster membership: a set of nodes that have agreed that they are in contact with each other."""
 
     members: frozenset[str]
     quorate: bool
     since: float
     by_device: bool = False
-    """Whether the view needs the quorum device's vote for its quorum."""
+    """Whether these members need the quorum device's vote to have quorum."""
 
 
 Answer = Callable[[bool], None]
@@ -72,7 +72,7 @@ class _Pending:
 
 
 class Store:
-    """The stores of all nodes."""
+    """Simulates the cluster's configuration store, including each node's copy of it."""
 
     def __init__(self, files: StoredState, nodes: Iterable[str]) -> None:
         self.files = files
@@ -80,7 +80,7 @@ class Store:
         """The state that each node's store shows, by node."""
         self.views: dict[str, View | None] = dict.fromkeys(self.states)
         self.broken = set[str]()
-        """The nodes that have lost contact with a member of their view, until they form a new view."""
+        """The nodes that have lost contact with another member and have not formed a new membership yet."""
         self.conflicts = self.overtaken = 0
         self.on_commit: Callable[[Transaction], None] = lambda change: None
         self._pending: list[_Pending] = []
@@ -107,7 +107,7 @@ class Store:
             self.states[member] = carry_out(change, before, next(self._versions)) or before
 
     def form(self, view: View, boots: Mapping[str, int]) -> None:
-        """Install a new view on its members. If it is quorate, commit their pending changes.
+        """Make ``view`` the current membership of its nodes. If it has quorum, commit their pending changes.
 
         ``boots`` maps each member to its current boot number.
         """

@@ -37,7 +37,7 @@ AGENT_SECONDS = (0.2, 6.0)
 AGENT_FAILS = 0.3
 """The probability that a fence agent fails."""
 RESET_SECONDS = 12.0
-"""A node that was healthy for this many seconds must not be reset."""
+"""It is a ``Violation`` to reset a node that has been healthy for more than this many seconds."""
 
 
 class Violation(AssertionError):
