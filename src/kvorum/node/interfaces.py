@@ -147,7 +147,7 @@ class Interfaces:
         return self._without_auto(name)._drop(self.stanzas(name))
 
     def with_automatic(self, name: str, automatic: bool) -> Interfaces:
-        """Set whether the interface is started at boot."""
+        """Returns a copy in which the interface is started at boot if ``automatic`` is true, else not."""
         if automatic == self.automatic(name):
             return self
         if not automatic:

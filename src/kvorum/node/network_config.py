@@ -153,7 +153,8 @@ def _normalize_cidr(text: str) -> str:
 def _requested_address(params: Mapping[str, object], suffix: str, version: int) -> str:
     """Returns the address in the API's parameters as ``ADDRESS/LENGTH``, or "" if there is none.
 
-    The caller may give either ``cidr``, or ``address`` together with ``netmask``.
+    The client may give either ``cidr``, or ``address`` together with ``netmask``. For IPv6, ``version`` is 6,
+    and these parameter names end with the ``suffix`` "6", as in ``cidr6``.
     """
     cidr, address, mask = (params.get(f"{key}{suffix}") for key in ("cidr", "address", "netmask"))
     if cidr is None and address is None:

@@ -14,7 +14,7 @@ import enum
 from dataclasses import dataclass, replace
 
 CONFIRM_S = 60
-"""The default time in seconds within which the node must be reachable again."""
+"""By default, a network change is rolled back unless the node is reachable within this many seconds."""
 SETTLE_S = 5.0
 """For how many seconds all checks must keep passing before the new configuration is kept.
 
@@ -62,7 +62,7 @@ class Trial:
     """The reason for the verdict, or what the test is waiting for."""
 
     def record_confirmation(self) -> Trial:
-        """Record that the client has reached this node again after the change."""
+        """Returns the next state of the test, now that the client has reached this node after the change."""
         return replace(self, confirmed=True)
 
     def observe(self, now: Reachability, after_s: float) -> Trial:

@@ -244,7 +244,10 @@ def _is_point_to_point(address: _Address) -> bool:
 
 
 def _find_dependent(file: Interfaces, name: str, exclude: str) -> str:
-    """Returns a bridge, bond, VLAN or alias that depends on interface ``name``, or "" if there is none."""
+    """Returns a bridge, bond, VLAN or alias that depends on interface ``name``, or "" if there is none.
+
+    The interface ``exclude`` is skipped.
+    """
     for other in file.names():
         if other == exclude:
             continue

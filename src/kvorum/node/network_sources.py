@@ -70,7 +70,8 @@ def _include(files: HostFiles, file: Interfaces, included: dict[str, Sourced], d
 def _matching(etc: Path, pattern: str, *, folder: bool) -> list[str]:
     """Returns the paths of the files that match a glob pattern. The paths are relative to ``etc``.
 
-    A relative pattern is looked up in /etc/network.
+    A relative pattern is looked up in /etc/network. With ``folder``, the pattern selects folders, and the
+    result lists the files that ``source-directory`` would include from them.
     """
     if pattern.startswith("/"):
         if not pattern.startswith("/etc/"):

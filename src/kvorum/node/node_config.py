@@ -32,7 +32,7 @@ def path(node: str) -> str:
 
 
 def api_options(file: OptionsFile) -> dict[str, object]:
-    """Returns the options for the API."""
+    """Returns a node's options and description as the API shows them. Numeric options become integers."""
     values: dict[str, object] = {
         key: int(text) if key in _NUMBERS and text.isdigit() else text for key, text in file.values.items()
     }

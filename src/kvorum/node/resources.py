@@ -31,8 +31,9 @@ NEXT_ID_END = 1_000_000
 class GuestRow(msgspec.Struct, frozen=True, kw_only=True, gc=False, rename={"trouble": "kvorum-trouble"}):
     """A guest's row in ``/cluster/resources``.
 
-    If the guest's node has published no record for it, only ``id``, ``type``, ``vmid``, ``node`` and
-    ``status`` are always set. ``name``, ``pool`` and ``hastate`` are added if they are known.
+    Most values come from the record that the guest's node publishes. Without such a record, the row has only
+    ``id``, ``type``, ``vmid``, ``node`` and ``status``, plus ``name``, ``pool`` and ``hastate`` if they are
+    known.
     """
 
     id: str

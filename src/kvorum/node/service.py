@@ -79,7 +79,7 @@ async def _recover_network(change: NetworkChange) -> None:
 async def _publish(sampler: Sampler, store: Store) -> None:
     """Measure this node and publish its record every ``record.INTERVAL_S`` seconds.
 
-    If the store is not available, that record is dropped.
+    While the store is not available, the measurements are not published.
     """
     while True:
         try:

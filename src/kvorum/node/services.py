@@ -59,7 +59,7 @@ class ServiceControl:
         self._connect_lock = asyncio.Lock()
 
     async def close(self) -> None:
-        """Disconnect."""
+        """Disconnect from systemd."""
         if self._systemd is not None:
             await self._systemd.close()
             self._systemd = None
@@ -93,7 +93,7 @@ class ServiceControl:
                 await self._reload(systemd, unit, log)
 
     async def power(self, target: str) -> None:
-        """Start a normal reboot or shutdown of the node."""
+        """Start a clean reboot or shutdown. ``target`` is ``reboot.target`` or ``poweroff.target``."""
         await (await self._connected()).power(target)
 
     async def _reload(self, systemd: Systemd, unit: str, log: Callable[[str], None]) -> None:

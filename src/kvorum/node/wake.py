@@ -19,7 +19,7 @@ def magic_packet(mac: str) -> bytes:
 
 
 async def send(request: WakeRequest) -> None:
-    """Send the packet. Raises ``KvorumError`` if the interface can't send it."""
+    """Send a wake-on-LAN packet. Raises ``KvorumError`` if the interface can't send it."""
     try:
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK) as sock:
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_BROADCAST, 1)

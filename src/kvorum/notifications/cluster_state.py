@@ -97,7 +97,8 @@ def full_storages(records: Mapping[str, Sequence[StorageRecord]], reported: Coll
     """Returns the keys of the storages that are nearly full.
 
     A shared storage's key is its name. A local storage's key also names the node, such as ``local n1``.
-    ``reported`` contains the keys that were already reported.
+    ``reported`` contains the keys that were already reported. They stay in the result until their usage drops
+    below ``RECOVERED_USAGE``.
     """
     usages = _usage_by_storage(records)
     # A reported storage without usage data stays in the result, because its node may just be off.
@@ -125,7 +126,7 @@ def storage_full(keys: Sequence[str], records: Mapping[str, Sequence[StorageReco
 
 
 def node_of_storage(key: str) -> str:
-    """Returns the node in a storage's key, or "" for a shared storage."""
+    """Returns the node name from a storage key such as ``local n1``, or "" for a shared storage's key."""
     return key.partition(" ")[2]
 
 

@@ -22,7 +22,7 @@ PRIVATE_FILE = "priv/notifications.cfg"
 
 MATCHER = "matcher"
 SECRETS: Mapping[str, str] = {"smtp": "password", "gotify": "token", "webhook": "secret"}
-"""Maps a type of target to the name of its secret option, which is stored in the private file."""
+"""Maps a type of target to the name of its secret option. Secrets are stored in priv/notifications.cfg."""
 TARGETS = ("sendmail", *SECRETS)
 LISTS = frozenset(
     {"header", "mailto", "mailto-user", "match-calendar", "match-field", "match-severity", "secret", "target"}

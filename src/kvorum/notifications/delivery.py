@@ -28,7 +28,8 @@ log = logging.getLogger(__name__)
 LONGEST_WAIT_S = 60.0
 """The maximum time between two checks of the queue, in seconds.
 
-The wait is limited because the system clock may be changed in the meantime.
+Retries are scheduled by the system clock. If that clock is changed during a wait, this limit ensures that the
+change is noticed soon.
 """
 Send = Callable[[Waiting], Awaitable[None]]
 """A function that delivers a notification, or raises ``KvorumError``."""

@@ -58,7 +58,10 @@ class Senders:
             raise DeliveryError(f"no answer within {DEADLINE_S:g} s") from None
 
     async def mail_to(self, mailto: Sequence[str], notification: Notification, id: str) -> None:
-        """Send a mail by the node's sendmail, without a target. Raises ``KvorumError``."""
+        """Mail a notification to the addresses in ``mailto`` with the node's sendmail.
+
+        This uses no configured target. Raises ``KvorumError``.
+        """
         message = mail.compose(notification, self._sender(""), "", mailto, id)
         try:
             async with asyncio.timeout(DEADLINE_S):

@@ -1,7 +1,7 @@
 """Copies ranges of disks from one NBD server to another.
 
 The copy is pipelined: each thread reads ahead and has several writes in flight. So one server can work while
-the thread waits for the other server. As a result, busy processors hardly slow the copy down.
+the thread waits for the other server. This overlap keeps the copy fast even when the CPUs are busy.
 """
 
 from __future__ import annotations

@@ -168,9 +168,10 @@ def newest(needs: Needs, vmid: int, copies: Iterable[Copy]) -> Copy | None:
 
 
 def copy_of(replica: Replica) -> Copy | None:
-    """Returns the entry to publish for a replica, or ``None`` if the replica has no restore point.
+    """Returns a ``Copy`` that describes a replica's newest restore point, for publishing in the store.
 
-    Raises ``KvorumError`` if the restore point's configuration can't be read.
+    Returns ``None`` if the replica has no restore point. Raises ``KvorumError`` if the restore point's
+    configuration can't be read.
     """
     point = replica.newest
     if point is None:

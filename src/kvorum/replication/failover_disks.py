@@ -34,7 +34,7 @@ log = logging.getLogger(__name__)
 
 PUBLISH_INTERVAL_S = 10.0
 MIN_PUBLISH_INTERVAL_S = 1.0
-"""This node publishes its list of replicas at most this often, because each update makes all nodes work."""
+"""This node publishes its list of replicas at most this often, because every node must process the list."""
 RETRY_S = 5.0
 
 
@@ -128,9 +128,9 @@ class Failovers:
                 await self._remove_replica(record, task_log)
 
     async def _finish(self, record: Failover) -> bool:
-        """Remove the rest of a replica after a failover, if ``settle`` could not remove it.
+        """Remove what is left of a replica after its guest has failed over to it.
 
-        Returns ``False`` if this must be retried.
+        Normally ``settle`` has already done this. Returns ``False`` if the removal must be retried later.
         """
         replicas, job = self._receiver.replicas, jobs(self._store).get(record.job)
         if record.target != self._store.node or (job is not None and job.target == record.target):
@@ -246,9 +246,9 @@ class Failovers:
 def with_earlier_points(
     config: GuestConfig, replica: Replica, newest: Point, is_local: Callable[[Disk], bool]
 ) -> GuestConfig:
-    """Returns the guest's configuration with the restore points before ``newest`` added as snapshots.
+    """Add each restore point older than ``newest`` to the guest's configuration, as a snapshot.
 
-    Does no I/O.
+    Returns the new configuration. Does no I/O.
     """
     for point in replica.points:
         if point is newest:

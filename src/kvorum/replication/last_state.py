@@ -150,7 +150,7 @@ class LastStates(Keeper):
     async def _copy(
         self, old: VolumeId, new: VolumeId, size: int, replica: Replica, volumes: Mapping[str, str]
     ) -> str:
-        """Copy a disk to a volume that supports snapshots."""
+        """Copy the disk ``old`` to a new volume that supports snapshots, and return that volume's id."""
         kind, replicas = self._storages.of(old), self._receiver.replicas
 
         def on_reserve(volume: VolumeId | None) -> None:
@@ -238,10 +238,10 @@ class LastStates(Keeper):
 
 
 def _snapshot(record: Failover) -> str:
-    """Returns the name of the last-state snapshot, such as ``last-state-20300131-235959``.
+    """Returns the name of the snapshot that preserves a VM's old disks after a failover.
 
-    The name contains a time in UTC. An automatic failover uses the time of the failed node's last heartbeat,
-    and a manual takeover uses the time of the restore point.
+    The name contains a time in UTC, as in ``last-state-20300131-235959``. An automatic failover uses the time
+    of the failed node's last heartbeat. A manual takeover uses the time of the restore point.
     """
     return LAST_STATE + time.strftime("%Y%m%d-%H%M%S", time.gmtime(record.at + record.lost_s))
 

@@ -85,7 +85,7 @@ class OpenVolumes(ABC):
 
     @abstractmethod
     async def delete_snapshot(self, keys: Collection[str], name: str) -> None:
-        """Delete the snapshot of these disks."""
+        """Delete the snapshot ``name`` of each disk in ``keys``."""
 
 
 class Disk(msgspec.Struct, frozen=True, kw_only=True):
@@ -143,7 +143,8 @@ class Replicas:
     async def is_ready(self, blank: Replica, disks: Mapping[str, Disk]) -> bool:
         """Returns whether the replica's volumes already fit ``disks``, so that ``begin`` won't change them.
 
-        If so, the volumes may stay open during ``begin``.
+        If so, the volumes may stay open during ``begin``. ``blank`` is an empty replica record that
+        identifies the job and its guest.
         """
         stored = await self.current(blank.job)
         if stored is None or blank.job not in self._tidied or not _is_same_guest(stored, blank):

@@ -56,7 +56,7 @@ class Job:
 
 @dataclass(frozen=True, slots=True)
 class State:
-    """All jobs of this node by id."""
+    """The scheduler's state. ``jobs`` maps the id of each job on this node to that job's state."""
 
     jobs: Mapping[str, Job] = field(default_factory=lambda: MappingProxyType({}))
 

@@ -120,7 +120,8 @@ async def serve(
     """Serve disks by NBD to another node, until ``stack`` is closed.
 
     ``tls`` is the directory in which the TLS key is stored, or ``None`` for a connection without TLS.
-    ``control`` is the storage daemon's end of a QMP connection. ``synced`` becomes ``Endpoint.synced``.
+    ``control`` is qemu-storage-daemon's end of a QMP connection. ``synced`` lists the disks that the other
+    node need not flush, and is passed on in the returned ``Endpoint``.
     """
     server = socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET)
     stack.enter_context(server)

@@ -52,7 +52,7 @@ class Sent:
 
 
 class Sender:
-    """Runs the jobs of this node's guests."""
+    """Sends the disks of this node's guests to the targets of their replication jobs."""
 
     def __init__(
         self, manager: GuestManager, storages: Storages, points: PointsInTime, peers: Peers, folder: Path
@@ -186,7 +186,7 @@ class Sender:
         return await send()  # the connection may have broken since the last run
 
     async def call(self, job: Job, method: str, **parameters: object) -> object:
-        """Call a method of the job's target. Raises ``KvorumError``."""
+        """Call an API method for the job's replica on the target node. Raises ``KvorumError``."""
         path = f"/kvorum/nodes/{job.target}/replica/{job.id}/{method}"
         return await self._peers.call(job.target, "POST", path, parameters, timeout=CALL_S)
 

@@ -38,7 +38,7 @@ KEEP_OPEN_S = 20.0
 BUSY_CHECKS = 600
 """How many times a run checks, 0.1 s apart, whether another operation still uses the guest on this node."""
 DIGEST_BYTES = 16
-"""The length to which a block's SHA-256 digest is shortened for the comparison, in bytes."""
+"""Source and target compare disk blocks by their SHA-256 digests, shortened to this many bytes."""
 
 
 class Request(msgspec.Struct, frozen=True, kw_only=True):
@@ -54,7 +54,7 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Ready(msgspec.Struct, frozen=True, kw_only=True):
-    """The target's answer to a request."""
+    """The target node's answer to a ``Request``: the replica is ready for the replication run."""
 
     replica: Replica
     fresh: tuple[str, ...]
@@ -62,7 +62,7 @@ class Ready(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Receiver:
-    """Receives runs on this node, one at a time for each job."""
+    """Receives the disks that other nodes replicate to this node. Each job has only one run at a time."""
 
     def __init__(
         self,

@@ -186,7 +186,7 @@ class Api:
     async def _forward_token_request(
         self, request: web.BaseRequest, creds: Credentials, daemon: DaemonForwarder
     ) -> web.StreamResponse:
-        """Forward a request that uses an API token to pvedaemon, since only root may read token secrets.
+        """Let pvedaemon handle a request with an API token, because only root may read token secrets.
 
         Raises ``AuthenticationError`` if the token does not exist.
         """

@@ -52,7 +52,10 @@ def read(headers: Mapping[str, str]) -> Credentials:
 
 
 def _raw(text: str) -> str:
-    """Undo percent-encoding. Tickets and tokens never contain a per cent sign."""
+    """Undo the percent-encoding of a ticket or token.
+
+    This is safe for a value that was not encoded, because tickets and tokens never contain a per cent sign.
+    """
     return unquote(text) if "%" in text else text
 
 

@@ -202,7 +202,11 @@ def _socket_with_user_timeout(address: aiohttp.AddrInfoType) -> socket.socket:
 
 
 def server_name(node: str) -> str:
-    """Returns the TLS server name that selects a node's own certificate instead of the web page's."""
+    """Returns the TLS server name (SNI) to use when connecting to ``node``.
+
+    For this name, the node presents its own certificate. For any other name, it presents the certificate of
+    the web page, which may be a different one.
+    """
     return f"{node}.nodes.kvorum"
 
 

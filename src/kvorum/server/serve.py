@@ -52,7 +52,10 @@ def _port(text: str) -> int:
 
 
 async def serve(directory: Path, port: int, address: str, realm: Realm, instructions: str) -> None:
-    """Run one node in a directory until asked to stop. Raises ``KvorumError`` if it can't start."""
+    """Run a single node until SIGTERM or SIGINT. The node keeps its data in ``directory``.
+
+    Prints ``instructions`` once the node has started. Raises ``KvorumError`` if it can't start.
+    """
     paths = Paths.under(directory)
     async with AsyncExitStack() as stack:
         store = await stack.enter_async_context(own_store(paths))

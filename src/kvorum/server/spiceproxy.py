@@ -54,10 +54,9 @@ class StoredCluster:
         return {name.lower(): address for name, address in listed_nodes(self._store).items()}.get(node)
 
     def context(self) -> ssl.SSLContext:
-        """Returns the TLS context with the node's own certificate.
+        """Returns the TLS context with the node's own certificate. Raises ``KvorumError`` if it is missing.
 
-        A SPICE viewer would accept no other certificate, because its settings file contains the subject of
-        this one. Raises ``KvorumError`` if the certificate is missing.
+        A SPICE viewer's settings file names the subject of this certificate, so the viewer accepts no other.
         """
         return self._certificates.node()
 

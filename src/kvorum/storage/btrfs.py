@@ -34,7 +34,7 @@ _DISK_FILE = "disk.raw"
 
 
 class BtrfsStorage(DirectoryStorage):
-    """A directory on btrfs."""
+    """A storage that keeps its volumes in a directory on btrfs."""
 
     type = "btrfs"
     keys = (*FOLDER_KEYS, "nocow")
@@ -232,7 +232,10 @@ def _roll_back(subvolume: Path, snapshot: Path) -> None:
 
 
 def _remove(subvolume: Path) -> bool:
-    """Remove a disk's snapshots and then the disk, so that an interrupted removal can be repeated."""
+    """Remove a disk and its snapshots. Returns whether the disk existed.
+
+    The disk is removed last, so that an interrupted removal can be repeated.
+    """
     existed = False
     try:
         for path in (_rollback_path(subvolume), *_snapshot_paths(subvolume), subvolume):

@@ -33,7 +33,10 @@ OTHER_BOOLEANS = (
 )  # fmt: skip
 """The boolean settings that have no effect in Kvorum, including those of unsupported kinds of storage."""
 NUMBERS = frozenset({"port", "saferemove-stepsize"}).union(*(kind.number_keys for kind in KINDS.values()))
-"""The settings that the API returns as integers. The two named here belong to unsupported kinds."""
+"""The settings that the API returns as integers.
+
+``port`` and ``saferemove-stepsize`` belong to kinds of storage that Kvorum does not support.
+"""
 _IGNORED_SETTINGS = {
     "max-protected-backups": "the number of protected backups is not limited",
     "maxfiles": "write 'prune-backups keep-last=N' instead",

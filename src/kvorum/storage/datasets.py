@@ -35,7 +35,7 @@ A temporary clone that is not in this set was left over when the daemon restarte
 
 @dataclass(frozen=True, slots=True)
 class Datasets:
-    """The datasets in one pool."""
+    """Manages the ZFS datasets that hold guests' disks in one pool."""
 
     pool: str
     mounted: bool
@@ -76,7 +76,7 @@ class Datasets:
             self._mount(new)
 
     def roll_back(self, dataset: str, snapshot: str) -> None:
-        """Roll back a disk to its latest snapshot. The disk must not be in use."""
+        """Roll back a disk to ``snapshot``, which must be its latest one. The disk must not be in use."""
         with _MOUNT_LOCK:
             self._unmount(dataset)  # removes old content from the kernel's cache
             try:

@@ -68,7 +68,7 @@ _FOLDERS = {
 
 
 class DirectoryStorage(DiskStorage):
-    """A directory of files."""
+    """A storage that keeps its volumes as files in a directory."""
 
     type = "dir"
     keys: ClassVar[tuple[str, ...]] = (*FOLDER_KEYS, "shared", "snapshot-as-volume-chain")

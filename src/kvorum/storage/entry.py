@@ -37,9 +37,9 @@ class StorageEntry:
 
     @property
     def kind(self) -> builtins.type[StorageKind]:
-        """The class that declares the facts about this type of storage, such as its default content.
+        """The class that implements this type of storage and defines its defaults, such as ``content``.
 
-        For an unsupported type, this is the abstract ``StorageKind``, which has the defaults.
+        For an unsupported type, this is the abstract base class ``StorageKind``, with its general defaults.
         """
         # These modules import this one, so they can't be imported at the top.
         from kvorum.storage.kind import StorageKind

@@ -90,9 +90,10 @@ class IncompleteVolumes:
         self._intents.end(intent)
 
     def defer_removal(self, intent: Intent[Note]) -> None:
-        """Hand an incomplete volume or file over to ``remove_leftovers``, which removes it later.
+        """Leave an incomplete volume or file for ``remove_leftovers`` to remove later.
 
-        Call this if the volume or file can't be removed now. Its record is kept.
+        Call this if the volume or file can't be removed now. Its record ``intent`` stays on disk, so that
+        ``remove_leftovers`` finds it.
         """
         self._intents.end(intent)
 

@@ -82,10 +82,10 @@ class Capabilities:
     """Whether the storage's files can be owned by a guest's uid. If not, only root can open them."""
 
     def snapshots_of(self, format: str, *, small: bool = False) -> SnapshotBy | None:
-        """Returns whether QEMU or the storage takes the snapshots of a running guest's volume in ``format``.
+        """Returns who takes the snapshots of a running guest's volume: QEMU or the storage.
 
-        Returns ``None`` if the storage has no snapshots for this format. Set ``small`` if the volume is small
-        enough to be snapshotted by copying its file (see ``copied_snapshots``).
+        Returns ``None`` if the storage has no snapshots for the volume's ``format``. Set ``small`` if the
+        volume is small enough to be snapshotted by copying its file (see ``copied_snapshots``).
         """
         if format in self.snapshots:
             return self.snapshots_by
@@ -140,7 +140,7 @@ class Verification(msgspec.Struct, frozen=True, kw_only=True):
     time: int
     """The end of the test, in Unix seconds."""
     text: str
-    """What was observed, or what went wrong."""
+    """A text that says what the restore test observed, or why it failed."""
 
 
 class Volume(msgspec.Struct, frozen=True, kw_only=True):
@@ -189,10 +189,10 @@ class NodeResources:
 
 
 class StorageKind(ABC):
-    """One storage on this node.
+    """The base class for each kind of storage, such as ``dir`` or ``nfs``.
 
-    The class attributes and class methods declare the facts about a kind, so that no other module has to know
-    the kind's name.
+    An instance is one storage on this node. The class attributes and class methods describe the kind itself,
+    for example which settings it has. So no other module has to check for a kind by name.
     """
 
     type: ClassVar[str]
@@ -215,11 +215,11 @@ class StorageKind(ABC):
     For example, ``{"password": ("username",)}`` allows a password only together with a user name.
     """
     encrypted: ClassVar[bool] = False
-    """Whether the secret ``password`` encrypts the storage's backups. Such a storage must have a password."""
+    """Whether the storage encrypts its backups with its password. If so, a password is required."""
 
     @classmethod
     def default_path(cls, entry: StorageEntry) -> str:
-        """Returns the value of the setting ``path`` if storage.cfg has none, or "" if there is no default."""
+        """Returns the default for the setting ``path``, or "" if this kind of storage has no default."""
         return ""
 
     @classmethod

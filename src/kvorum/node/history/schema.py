@@ -14,8 +14,8 @@ HEARTBEAT_S = 120
 class Timeframe:
     """A period that the history covers, such as an hour or a week.
 
-    It consists of ``rows`` values, and each value covers ``steps`` minutes (``STEP_S`` is 60 seconds). For
-    example, the timeframe ``day`` has 70 values of 30 minutes each.
+    It consists of ``rows`` values. Each value covers ``steps`` steps, and a step is one minute (``STEP_S``).
+    For example, the timeframe ``day`` has 70 values of 30 minutes each.
     """
 
     steps: int

@@ -16,7 +16,7 @@ _MOMENT = r"^\d{4}-\d{2}-\d{2}( \d{2}:\d{2}(:\d{2})?)?$"
 
 
 def _moment(text: str) -> str:
-    """Check that a date exists, since the regular expression alone would accept 2026-02-31."""
+    """Check that ``text`` is a real date. The pattern ``_MOMENT`` alone would accept 2026-02-31."""
     datetime.datetime.fromisoformat(text)
     return text
 

@@ -64,7 +64,7 @@ class Events:
         self._ring = Ring(secrets.token_hex(4))
         self._sources = Sources(store, rows, self._ring, self._schedule_wake, lambda: self._listeners > 0)
         self._listeners = 0
-        """The number of streams of the cluster's changes."""
+        """The number of open streams that report changes in the cluster. Streams of task logs don't count."""
         self._by_user: Counter[str] = Counter()
         """How many streams each user has open. Streams of task logs count too."""
         self._wakeup = asyncio.Event()

@@ -29,7 +29,10 @@ log = logging.getLogger(__name__)
 
 SAMPLE_S = 1.0
 SETTLE_S = 0.05
-"""Seconds to wait after a change before the rows are compared, so that one pass covers a whole burst."""
+"""Seconds to wait after a change, before checking which resource and task rows have changed.
+
+Thanks to this wait, one check covers a whole burst of changes.
+"""
 
 _GUEST = re.compile(r"nodes/[^/]+/(?:qemu-server|lxc)/(\d+)\.(?:conf|fw)")
 _AUDIT = Right("/", "Sys.Audit")

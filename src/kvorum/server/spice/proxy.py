@@ -222,7 +222,11 @@ class SpiceProxy:
 
 
 async def _read_head(reader: asyncio.StreamReader, status: int, message: str) -> bytes:
-    """Returns the header of a request or an answer, without the final blank line. Raises ``Refused``."""
+    """Read the header of an HTTP request or response, and return it without the final blank line.
+
+    Raises ``Refused`` if the header is late, incomplete or too long. ``status`` and ``message`` are the HTTP
+    status and the error message to use if the header is late.
+    """
     try:
         async with asyncio.timeout(HANDSHAKE_DEADLINE_S):
             head = await reader.readuntil(END)

@@ -41,7 +41,7 @@ class ConnectRequest:
 
 
 def parse(head: bytes) -> ConnectRequest:
-    """Parse the header of a request, without the empty line. Raises ``Refused``."""
+    """Parse a CONNECT request. ``head`` is its header without the final blank line. Raises ``Refused``."""
     line, *headers = head.split(b"\r\n")
     words = line.decode("latin-1").split(" ")
     if len(words) != 3 or words[2] not in ("HTTP/1.0", "HTTP/1.1"):
