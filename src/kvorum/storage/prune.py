@@ -75,7 +75,10 @@ def parse(text: str) -> dict[str, int]:
 
 
 def mark_backups(volumes: Iterable[Volume], rules: Mapping[str, int]) -> list[Backup]:
-    """Applies the rules, and returns every backup with its ``mark``, grouped by guest and newest first."""
+    """Decides which backups to keep, by retention rules such as ``{"keep-last": 3}``.
+
+    Returns every backup with the decision in its ``mark``, grouped by guest and newest first.
+    """
     groups: dict[tuple[str, int], list[tuple[datetime.datetime, Volume]]] = {}
     result: list[Backup] = []
     for volume in volumes:

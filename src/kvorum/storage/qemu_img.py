@@ -17,7 +17,10 @@ class Failed(Exception):
 
 
 async def run(arguments: Sequence[str], timeout: float) -> bytes:
-    """Run qemu-img and return its output. Raises ``Failed``, and ``StorageError`` after ``timeout``."""
+    """Run qemu-img and return its output.
+
+    Raises ``Failed`` if qemu-img fails, and ``StorageError`` if it takes more than ``timeout`` seconds.
+    """
     async with running(arguments) as process:
         try:
             async with asyncio.timeout(timeout):

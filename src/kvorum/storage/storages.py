@@ -202,7 +202,8 @@ class Storages:
     ) -> None:
         """Write ``config`` to storage.cfg, and apply ``extra_operations`` in the same transaction.
 
-        Raises ``Conflict`` if storage.cfg has changed since ``old`` was read.
+        ``old`` is the configuration that the caller read earlier. Raises ``Conflict`` if storage.cfg has
+        changed since then, or if ``digest`` is given and does not match the file.
         """
         file = self._store.read(FILE)
         if (file.text if file else self._default().render()) != old.render():

@@ -388,7 +388,7 @@ class ZfsPoolStorage(DiskStorage):
         return [name for name in snapshots if name != BASE]
 
     def _clones(self, volume: VolumeId) -> list[VolumeId]:
-        """Returns the linked clones of a base."""
+        """Returns the linked clones of a template's disk. For any other disk, the list is empty."""
         if self._parse_name(volume)["kind"] != "base":
             return []
         origins = zfs.properties(("origin",), self.pool, with_children=True)

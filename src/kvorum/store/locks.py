@@ -78,7 +78,10 @@ class Locks:
         return [Delete(path)]
 
     def break_precondition(self) -> Expect:
-        """Returns the precondition that no node removes an expired lock between now and the transaction."""
+        """Returns the precondition for a transaction that breaks a lock.
+
+        The precondition fails if any node removes an expired lock after this call.
+        """
         return Expect.as_read(_MARKER, self._driver.tree.read(_MARKER))
 
     def _new_lock(self, holder: str = "") -> _Lock:

@@ -113,7 +113,7 @@ class Filter:
     """The tasks that a caller wants to see."""
 
     user: str = ""
-    """Only tasks whose user name contains this text match."""
+    """A task matches only if its user name contains this text."""
     type: str = ""
     vmid: str = ""
     since: int | None = None
@@ -137,7 +137,7 @@ class Filter:
 
 
 def kind(record: TaskRecord) -> str:
-    """Returns ``running``, ``ok``, ``warning``, ``unknown`` or ``error``."""
+    """Classifies a task as ``running``, ``ok``, ``warning``, ``unknown`` or ``error``."""
     if record.endtime is None:
         return "running"
     if record.status == OK:

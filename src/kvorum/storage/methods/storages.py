@@ -44,7 +44,7 @@ from kvorum.store import Operation
 
 _ALLOCATE = Privilege("/storage", "Datastore.Allocate")
 _FIXED = frozenset({"path", "type"})
-"""The settings that can't be changed later on any storage. A kind can add more in ``fixed_keys``."""
+"""The settings that can't be changed once a storage exists. Each kind can add more in ``fixed_keys``."""
 
 
 class IndexParameters(Parameters):
@@ -270,7 +270,10 @@ def _secret_operations(entry: StorageEntry, secrets: Mapping[str, str]) -> list[
 
 
 def _unexpected_secret_error(name: str) -> ParameterError:
-    """Returns the error for a secret that a storage does not take. The message lists the kinds that do."""
+    """Returns the error for a password setting ``name`` that the storage does not accept.
+
+    The message lists the kinds of storage that accept this setting.
+    """
     storages = [
         " with ".join((f"a {kind.type} storage", *(f"a '{key}'" for key in kind.secrets[name])))
         for kind in KINDS.values()

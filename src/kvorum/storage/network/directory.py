@@ -214,7 +214,7 @@ class NetworkStorage(DirectoryStorage):
             self._mounts.prepared.add(mount_key)
 
     async def _wait_until_unresponsive(self) -> str:
-        """Returns the error message once the server has not answered for ``UNRESPONSIVE_TIMEOUT_S``."""
+        """Wait until the server has not answered for ``UNRESPONSIVE_TIMEOUT_S``. Returns an error message."""
         probe = Probe(f"storage '{self.id}'", lambda: self._mounts.probe(self.mount), self.timeout_message)
         last_answer_at = time.monotonic()
         while True:

@@ -132,7 +132,11 @@ class MountedDirectory(DirectoryStorage):
         progress: images.Progress,
         on_reserve: kind.OnReserve,
     ) -> VolumeId:
-        """Call ``import_disk``, with the callbacks last so that they can be passed by name."""
+        """Call ``import_disk`` with the same arguments.
+
+        Only the order of the parameters differs. The callbacks come last here, because a worker passes
+        callbacks by name and all other arguments by position.
+        """
         return await self.import_disk(vmid, source, format, progress, on_reserve, rate_bytes_s)
 
     async def read_source(self, volume: VolumeId, snapshot: str | None) -> Source:

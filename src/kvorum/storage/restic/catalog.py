@@ -104,7 +104,10 @@ class Catalog:
 
 
 def data_tags(key: str, name: str) -> list[str]:
-    """Returns the tags of a data snapshot."""
+    """Returns the tags for the snapshot that holds a backup's data.
+
+    ``name`` is the backup's name, and ``key`` links the snapshot to the backup's records (``Record.key``).
+    """
     return [name, _DATA_PREFIX + key]
 
 

@@ -23,13 +23,16 @@ from kvorum.store.protocol import Record
 log = logging.getLogger(__name__)
 
 PAUSE_SECONDS = 0.2
-"""How long to wait for more records before waking the thread, in seconds. Records are batched because waking
-the thread costs more than storing a record."""
+"""How long to wait for more records before waking the thread that writes the database, in seconds.
+
+Records are batched because waking the thread costs more than storing a record.
+"""
 BATCH = 256
-"""The batch size. When this many records are waiting, the thread is woken at once."""
+"""When this many records are waiting, the thread that writes the database is woken at once."""
 IDLE_SECONDS = 2.0
-"""Seconds to wait after a batch before free memory is returned to the kernel. This is needed because large
-records leave unused pages on the heap.
+"""The delay in seconds between submitting a batch and returning free memory to the kernel.
+
+Memory is returned because large records leave unused pages on the heap.
 """
 RETRY_SECONDS = 1.0
 _LOCKED = (sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED)

@@ -182,7 +182,7 @@ def _with_before(connection: sqlite3.Connection, entries: list[Entry]) -> list[E
 
 
 def apply_record(stored: Stored, record: Record) -> None:
-    """Apply ``record`` to ``stored``."""
+    """Update the loaded state ``stored`` with the changes in ``record``. The database is not changed."""
     stored.tree.patch(
         [change.path for change in record.changes if change.file is None and not change.directory],
         [change.path for change in record.changes if change.directory],

@@ -66,7 +66,7 @@ class Journal:
             self.close()
             raise FileNotFoundError(errno.ENOENT, "not allocated yet", str(path))
         self._used_bytes = [0, 0]
-        """The bytes used in each half."""
+        """The number of bytes used in each half of the journal file."""
         self._last_sequences = [0, 0]
         """The sequence number of the last record in each half of the journal file."""
         self._active_half = 0
@@ -94,7 +94,7 @@ class Journal:
 
     @property
     def both_halves_used(self) -> bool:
-        """Whether both halves contain records that the database may lack."""
+        """Whether both halves of the journal file contain records that the database may lack."""
         return all(self._used_bytes)
 
     def applied(self, sequence: int) -> None:

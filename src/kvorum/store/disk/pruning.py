@@ -1,7 +1,8 @@
-"""Deletes old revisions from the history, and limits its size per file and in total.
+"""Deletes old revisions from the history, and limits the history's size per file and in total.
 
-Pruning runs at every commit of the database, so it must be cheap. It keeps the counts in memory, deletes the
-rows with the lowest ids first, and checks a file only after rows were added for that file.
+Pruning runs at every commit of the database, so it must be cheap. The numbers of rows and bytes are therefore
+kept in memory, and the rows with the lowest ids are deleted first. A file's limit is checked only after that
+file has gained new revisions.
 """
 
 from __future__ import annotations

@@ -60,7 +60,7 @@ class Attributes:
 
     @property
     def quorate(self) -> bool:
-        """Whether files have write permissions."""
+        """Whether this node has quorum. Without quorum, files have no write permissions."""
         return self._quorate
 
     @quorate.setter
@@ -89,7 +89,8 @@ class Attributes:
     ) -> Iterator[tuple[FileNameT, File | None, EntryAttributes | None]]:
         """Yields (encoded name, file, attributes) for each name in a directory.
 
-        For a name that no longer exists, the file and the attributes are ``None``.
+        ``prefix`` is the directory's path with a trailing slash, or "" for the root. For a name that no
+        longer exists, the file and the attributes are ``None``.
 
         This is equivalent to calling ``of`` for each name. The cache look-up is inlined, because with
         thousands of names the calls would take a third of the listing's time.

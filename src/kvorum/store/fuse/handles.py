@@ -96,7 +96,7 @@ class Handle:
         self.written, self.failed, self.attributes_cached = True, False, False
 
     def truncate(self, size: int, base: bytes) -> None:
-        """Truncate or extend the buffer to ``size`` bytes."""
+        """Truncate or extend the buffer to ``size`` bytes. ``base`` is the file's stored content."""
         buffer = self._writable_buffer(base)
         if size < len(buffer):
             del buffer[size:]

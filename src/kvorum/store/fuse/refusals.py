@@ -24,7 +24,10 @@ def check_size(tree: Tree, old: int, new: int) -> None:
 
 
 def check_new(tree: Tree, reserved: Collection[str], path: str) -> None:
-    """Raise EEXIST, ENOENT or ENOSPC unless ``path`` can be created."""
+    """Raise EEXIST, ENOENT or ENOSPC unless ``path`` can be created.
+
+    ``reserved`` contains the names of the virtual files and symbolic links, which count as existing.
+    """
     if path in reserved or tree.read(path) is not None or tree.is_directory(path):
         raise FUSEError(errno.EEXIST)
     if not tree.is_directory(path.rpartition("/")[0]):

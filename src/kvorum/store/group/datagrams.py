@@ -60,7 +60,7 @@ class DatagramTransport:
         self._socket: socket.socket | None = None
         self._cipher = AESGCM(_new_key())
         self._send_counter = 0
-        """The counter of the last datagram."""
+        """The counter in the header of the last datagram sent. It is part of the encryption nonce."""
         self._members: dict[int, tuple[tuple[str, int], AESGCM]] = {}
 
     def open(self, host: str, port: int = PORT) -> None:

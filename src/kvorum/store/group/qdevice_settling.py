@@ -58,7 +58,11 @@ def settle_seconds(config: Path, confirmed: bool = False) -> float:
 
 
 def of_configuration(configuration: Configuration, confirmed: bool = False) -> float:
-    """Returns the settling time for a configuration, in seconds."""
+    """Returns how long a partition must hold the QDevice's vote before the vote counts, in seconds.
+
+    ``configuration`` is the parsed corosync.conf. ``confirmed`` means that Corosync confirmed the vote for
+    the current ring.
+    """
     quorum = configuration.document.section("quorum")
     device = quorum.section("device") if quorum is not None else None
     if device is not None and confirmed and _uses_ffsplit(device):

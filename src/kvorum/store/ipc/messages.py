@@ -85,10 +85,11 @@ class Welcome(msgspec.Struct, frozen=True, array_like=True, tag=1):
 
 
 class Snapshot(msgspec.Struct, frozen=True, array_like=True, tag=2):
-    """One chunk of the whole tree, for a client whose mirror is too old to catch up with ``Changes``.
+    """One chunk of the whole tree.
 
-    The client applies all chunks together when the last one arrives. Only the last chunk has the tree's
-    checksum (``checksum``) and the directories.
+    The server sends the whole tree if a client's mirror is so old that ``Changes`` messages can't bring it up
+    to date. The client applies all chunks together when the last one arrives. Only the last chunk has the
+    tree's checksum (``checksum``) and the directories.
     """
 
     last: bool

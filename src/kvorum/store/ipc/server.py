@@ -85,7 +85,10 @@ class Server:
         self._path = path
         self._clients: set[_Client] = set()
         self._backlog: deque[tuple[bytes, stream.Changes]] = deque()
-        """The latest changes, for clients that reconnect. Each comes with the tree's checksum before it."""
+        """The latest changes, for clients that reconnect.
+
+        Each item is a pair: the tree's checksum before the change, and the change.
+        """
         self._backlog_bytes = 0
         self._mark = driver.root
         self._loop = asyncio.get_running_loop()
@@ -330,7 +333,7 @@ class Server:
     async def _settle(self, path: str) -> None:
         """Wait until all changes so far are in the database, so that the history is complete.
 
-        Raises ``KvorumError`` if that takes too long.
+        Raises ``KvorumError`` if that takes too long. ``path`` is only used in the error message.
         """
         try:
             await self._driver.settle()

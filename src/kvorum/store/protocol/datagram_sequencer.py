@@ -108,7 +108,11 @@ class DatagramSequencer(Sequencer):
             self._on_resend(member, request.seqno)
 
     def _on_ack_request(self, member: int, seqno: int) -> None:
-        """Repeat an acknowledgement by multicast, or ask for the message if it has never arrived here."""
+        """Handle a member's request to acknowledge the message ``seqno``.
+
+        If this node has the message on disk, it repeats its acknowledgement by multicast. If the message has
+        never arrived, this node asks the sequencer to resend it.
+        """
         if self._buffer.seqno < seqno:
             self._outbox.send(Resend(self._view, self._buffer.seqno))
         on_disk = self._acked[self._me]

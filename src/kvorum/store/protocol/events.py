@@ -210,7 +210,7 @@ class Record(msgspec.Struct, frozen=True):
 
 
 class Persist(msgspec.Struct, frozen=True):
-    """Write the record to disk, and report it with ``DiskSynced``."""
+    """Write the record to disk. Send ``DiskSynced`` to the replica once the record is on disk."""
 
     record: Record
 
@@ -242,8 +242,10 @@ class Changed(msgspec.Struct, frozen=True):
     changes: tuple[Change, ...]
     root: bytes
     node: str = ""
-    """The node that requested the change. Empty for the first entry of a view, and for changes that were
-    fetched from the leader.
+    """The node that requested the change.
+
+    It is "" for the empty history entry that begins a view, and for changes that this node fetched from the
+    leader during a view change.
     """
 
 

@@ -131,7 +131,11 @@ class Leases:
         return max(0.0, self._paused_until - self._now)
 
     def replace_all(self, leases: Iterable[Lease], count: int, pause_seconds: float) -> None:
-        """Replace this replica's leases with those of the leader. Each lease counts as renewed just now."""
+        """Replace this replica's leases with those of the leader. Each lease counts as renewed just now.
+
+        ``count`` is the number of the most recent grant. ``pause_seconds`` is the time until leases may be
+        granted again (see ``pause_grants``).
+        """
         self._leases = {lease.name: lease for lease in leases}
         self._renewed_at = dict.fromkeys(self._leases, self._now)
         self.count = count

@@ -62,7 +62,10 @@ class Origin(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Tag(msgspec.Struct, frozen=True, array_like=True):
-    """Identifies one attempt at a view change by Corosync's ring, the members and an attempt number."""
+    """Identifies one attempt at a view change.
+
+    A tag consists of the id of Corosync's ring, the members and an attempt number.
+    """
 
     ring: tuple[int, int]
     """The id of Corosync's Totem ring, as (node id of the ring's representative, ring counter)."""
@@ -111,7 +114,7 @@ class State(msgspec.Struct, frozen=True, array_like=True, tag=1):
 
 
 class Votes(msgspec.Struct, frozen=True, array_like=True, tag=2):
-    """Announces that the sender's ballot has changed while the membership stayed the same."""
+    """Announces that the sender's vote count (``Ballot``) has changed, while the members stayed the same."""
 
     ballot: Ballot
 
@@ -148,8 +151,10 @@ class Change(msgspec.Struct, frozen=True, array_like=True, tag=6):
     """One write request, as part of a ``Propose`` or an ``Append``.
 
     ``origin`` identifies the daemon process that made the request, and ``request_number`` is the request
-    number within that process. The struct has a type tag because it is a message of its own in version 2 of
-    the protocol.
+    number within that process.
+
+    In version 2 of the protocol, each ``Change`` was sent as a separate message. That is why the struct still
+    has a type tag.
     """
 
     view: int

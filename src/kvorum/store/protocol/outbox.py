@@ -24,7 +24,10 @@ DATAGRAM_BYTES = 32 * 1024
 
 
 class Outbox:
-    """Collects the effects of the current event in order, and numbers the records and timers."""
+    """Collects the effects of the current event, in order.
+
+    It also gives a number to each timer, and to each record that is to be written to disk.
+    """
 
     def __init__(self, stalls: stall.StallDetector, wire: Wire) -> None:
         """Start with no effects.

@@ -66,7 +66,8 @@ class Replica:
     ) -> None:
         """Create a replica from the state that was ``stored`` on disk.
 
-        ``incarnation`` is an id for this run of the daemon, and must never be reused.
+        ``me`` is this node's id, and ``name`` is its name. ``incarnation`` is an id for this run of the
+        daemon, and must never be reused.
         """
         self._state = state = MemberState(me, name, stored, leases or Leases(), wire or Wire())
         self._outbox = state.outbox

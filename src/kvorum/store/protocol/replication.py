@@ -36,7 +36,10 @@ class Replication:
         members: frozenset[int],
         datagram_members: Collection[int],
     ) -> None:
-        """Start replicating among ``members``, just after the view's first entry was passed to the disk.
+        """Start replicating among ``members``.
+
+        Each view begins with an empty history entry. Create this object right after passing that entry to the
+        disk.
 
         ``requests`` holds this node's requests. ``datagram_members`` are the members that can receive
         datagrams.
@@ -47,8 +50,11 @@ class Replication:
         self._view = state.view.number
         self._sequencer_id = min(members)
         self._unsynced = deque([(0, state.outbox.serial)])
-        """The applied messages that are not on disk yet, as (sequence number, serial number of the last
-        record). The view's first entry has the sequence number 0.
+        """The messages that this member has applied, but does not have on disk yet.
+
+        Each item is a pair: the message's sequence number, and the serial number of the last record that must
+        be on disk for it. The first item has the sequence number 0, and stands for the empty history entry
+        with which each view begins.
         """
         self._acked = dict.fromkeys(members, -1)
         """Maps each member to the highest sequence number that it has acknowledged to this node, or to -1.

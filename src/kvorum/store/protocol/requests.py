@@ -50,8 +50,10 @@ class _Pending:
     version: int = 0
     """The store's version after this request."""
     refusal: str = ""
-    """The reason why the request was refused, or "" if it wasn't. The caller learns of a refusal only after
-    all members have the conflicting change on disk.
+    """The reason why the request was refused, or "" if it wasn't.
+
+    A request is refused if it conflicts with an earlier change. The caller learns of the refusal only after
+    all members have that earlier change on disk.
     """
     errno: int = errno.EEXIST
     """The errno that the file system returns if the request was refused."""
@@ -202,7 +204,8 @@ class Requests:
         """Continue the pending requests in a new view, which began at the store's version ``version``.
 
         ``origin`` says which of this node's requests the new history already contains. These requests are
-        answered once all members have the view's first entry on disk. All other requests are sent again.
+        answered once all members have written the empty entry that begins the view to disk. All other
+        requests are sent again.
         """
         self._unsent.clear()
         self._in_flight.clear()

@@ -42,7 +42,11 @@ class Sequencer(Protocol):
         ...
 
     def recover(self, requests: Requests) -> None:
-        """Repeat or request the messages that may have been lost, because one of ``requests`` is overdue."""
+        """Recover from a lost message. Called when one of this node's ``requests`` is overdue.
+
+        This node resends its own messages that may have been lost, and asks the other members to resend
+        theirs.
+        """
         ...
 
     def repeat(self, member: int, request: AckRequest | Resend) -> None:

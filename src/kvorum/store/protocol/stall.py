@@ -52,11 +52,11 @@ class StallDetector:
         return not self._unsynced
 
     def mark_submitted(self, serial: int, limit: float = SLOW_SECONDS) -> None:
-        """Record that the record ``serial`` was passed to the disk. It is overdue after ``limit`` seconds."""
+        """Note that the record ``serial`` was passed to the disk. It is overdue after ``limit`` seconds."""
         self._unsynced.append(_PendingWrite(serial, self._now, limit))
 
     def mark_synced(self, serial: int) -> None:
-        """Record that the records up to ``serial`` are on disk."""
+        """Note that all records up to the serial number ``serial`` are on disk."""
         while self._unsynced and self._unsynced[0].serial <= serial:
             self._unsynced.popleft()
 

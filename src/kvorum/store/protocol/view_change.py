@@ -122,7 +122,8 @@ class ViewChange:
     def leave_group(self, reason: str, *, changing: bool, refuse_after: float) -> None:
         """End the current view or view change, because this node is no longer in the group.
 
-        Requests wait for ``refuse_after`` seconds before they are refused.
+        ``reason`` and ``changing`` become part of the node's ``Status``. Requests wait for ``refuse_after``
+        seconds before they are refused.
         """
         if self.phase is Phase.ACTIVE:
             self._state.mark_connected(self._state.date)
@@ -241,8 +242,8 @@ class ViewChange:
     def _adopt_leader_history(self) -> None:
         """Take over the leader's history, and write it to disk together with the new view.
 
-        Called when this member's tree already equals the leader's, or when the last piece of the difference
-        has arrived.
+        If this member's tree equals the leader's, this is called at once. Otherwise, the leader sends the
+        differences in pieces, and this is called when the last piece has arrived.
         """
         attempt = self._round
         applied = self._entries.sync_from_leader(attempt.leader_state, attempt.fetched)

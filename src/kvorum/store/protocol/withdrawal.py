@@ -45,7 +45,11 @@ class Withdrawal:
             self._view_change.persist_connected()
 
     def leave(self, reason: str, *, refuse_after: float = REFUSE_AFTER, changing: bool = False) -> None:
-        """Leave the group temporarily. This member may rejoin once all pending records are on disk."""
+        """Leave the group temporarily. This member may rejoin once all pending records are on disk.
+
+        ``reason`` and ``changing`` become part of the node's ``Status``. Requests wait for ``refuse_after``
+        seconds before they are refused.
+        """
         if self._permanent:
             return
         self._view_change.leave_group(reason, changing=changing, refuse_after=refuse_after)

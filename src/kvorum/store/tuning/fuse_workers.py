@@ -1,4 +1,4 @@
-"""Runs pyfuse3's workers in callbacks, not as tasks. The event loop spends 13 to 20 % less time on a request.
+"""Runs pyfuse3's workers in callbacks, not as tasks. This saves 13 to 20 % of the loop's time per request.
 
 When a worker is an asyncio task, each request costs two extra iterations of the event loop: one to wake the
 task, and one to hand over pyfuse3's lock. It also costs an epoll update. On a busy node, this overhead takes

@@ -1,4 +1,4 @@
-"""Lets the kernel sync the journal, without a thread. A single change takes 10 % less time.
+"""Lets the kernel sync the journal. A single change then takes 10 % less time than when a thread syncs it.
 
 The kernel does the work (io_submit(2) with IOCB_CMD_FDSYNC, Linux 4.18 and later) and signals an eventfd.
 This avoids waking a thread for each write: on a busy machine, the wake-up takes longer than the sync itself.
@@ -43,7 +43,7 @@ class _Iocb(ctypes.Structure):
 
 
 class _Event(ctypes.Structure):
-    """struct io_event."""
+    """struct io_event of linux/aio_abi.h, which reports a finished operation."""
 
     _fields_ = (
         ("data", ctypes.c_uint64),
