@@ -56,9 +56,9 @@ def list_of(pattern: str) -> str:
     return f"(?:{pattern})(?:[,; ]+(?:{pattern}))*"
 
 
-def split_list(item_schema: str) -> list[str]:
+def split_list(text: str) -> list[str]:
     """Split the text of a ``-list`` parameter into its values. Empty ones are dropped."""
-    return [part for part in _SEPARATOR.split(item_schema) if part]
+    return [part for part in _SEPARATOR.split(text) if part]
 
 
 def _split_each(value: object) -> object:
