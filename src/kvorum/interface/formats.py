@@ -73,9 +73,9 @@ TextList = Annotated[tuple[str, ...], BeforeValidator(_split_each)]
 """A ``-list`` parameter: ``a,b;c d`` becomes ``("a", "b", "c", "d")``."""
 
 
-def _schedule(item_schema: str) -> str:
-    calendar_event.CalendarEvent.parse(item_schema)
-    return item_schema
+def _schedule(text: str) -> str:
+    calendar_event.CalendarEvent.parse(text)
+    return text
 
 
 Schedule = Annotated[
