@@ -7,7 +7,7 @@
     @method("GET", "/nodes/{node}/qemu/{vmid}/status/current",
             permission=Privilege("/vms/{vmid}", "VM.Audit"), where=Where.NODE, protected=True)
     async def status(ctx: Context, p: GuestPath) -> GuestStatus:
-        '''Get virtual machine status.'''
+        '''Get a VM's current state.'''
 
 The REST API, ``pvesh``, the commands, OpenAPI and the documentation are derived from these declarations.
 

@@ -75,7 +75,7 @@ _SECURITY: Schema = {
         "type": "apiKey",
         "in": "header",
         "name": "Authorization",
-        "description": "PVEAPIToken=USER@REALM!TOKENID=SECRET",
+        "description": "An API token, in the form PVEAPIToken=USER@REALM!TOKENID=SECRET.",
     },
 }
 

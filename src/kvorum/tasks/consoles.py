@@ -34,7 +34,7 @@ class ConsoleSocketParameters(Parameters):
     """The parameters that identify the console to which a websocket connects."""
 
     port: int = Field(ge=5900, le=5999, description="The port that 'vncproxy' or 'termproxy' returned.")
-    vncticket: str = Field(max_length=512, description="The console's ticket.")
+    vncticket: str = Field(max_length=512, description="The ticket that was returned together with 'port'.")
 
 
 class ConsoleOffer(TypedDict):

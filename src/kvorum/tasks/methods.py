@@ -45,35 +45,49 @@ UpidText = Annotated[str, AfterValidator(_check_upid), SchemaPattern(ids.UPID)]
 
 class TaskPath(Parameters):
     node: NodeName = Field(description="The node that the task runs on.")
-    upid: UpidText = Field(description="The task's id.")
+    upid: UpidText = Field(description="The task's ID (UPID), as returned by the method that started it.")
 
 
 class TaskList(Parameters):
-    node: NodeName = Field(description="The node.")
-    start: int = Field(0, ge=0, description="The number of tasks to skip.")
-    limit: int = Field(50, ge=0, description="The maximum number of tasks. 0: all.")
+    node: NodeName = Field(description="The node whose tasks are listed.")
+    start: int = Field(0, ge=0, description="The number of matching tasks to skip, counted from the newest.")
+    limit: int = Field(
+        50, ge=0, description="The maximum number of tasks to return. With 0, all are returned."
+    )
     source: Literal["archive", "active", "all"] = Field(
         "archive", description="List finished tasks (archive), running ones (active), or both (all)."
     )
-    since: int | None = Field(None, description="Only tasks that began at this Unix time or later.")
-    until: int | None = Field(None, description="Only tasks that began at this Unix time or earlier.")
-    typefilter: str = Field("", description="Only tasks of this type.")
-    userfilter: str = Field("", description="Only tasks of users whose names contain this text.")
-    statusfilter: TextList = Field(
-        (), description="Only tasks with these results: ok, error, warning, unknown."
+    since: int | None = Field(None, description="List only tasks that began at this Unix time or later.")
+    until: int | None = Field(None, description="List only tasks that began at this Unix time or earlier.")
+    typefilter: str = Field("", description="List only tasks of exactly this type, such as vzdump.")
+    userfilter: str = Field(
+        "", description="List only tasks started by a user or API token whose ID contains this text."
     )
-    vmid: Vmid | None = Field(None, description="Only tasks of this guest.")
-    errors: Boolean = Field(False, description="Only tasks that failed.")
+    statusfilter: TextList = Field(
+        (),
+        description=(
+            "List only tasks with one of these results, separated by commas: ok, error, warning, unknown."
+        ),
+    )
+    vmid: Vmid | None = Field(None, description="List only the tasks of the guest with this VMID.")
+    errors: Boolean = Field(False, description="List only tasks that failed or whose result is unknown.")
 
 
 class LogParameters(Parameters):
-    max: int = Field(50, ge=1, description="Maximum number of entries.")
+    max: int = Field(
+        50, ge=1, description="The maximum number of entries to return, counted from the newest."
+    )
 
 
 class TaskLogPart(TaskPath):
-    start: int = Field(0, ge=0, description="The first line, counted from 0.")
-    limit: int = Field(50, ge=0, description="The maximum number of lines. 0: all.")
-    download: Boolean = Field(False, description="Return the whole log as a file.")
+    start: int = Field(0, ge=0, description="The number of lines to skip at the beginning of the log.")
+    limit: int = Field(
+        50, ge=0, description="The maximum number of lines to return. With 0, all are returned."
+    )
+    download: Boolean = Field(
+        False,
+        description="Return the whole log as a text file. This can't be combined with 'start' or 'limit'.",
+    )
 
 
 class LogLine(TypedDict):
@@ -118,14 +132,14 @@ class TaskStatus(TypedDict):
 
 @method("GET", "/cluster/tasks", permission=LoggedIn())
 async def cluster_tasks(ctx: Context, p: NoParameters) -> list[TaskRow]:
-    """List recent tasks (cluster wide)."""
+    """List the recent tasks of all nodes, newest first. Without Sys.Audit on /, you see only your own."""
     sees_all = ctx.allowed("/", "Sys.Audit")
     return [r for r in cluster_rows(ctx.store) if sees_all or ctx.identity.owns(Upid.parse(r["upid"]).user)]
 
 
 @method("GET", "/cluster/log", permission=LoggedIn())
 async def cluster_log(ctx: Context, p: LogParameters) -> list[LogEntry]:
-    """Read cluster log."""
+    """Get the newest entries of the cluster log. Without Sys.Syslog on /, you see only your own."""
     sees_all = ctx.allowed("/", "Sys.Syslog")
     entries = log_entries(ctx.store, 10_000)
     visible = [entry for entry in entries if sees_all or entry.user == ctx.identity.name]
@@ -155,7 +169,9 @@ async def cluster_log(ctx: Context, p: LogParameters) -> list[LogEntry]:
     commands=(Command("pvenode task list"),),
 )
 async def node_tasks(ctx: Context, p: TaskList) -> Page[TaskRow]:
-    """Read task list for one node (finished tasks)."""
+    """List a node's tasks, newest first; by default only the finished ones.
+    Without Sys.Audit on the node, you see only your own.
+    """
     records = await _local_records(ctx, p) if p.node == ctx.store.node else _published_records(ctx, p)
     task_filter = Filter(
         user=p.userfilter,
@@ -191,7 +207,7 @@ async def task_index(ctx: Context, p: TaskPath) -> list[dict[str, str]]:
     commands=(Command("pvenode task status", "upid"),),
 )
 async def task_status(ctx: Context, p: TaskPath) -> TaskStatus:
-    """Read task status."""
+    """Get a task's status: its progress while it runs, and its result once it has ended."""
     _require(ctx, p, "Sys.Audit")
     runner = ctx.service(TaskRunner)
     runner.notify_polled(p.upid, ctx.identity)
@@ -218,7 +234,7 @@ async def task_status(ctx: Context, p: TaskPath) -> TaskStatus:
     commands=(Command("pvenode task log", "upid", output="task-log"),),
 )
 async def task_log(ctx: Context, p: TaskLogPart) -> Page[LogLine] | Download[None]:
-    """Read task log."""
+    """Get lines of a task's log, or the whole log as a file."""
     _require(ctx, p, "Sys.Audit")
     archive, upid = ctx.service(Archive), Upid.parse(p.upid)
     ctx.service(TaskRunner).notify_polled(p.upid, ctx.identity)
@@ -239,7 +255,7 @@ async def task_log(ctx: Context, p: TaskLogPart) -> Page[LogLine] | Download[Non
 
 @method("DELETE", "/nodes/{node}/tasks/{upid}", permission=LoggedIn(), where=Where.NODE, protected=True)
 async def stop_task(ctx: Context, p: TaskPath) -> None:
-    """Stop a task."""
+    """Cancel a task and wait until it has cleaned up. Nothing happens if it has already ended."""
     _require(ctx, p, "Sys.Modify")
     await ctx.service(TaskRunner).stop(p.upid, ctx.identity.name)
 

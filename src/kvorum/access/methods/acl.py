@@ -29,22 +29,24 @@ from kvorum.interface import (
 
 class AclChange(Parameters):
     path: Annotated[str, SchemaPattern(names.ACL_PATH)] = Field(
-        max_length=512, description="The path that the permissions are on."
+        max_length=512,
+        description="The path on which the roles apply, such as /vms/100, or / for the whole cluster.",
     )
     roles: Annotated[str, SchemaPattern(list_of(names.NAME))] = Field(
-        description="Roles, separated by commas."
+        description="The roles to grant or revoke, separated by commas."
     )
     users: Annotated[str, SchemaPattern(list_of(names.USER))] | None = Field(
-        None, description="Users, separated by commas."
+        None, description="The users who get or lose the roles, as NAME@REALM, separated by commas."
     )
     groups: Annotated[str, SchemaPattern(list_of(names.NAME))] | None = Field(
-        None, description="Groups, separated by commas."
+        None, description="The groups that get or lose the roles, separated by commas."
     )
     tokens: Annotated[str, SchemaPattern(list_of(names.TOKEN))] | None = Field(
-        None, description="API tokens, separated by commas."
+        None,
+        description="The API tokens that get or lose the roles, as NAME@REALM!TOKEN, separated by commas.",
     )
-    propagate: Boolean = Field(True, description="Also grant the permissions on all paths below.")
-    delete: Boolean = Field(False, description="Remove the permissions instead of adding them.")
+    propagate: Boolean = Field(True, description="Let the granted roles apply to all paths below 'path' too.")
+    delete: Boolean = Field(False, description="Revoke the roles instead of granting them.")
 
 
 class AclRow(TypedDict):
@@ -82,7 +84,7 @@ async def read_acl(ctx: Context, p: NoParameters) -> list[AclRow]:
     ),
 )
 async def update_acl(ctx: Context, p: AclChange) -> None:
-    """Update Access Control List (add or remove permissions)."""
+    """Grant or revoke roles on a path for users, groups or API tokens."""
     path, grantees, roles = _parse_change(p)
 
     def edit(draft: Draft) -> None:

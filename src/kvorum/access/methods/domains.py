@@ -54,17 +54,29 @@ class Domain(TypedDict):
 
 
 class NewRealm(RealmSettings):
-    type: Literal["ad", "ldap", "openid", "pam", "pve"] = Field(description="The type of the realm.")
+    type: Literal["ad", "ldap", "openid", "pam", "pve"] = Field(
+        description=(
+            "Where the users log in: Active Directory (ad), LDAP (ldap) or OpenID Connect (openid). The "
+            "built-in types pam and pve are refused."
+        )
+    )
     username_claim: str | None = Field(
         None,
         alias="username-claim",
         pattern=r"^[A-Za-z0-9._:/-]+$",
-        description="The OpenID claim that contains the user name. It can't be changed later.",
+        description=(
+            "The OpenID claim that contains the user name, such as subject (the default), username or email. "
+            "It can't be changed later."
+        ),
     )
 
 
 class ChangedRealm(RealmSettings):
-    delete: str | None = Field(None, max_length=4096, description="Settings to remove.")
+    delete: str | None = Field(
+        None,
+        max_length=4096,
+        description="The names of the settings to remove from the realm, separated by commas.",
+    )
     digest: str | None = Field(
         None, max_length=64, description="Refuse the change if domains.cfg no longer has this SHA-1 digest."
     )
@@ -72,7 +84,7 @@ class ChangedRealm(RealmSettings):
 
 @method("GET", "/access/domains", permission=Anyone(), commands=(Command("pveum realm list"),))
 async def list_realms(ctx: Context, p: NoParameters) -> list[Domain]:
-    """Authentication domain index."""
+    """List the realms that users can log in to, with their types and labels."""
     built_in = {realm.name: realm for realm in ctx.service(Realms)}
     rows = []
     for name, entry in read_realms(ctx.store).realms.items():
@@ -91,7 +103,9 @@ async def list_realms(ctx: Context, p: NoParameters) -> list[Domain]:
     commands=(Command("pveum realm add", "realm"),),
 )
 async def create_realm(ctx: Context, p: NewRealm) -> None:
-    """Add an authentication server. Connections to LDAP and AD are encrypted by default; see 'mode'."""
+    """Add a realm whose users log in with LDAP, Active Directory or OpenID Connect.
+    Connections to LDAP and AD are encrypted by default; see 'mode'.
+    """
     if p.type in BUILT_IN:
         raise ParameterError(
             {"type": f"the realm '{p.type}' is built in; there can't be a second one of this type"}
@@ -140,7 +154,7 @@ async def _check(p: RealmSettings, entry: RealmEntry, password: str) -> None:
     permission=Privilege("/access/realm", "Realm.Allocate", "Sys.Audit", any_of=True),
 )
 async def read_realm(ctx: Context, p: RealmPath) -> dict[str, object]:
-    """Get auth server configuration."""
+    """Get a realm's type and settings, without its password or client secret."""
     entry = read_realms(ctx.store).get(p.realm)
     file = ctx.store.read(domains_cfg.FILE)
     result: dict[str, object] = {"type": entry.type, **entry.api_options()}
@@ -157,7 +171,7 @@ async def read_realm(ctx: Context, p: RealmPath) -> dict[str, object]:
     commands=(Command("pveum realm modify", "realm"),),
 )
 async def update_realm(ctx: Context, p: ChangedRealm) -> None:
-    """Update authentication server settings."""
+    """Change or remove settings of a realm. Its type can't be changed."""
     entry = read_realms(ctx.store).get(p.realm)
     if entry.type not in SETTINGS:
         raise KvorumError(f"realms of type '{entry.type}' are not supported; '{p.realm}' can only be removed")
@@ -204,7 +218,7 @@ async def update_realm(ctx: Context, p: ChangedRealm) -> None:
     commands=(Command("pveum realm delete", "realm"),),
 )
 async def delete_realm(ctx: Context, p: RealmPath) -> None:
-    """Delete an authentication server. Its users remain, but can no longer log in."""
+    """Delete a realm and its stored secret. Its users remain, but can no longer log in."""
 
     def edit(draft: Draft) -> None:
         draft.realms = draft.realms.remove(p.realm)
@@ -215,14 +229,25 @@ async def delete_realm(ctx: Context, p: RealmPath) -> None:
 
 
 class Sync(RealmPath):
-    dry_run: Boolean = Field(False, alias="dry-run", description="Only show what would change.")
+    dry_run: Boolean = Field(
+        False, alias="dry-run", description="Write the changes to the task's log without making them."
+    )
     enable_new: Boolean | None = Field(
         None,
         alias="enable-new",
         description="Enable the users that the sync creates, so that they can log in.",
     )
-    full: Boolean | None = Field(None, description="Former name of 'remove-vanished entry;properties'.")
-    purge: Boolean | None = Field(None, description="Former name of 'remove-vanished acl'.")
+    full: Boolean | None = Field(
+        None,
+        description=(
+            "An older way to write 'remove-vanished entry;properties'. It is ignored if 'remove-vanished' is "
+            "set."
+        ),
+    )
+    purge: Boolean | None = Field(
+        None,
+        description="An older way to write 'remove-vanished acl'. It is ignored if 'remove-vanished' is set.",
+    )
     remove_vanished: str | None = Field(
         None,
         alias="remove-vanished",
@@ -233,7 +258,13 @@ class Sync(RealmPath):
             "directory does not have (properties). 'none' removes nothing."
         ),
     )
-    scope: Literal["users", "groups", "both"] | None = Field(None, description="What to sync.")
+    scope: Literal["users", "groups", "both"] | None = Field(
+        None,
+        description=(
+            "Whether to sync users, groups or both. It is required unless the realm's "
+            "'sync-defaults-options' set it."
+        ),
+    )
 
     def sync_options(self) -> dict[str, str]:
         """Returns the given options as strings, in the format of 'sync-defaults-options'."""

@@ -17,11 +17,13 @@ _VIEW_PRIVILEGES = ("User.Modify", "Sys.Audit", "Group.Allocate")
 
 
 class GroupPath(Parameters):
-    groupid: GroupName = Field(description="The group.")
+    groupid: GroupName = Field(description="The group's name, made of letters, digits, '.', '-' and '_'.")
 
 
 class GroupSettings(GroupPath):
-    comment: Text | None = Field(None, max_length=2048, description="A note.")
+    comment: Text | None = Field(
+        None, max_length=2048, description="A note about the group, shown in the group list."
+    )
 
 
 class GroupRow(TypedDict):
@@ -51,7 +53,7 @@ async def list_groups(ctx: Context, p: NoParameters) -> list[GroupRow]:
     commands=(Command("pveum group add", "groupid", aliases=("pveum groupadd",)),),
 )
 async def create_group(ctx: Context, p: GroupSettings) -> None:
-    """Create new group."""
+    """Create a group of users, with no members yet."""
 
     def edit(draft: Draft) -> None:
         draft.users = edits.put_group(draft.users, p.groupid, p.comment, new=True)
@@ -65,7 +67,7 @@ async def create_group(ctx: Context, p: GroupSettings) -> None:
     permission=Privilege("/access/groups", "Sys.Audit", "Group.Allocate", any_of=True),
 )
 async def read_group(ctx: Context, p: GroupPath) -> dict[str, object]:
-    """Get group configuration."""
+    """Get a group's members and its comment."""
     group = edits.require_group(read_users(ctx.store), p.groupid)
     result: dict[str, object] = {"members": sorted(group.users)}
     return {**result, "comment": group.comment} if group.comment else result
@@ -79,7 +81,7 @@ async def read_group(ctx: Context, p: GroupPath) -> dict[str, object]:
     commands=(Command("pveum group modify", "groupid", aliases=("pveum groupmod",)),),
 )
 async def update_group(ctx: Context, p: GroupSettings) -> None:
-    """Update group data."""
+    """Change a group's comment. To change its members, set 'groups' on each user."""
 
     def edit(draft: Draft) -> None:
         draft.users = edits.put_group(draft.users, p.groupid, p.comment, new=False)

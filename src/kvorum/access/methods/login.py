@@ -49,17 +49,23 @@ To renew a ticket, a client logs in with the ticket in place of the password.
 
 
 class Login(Parameters):
-    username: str = Field(max_length=64, description="User name, with or without @realm.")
+    username: str = Field(
+        max_length=64, description="The user who logs in, as NAME@REALM, or as NAME if 'realm' is given."
+    )
     password: str = Field(
         max_length=4096,
-        description="The password, or a valid ticket of the same user.",
+        description="The user's password, or a valid ticket of the same user to renew it.",
         json_schema_extra={"ask": "Password: "},
     )
     realm: str | None = Field(
-        None, max_length=32, description="The realm, if 'username' does not include it."
+        None,
+        max_length=32,
+        description="The user's realm. It is appended to 'username' unless that already ends in it.",
     )
     otp: str | None = Field(
-        None, max_length=64, description="A one-time password, in addition to the password."
+        None,
+        max_length=64,
+        description="The current TOTP code, to give the password and the second factor in one request.",
     )
     tfa_challenge: str | None = Field(
         None,
@@ -70,10 +76,22 @@ class Login(Parameters):
             "such as totp:CODE."
         ),
     )
-    new_format: Boolean = Field(True, alias="new-format", description="Has no effect.")
-    path: str | None = Field(None, max_length=64, description="The path on which 'privs' are checked.")
+    new_format: Boolean = Field(
+        True, alias="new-format", description="Kvorum accepts this parameter but ignores it."
+    )
+    path: str | None = Field(
+        None,
+        max_length=64,
+        description=(
+            "The ACL path on which 'privs' are checked, such as /vms/100. It is ignored without 'privs'."
+        ),
+    )
     privs: str | None = Field(
-        None, max_length=64, description="The privileges that the user must have on 'path'."
+        None,
+        max_length=64,
+        description=(
+            "Refuse the login unless the user has all these privileges on 'path', separated by commas."
+        ),
     )
 
 
@@ -96,19 +114,26 @@ class Ticket(TypedDict):
 
 
 class ConsoleTicket(Parameters):
-    authid: str = Field(max_length=64, description="The user or token.")
-    vncticket: str = Field(max_length=4096, description="The ticket of the console.")
-    path: str = Field(max_length=64, description="The path on which 'privs' are checked.")
-    privs: str = Field(max_length=64, description="The privileges that the user must have on 'path'.")
-    port: int | None = Field(None, description="Has no effect.")
+    authid: str = Field(max_length=64, description="The user or API token for which the ticket was issued.")
+    vncticket: str = Field(
+        max_length=4096, description="The ticket that was returned when the console was requested."
+    )
+    path: str = Field(
+        max_length=64, description="The ACL path of the console's node or guest, such as /vms/100."
+    )
+    privs: str = Field(
+        max_length=64,
+        description="The privileges that 'authid' must all have on 'path', separated by commas.",
+    )
+    port: int | None = Field(None, description="Kvorum accepts this parameter but ignores it.")
 
 
 class NewPassword(Parameters):
-    userid: UserId = Field(max_length=64, description="The user.")
+    userid: UserId = Field(max_length=64, description="The user whose password changes, as NAME@REALM.")
     password: str = Field(
         min_length=8,
         max_length=64,
-        description="The new password.",
+        description="The password with which the user logs in from now on.",
         json_schema_extra={"ask": "Enter new password: ", "ask_again": "Retype new password: "},
     )
     confirmation_password: str | None = Field(
@@ -121,13 +146,20 @@ class NewPassword(Parameters):
 
 
 class OneUser(Parameters):
-    userid: UserId = Field(max_length=64, description="The user.")
+    userid: UserId = Field(max_length=64, description="The user to log out, as NAME@REALM.")
 
 
 class PermissionsOf(Parameters):
-    path: str | None = Field(None, max_length=512, description="Only show the permissions on this path.")
+    path: str | None = Field(
+        None, max_length=512, description="Show only the privileges on this ACL path, such as /vms/100."
+    )
     userid: str | None = Field(
-        None, max_length=130, description="The user or token whose permissions are shown."
+        None,
+        max_length=130,
+        description=(
+            "The user or API token to look up, by default the caller. For other users, you need Sys.Audit on "
+            "/access."
+        ),
     )
     tokenid: str | None = Field(
         None,
@@ -138,7 +170,7 @@ class PermissionsOf(Parameters):
 
 @method("GET", "/access/ticket", permission=Anyone())
 async def login_form(ctx: Context, p: NoParameters) -> None:
-    """Does nothing. It exists for clients that request this path before they log in."""
+    """Get an empty answer. This method exists for clients that request the path before they log in."""
 
 
 @method(
@@ -150,7 +182,9 @@ async def login_form(ctx: Context, p: NoParameters) -> None:
     commands=(Command("pveum ticket", "username"),),
 )
 async def login(ctx: Context, p: Login) -> Ticket:
-    """Create or verify authentication ticket."""
+    """Log in with a password, or renew a ticket, and get a ticket and a CSRF token.
+    If 'NeedTFA' is set in the answer, repeat the call with 'tfa-challenge' and the second factor.
+    """
     user = p.username
     if p.realm and not user.endswith(f"@{p.realm}"):
         user = f"{user}@{p.realm}"
@@ -260,7 +294,7 @@ def _require_all(ctx: Context, identity: Identity, path: str, privileges: str) -
 
 @method("POST", "/access/vncticket", permission=Anyone(), protected=True)
 async def verify_console_ticket(ctx: Context, p: ConsoleTicket) -> None:
-    """Verify VNC authentication ticket."""
+    """Check that a console's ticket is valid and that its owner has the given privileges."""
     authentication = ctx.service(Authentication)
     user, _, token = p.authid.partition("!")
     async with ctx.service(Throttle).attempt(ctx.identity.address, p.authid):
@@ -283,7 +317,9 @@ _MAY_SET_PASSWORD = AnyOf(
     commands=(Command("pveum passwd", "userid"),),
 )
 async def change_password(ctx: Context, p: NewPassword) -> None:
-    """Change user password. The user is logged out everywhere."""
+    """Set a user's password, and log the user out everywhere.
+    In the realm pam, this changes the Linux password only on the node that handles the request.
+    """
     require_root_for_root(ctx, p.userid)
     await confirm_password(ctx, p.confirmation_password, "confirmation-password")
     user, _, realm = p.userid.rpartition("@")
@@ -331,7 +367,9 @@ async def confirm_password(ctx: Context, password: str | None, parameter: str = 
     ),
 )
 async def permissions(ctx: Context, p: PermissionsOf) -> dict[str, dict[str, int]]:
-    """Retrieve effective permissions of given user/token."""
+    """Get the privileges that a user or API token has in effect, path by path.
+    A privilege has the value 1 if it propagates to the paths below, and 0 if not.
+    """
     name = p.userid or ctx.identity.name
     if p.tokenid and "!" not in name:
         name = f"{name}!{p.tokenid}"

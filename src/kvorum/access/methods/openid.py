@@ -34,11 +34,13 @@ class Subdirectory(TypedDict):
 
 
 class LoginPlace(Parameters):
-    realm: RealmName = Field(max_length=32, description="The realm.")
+    realm: RealmName = Field(
+        max_length=32, description="The realm to log in to. It must be of the type openid."
+    )
     redirect_url: str = Field(
         alias="redirect-url",
         max_length=255,
-        description="The address of the page that the browser returns to.",
+        description="The http or https URL to which the provider sends the browser after the login.",
     )
 
 
@@ -54,13 +56,13 @@ class ProvidersAnswer(Parameters):
 
 @method("GET", "/access/openid", permission=LoggedIn())
 async def index(ctx: Context, p: NoParameters) -> list[Subdirectory]:
-    """Directory index."""
+    """List the subpaths for logins with OpenID Connect."""
     return [Subdirectory(subdir="auth-url"), Subdirectory(subdir="login")]
 
 
 @method("POST", "/access/openid/auth-url", permission=Anyone(), protected=True)
 async def auth_url(ctx: Context, p: LoginPlace) -> str:
-    """Get the URL of the provider's login page."""
+    """Start a login with OpenID Connect, and get the URL of the provider's login page."""
     url = urlsplit(p.redirect_url)
     if url.scheme not in ("http", "https") or not url.hostname:
         raise ParameterError({"redirect-url": "must be the address of the web page, such as https://…"})

@@ -22,16 +22,22 @@ _ALLOCATE = Privilege("/pool/{poolid}", "Pool.Allocate")
 
 
 class PoolPath(Parameters):
-    poolid: PoolName = Field(description="The pool.")
+    poolid: PoolName = Field(
+        description="The pool's name. Pools nest up to three levels deep, as in sales/web/test."
+    )
 
 
 class NewPool(PoolPath):
-    comment: Text | None = Field(None, max_length=2048, description="A note.")
+    comment: Text | None = Field(None, max_length=2048, description="A note about what the pool is for.")
 
 
 class ChangedPool(NewPool):
-    vms: str | None = Field(None, description="Guests, separated by commas.")
-    storage: str | None = Field(None, description="Storages, separated by commas.")
+    vms: str | None = Field(
+        None, description="The VMIDs of the guests to add or remove, separated by commas."
+    )
+    storage: str | None = Field(
+        None, description="The names of the storages to add or remove, separated by commas."
+    )
     delete: Boolean = Field(False, description="Remove the guests and storages instead of adding them.")
     allow_move: Boolean = Field(
         False,
@@ -48,7 +54,7 @@ class ChangedPool(NewPool):
     commands=(Command("pveum pool add", "poolid"),),
 )
 async def create_pool(ctx: Context, p: NewPool) -> None:
-    """Create new pool."""
+    """Create an empty pool for guests and storages. The parent of a nested pool must exist."""
 
     def edit(draft: Draft) -> None:
         draft.users = edits.put_pool(draft.users, p.poolid, p.comment, new=True)
@@ -64,13 +70,13 @@ async def create_pool(ctx: Context, p: NewPool) -> None:
     commands=(Command("pveum pool modify", "poolid"),),
 )
 async def update_pool(ctx: Context, p: ChangedPool) -> None:
-    """Update pool."""
+    """Add guests and storages to a pool, remove them from it, or change its comment."""
     await _update(ctx, p)
 
 
 @method("PUT", "/pools/{poolid}", permission=_ALLOCATE, protected=True)
 async def update_pool_in_path(ctx: Context, p: ChangedPool) -> None:
-    """Update pool data. This older form does not support nested pools."""
+    """Change the members or the comment of a top-level pool. For a nested pool, use PUT /pools."""
     await _update(ctx, p)
 
 
@@ -82,13 +88,13 @@ async def update_pool_in_path(ctx: Context, p: ChangedPool) -> None:
     commands=(Command("pveum pool delete", "poolid"),),
 )
 async def delete_pool(ctx: Context, p: PoolPath) -> None:
-    """Delete pool; it must be empty."""
+    """Delete a pool and the permissions on it. It must contain no guests, storages or pools."""
     await _delete(ctx, p)
 
 
 @method("DELETE", "/pools/{poolid}", permission=_ALLOCATE, protected=True)
 async def delete_pool_in_path(ctx: Context, p: PoolPath) -> None:
-    """Delete pool. This older form does not support nested pools."""
+    """Delete an empty top-level pool and the permissions on it. For a nested pool, use DELETE /pools."""
     await _delete(ctx, p)
 
 

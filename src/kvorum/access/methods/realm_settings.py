@@ -41,7 +41,9 @@ _ATTRIBUTE = "^[A-Za-z][A-Za-z0-9-]*$"
 
 
 class RealmPath(Parameters):
-    realm: RealmName = Field(max_length=32, description="The realm.")
+    realm: RealmName = Field(
+        max_length=32, description="The realm's name, which follows the '@' in the IDs of its users."
+    )
 
 
 class RealmSettings(RealmPath):
@@ -51,49 +53,90 @@ class RealmSettings(RealmPath):
         pattern=r"""^[^\x00-\x1F\x7F <>#"]*$""",
         description="The authentication context classes (ACR values) to request from the provider.",
     )
-    autocreate: Boolean | None = Field(None, description="Create unknown users at their first login.")
+    autocreate: Boolean | None = Field(
+        None,
+        description="Create a user at the first OpenID Connect login, instead of refusing unknown users.",
+    )
     base_dn: Text | None = Field(
-        None, max_length=256, description="The base DN under which users are searched."
+        None,
+        max_length=256,
+        description=(
+            "The directory entry below which Kvorum searches for users, such as ou=people,dc=example,dc=com."
+        ),
     )
     bind_dn: Text | None = Field(
         None, max_length=256, description="The account (DN) that searches the directory. Default: anonymous."
     )
     capath: Text | None = Field(
-        None, description="Trusted CA certificates for the server: a file or a directory."
+        None,
+        description=(
+            "The file or directory with the CA certificates against which the LDAP or AD server is checked. "
+            "Default: /etc/ssl/certs."
+        ),
     )
     case_sensitive: Boolean | None = Field(
-        None, alias="case-sensitive", description="Whether user names are case-sensitive."
+        None,
+        alias="case-sensitive",
+        description="Whether user names that differ only in case are different users. Default: 1.",
     )
-    cert: Text | None = Field(None, description="The path of the TLS client certificate.")
-    certkey: Text | None = Field(None, description="The path of the TLS client certificate's private key.")
+    cert: Text | None = Field(
+        None, description="The path of the certificate that the node presents to the LDAP or AD server."
+    )
+    certkey: Text | None = Field(None, description="The path of the private key that belongs to 'cert'.")
     check_connection: Boolean = Field(
         False,
         alias="check-connection",
-        description="Test the login to the server before the settings are saved.",
+        description=(
+            "Save the settings only if a test succeeds: a login to the LDAP or AD server, or the download of "
+            "the OpenID Connect provider's discovery document."
+        ),
     )
     client_id: Text | None = Field(
-        None, alias="client-id", max_length=256, description="The client id at the provider."
+        None,
+        alias="client-id",
+        max_length=256,
+        description="The ID under which the cluster is registered at the OpenID Connect provider.",
     )
     client_key: Text | None = Field(
         None,
         alias="client-key",
         max_length=256,
-        description="The client secret. Only root can read it afterwards.",
+        description=(
+            "The secret that belongs to 'client-id'. It is stored for root only, and the API never returns "
+            "it."
+        ),
     )
     comment: Text | None = Field(None, max_length=4096, description="The realm's label in the login dialog.")
     default: Boolean | None = Field(None, description="Select this realm by default in the login dialog.")
     domain: str | None = Field(
-        None, max_length=256, pattern=r"^\S+$", description="The domain in Active Directory."
+        None,
+        max_length=256,
+        pattern=r"^\S+$",
+        description="The Active Directory domain, such as example.com. Passwords are checked as NAME@DOMAIN.",
     )
-    filter: Text | None = Field(None, max_length=2048, description="LDAP filter for the users to sync.")
-    group_classes: Text | None = Field(None, description="Object classes of groups.")
+    filter: Text | None = Field(
+        None,
+        max_length=2048,
+        description="An LDAP filter that a user's entry must match to be synced. Logins don't use it.",
+    )
+    group_classes: Text | None = Field(
+        None,
+        description=(
+            "The object classes of the groups to sync, separated by commas. Default: groupOfNames, "
+            "group, univentionGroup, ipausergroup."
+        ),
+    )
     group_dn: Text | None = Field(
         None,
         max_length=256,
         description="The base DN under which groups are searched. Default: the same as for users.",
     )
     group_filter: Text | None = Field(
-        None, max_length=2048, description="LDAP filter for the groups to sync."
+        None,
+        max_length=2048,
+        description=(
+            "An LDAP filter that a group's entry must match to be synced, in addition to 'group_classes'."
+        ),
     )
     group_name_attr: str | None = Field(
         None,
@@ -111,7 +154,10 @@ class RealmSettings(RealmPath):
         alias="groups-claim",
         max_length=256,
         pattern=r"^[A-Za-z0-9._-]+$",
-        description="The OpenID claim that contains the user's groups.",
+        description=(
+            "The OpenID claim that lists the user's groups. At login, the user joins the group NAME-REALM "
+            "for each."
+        ),
     )
     groups_overwrite: Boolean | None = Field(
         None,
@@ -126,12 +172,22 @@ class RealmSettings(RealmPath):
         description="The provider's issuer URL, without /.well-known/….",
     )
     mode: Literal["ldap", "ldaps", "ldap+starttls"] | None = Field(
-        None, description="The encryption. Default for new realms: ldaps. 'ldap' sends passwords unencrypted."
+        None,
+        description=(
+            "How the connection to the LDAP or AD server is encrypted. A new realm uses ldaps by default. "
+            "With 'ldap', passwords are sent unencrypted."
+        ),
     )
     password: Text | None = Field(
-        None, description="The password of 'bind_dn'. Only root can read it afterwards."
+        None,
+        description="The password of 'bind_dn'. It is stored for root only, and the API never returns it.",
     )
-    port: int | None = Field(None, ge=1, le=65535, description="The server's port.")
+    port: int | None = Field(
+        None,
+        ge=1,
+        le=65535,
+        description="The TCP port of both LDAP or AD servers. Default: 636 with ldaps, otherwise 389.",
+    )
     prompt: str | None = Field(
         None,
         pattern=r"^\S+$",
@@ -142,8 +198,17 @@ class RealmSettings(RealmPath):
         alias="query-userinfo",
         description="Also get claims from the provider's userinfo endpoint at login.",
     )
-    scopes: Text | None = Field(None, description="The requested scopes. Default: email profile.")
-    secure: Boolean | None = Field(None, description="Former name of 'mode ldaps'.")
+    scopes: Text | None = Field(
+        None,
+        description=(
+            "The scopes to request from the provider besides openid, separated by spaces. Default: email "
+            "profile."
+        ),
+    )
+    secure: Boolean | None = Field(
+        None,
+        description="An older way to choose the mode ldaps (1) or ldap (0). It is ignored if 'mode' is set.",
+    )
     server1: str | None = Field(
         None,
         max_length=256,
@@ -157,27 +222,49 @@ class RealmSettings(RealmPath):
         description="The server to use if the first one does not answer.",
     )
     sslversion: Literal["tlsv1", "tlsv1_1", "tlsv1_2", "tlsv1_3"] | None = Field(
-        None, description="The oldest TLS version that is accepted."
+        None, description="The oldest TLS version that Kvorum accepts from the LDAP or AD server."
     )
     sync_defaults_options: Text | None = Field(
         None,
         alias="sync-defaults-options",
-        description="Default options for syncs, such as scope=both,enable-new=1,remove-vanished=acl;entry.",
+        description=(
+            "The options that a sync uses unless its request sets them, such as "
+            "scope=both,enable-new=1,remove-vanished=acl;entry."
+        ),
     )
     sync_attributes: Text | None = Field(
-        None, description="Maps user properties to LDAP attributes, such as email=mail,firstname=givenName."
+        None,
+        description=(
+            "The LDAP attribute from which a sync fills each user property, such as "
+            "email=mail,firstname=givenName."
+        ),
     )
     tfa: Text | None = Field(
-        None, max_length=128, description="Not supported. Second factors are set per user."
+        None,
+        max_length=128,
+        description="Kvorum refuses this parameter, because second factors are set per user.",
     )
     user_attr: str | None = Field(
         None,
         max_length=256,
         pattern=r"^\S{2,}$",
-        description="The LDAP attribute that contains the user name.",
+        description=(
+            "The LDAP attribute that contains the user name, such as uid. Default for AD: sAMAccountName."
+        ),
     )
-    user_classes: Text | None = Field(None, description="Object classes of users.")
-    verify: Boolean | None = Field(None, description="Whether the server's certificate is checked.")
+    user_classes: Text | None = Field(
+        None,
+        description=(
+            "The object classes of the users to sync, separated by commas. Default: inetorgperson, "
+            "posixaccount, person, user."
+        ),
+    )
+    verify: Boolean | None = Field(
+        None,
+        description=(
+            "Whether the LDAP or AD server's certificate is checked. A new realm checks it by default."
+        ),
+    )
 
     @property
     def secret(self) -> str | None:

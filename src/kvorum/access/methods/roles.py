@@ -30,12 +30,13 @@ _MODIFY = Privilege("/access", "Sys.Modify")
 
 
 class RolePath(Parameters):
-    roleid: RoleName = Field(description="The role.")
+    roleid: RoleName = Field(description="The role's name, made of letters, digits, '.', '-' and '_'.")
 
 
 class NewRole(RolePath):
     privs: Annotated[str, SchemaPattern(f"(?:{list_of('|'.join(sorted(PRIVILEGES)))})?")] | None = Field(
-        None, description="Privileges, separated by commas."
+        None,
+        description="The privileges that the role grants, separated by commas, such as VM.Audit,VM.Console.",
     )
 
 
@@ -55,7 +56,7 @@ class RoleRow(TypedDict):
 
 @method("GET", "/access/roles", permission=LoggedIn(), commands=(Command("pveum role list"),))
 async def list_roles(ctx: Context, p: NoParameters) -> list[RoleRow]:
-    """Role index."""
+    """List the built-in roles and your own, each with its privileges."""
     roles = all_roles(read_users(ctx.store))
     return [
         RoleRow(roleid=name, privs=",".join(sorted(privileges)), special=name in BUILT_IN)
@@ -71,7 +72,7 @@ async def list_roles(ctx: Context, p: NoParameters) -> list[RoleRow]:
     commands=(Command("pveum role add", "roleid", aliases=("pveum roleadd",)),),
 )
 async def create_role(ctx: Context, p: NewRole) -> None:
-    """Create new role."""
+    """Create a role, which is a named set of privileges that can be granted on a path."""
 
     def edit(draft: Draft) -> None:
         draft.users = edits.put_role(draft.users, p.roleid, names.unique_values(p.privs), new=True)
@@ -81,7 +82,7 @@ async def create_role(ctx: Context, p: NewRole) -> None:
 
 @method("GET", "/access/roles/{roleid}", permission=LoggedIn())
 async def read_role(ctx: Context, p: RolePath) -> dict[str, bool]:
-    """Get role configuration."""
+    """Get the privileges that a role grants."""
     privileges = all_roles(read_users(ctx.store)).get(p.roleid)
     if privileges is None:
         raise KvorumError(f"role '{p.roleid}' does not exist")
@@ -96,7 +97,9 @@ async def read_role(ctx: Context, p: RolePath) -> dict[str, bool]:
     commands=(Command("pveum role modify", "roleid", aliases=("pveum rolemod",)),),
 )
 async def update_role(ctx: Context, p: ChangedRole) -> None:
-    """Update an existing role."""
+    """Replace a role's privileges, or add to them with 'append'.
+    Without 'privs', the role loses all its privileges. Built-in roles can't be changed.
+    """
     if p.append and p.privs is None:
         raise ParameterError({"append": "needs 'privs'"})
 
@@ -116,7 +119,7 @@ async def update_role(ctx: Context, p: ChangedRole) -> None:
     commands=(Command("pveum role delete", "roleid", aliases=("pveum roledel",)),),
 )
 async def delete_role(ctx: Context, p: RolePath) -> None:
-    """Delete role, and remove it from all users and groups."""
+    """Delete a role and all ACL entries that grant it. Built-in roles can't be deleted."""
 
     def edit(draft: Draft) -> None:
         draft.users = edits.remove_role(draft.users, p.roleid)

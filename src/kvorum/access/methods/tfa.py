@@ -39,16 +39,24 @@ _RECOVERY, _WEBAUTHN = "recovery", "webauthn"
 
 
 class FactorPath(UserPath):
-    id: str = Field(max_length=128, description="The factor's id.")
+    id: str = Field(
+        max_length=128,
+        description="The second factor's ID, as shown in the list of the user's second factors.",
+    )
 
 
 class TypesOf(UserPath):
-    multiple: Boolean = Field(False, description="List all types of factors that the user has.")
+    multiple: Boolean = Field(
+        False, description="Return all types of second factors that the user has, as the list 'types'."
+    )
 
 
 class NewFactor(UserPath):
     type: Literal["totp", "u2f", "webauthn", "recovery", "yubico"] = Field(
-        description="The type of the factor. u2f and yubico are not supported."
+        description=(
+            "What to add: a TOTP generator (totp), a security key (webauthn) or recovery keys (recovery). "
+            "u2f and yubico are refused."
+        )
     )
     description: Text | None = Field(
         None,
@@ -150,14 +158,14 @@ async def list_all(ctx: Context, p: NoParameters) -> list[dict[str, object]]:
     commands=(Command("pveum user tfa list", "userid"),),
 )
 async def list_factors(ctx: Context, p: UserPath) -> list[Factor]:
-    """List TFA configurations of a user."""
+    """List a user's second factors, without their secrets."""
     require_user(read_users(ctx.store), p.userid)
     return _factor_rows(read_factors(ctx.store).of(p.userid))
 
 
 @method("GET", "/access/tfa/{userid}/{id}", permission=_MAY_VIEW, protected=True)
 async def read_factor(ctx: Context, p: FactorPath) -> Factor:
-    """Fetch a requested TFA entry if present."""
+    """Get a second factor's type, description and creation time, and whether it is enabled."""
     for row in _factor_rows(read_factors(ctx.store).of(p.userid)):
         if row["id"] == p.id:
             return row
@@ -166,7 +174,9 @@ async def read_factor(ctx: Context, p: FactorPath) -> Factor:
 
 @method("GET", "/access/users/{userid}/tfa", permission=_MAY_VIEW, protected=True)
 async def types_of(ctx: Context, p: TypesOf) -> dict[str, object]:
-    """Get user TFA types (Personal and Realm)."""
+    """Find out which types of second factors a user has.
+    Without 'multiple', the answer only tells of TOTP: 'user' is 'oath' if the user has a generator.
+    """
     require_user(read_users(ctx.store), p.userid)
     types = sorted({row["type"] for row in _factor_rows(read_factors(ctx.store).of(p.userid))})
     if p.multiple:
@@ -176,7 +186,7 @@ async def types_of(ctx: Context, p: TypesOf) -> dict[str, object]:
 
 @method("POST", "/access/tfa/{userid}", permission=_MAY_CHANGE, protected=True, allow_token=False)
 async def add_factor(ctx: Context, p: NewFactor) -> dict[str, object]:
-    """Add a TFA entry to the user: a TOTP generator, a security key, or recovery keys.
+    """Add a second factor for a user: a TOTP generator, a security key, or recovery keys.
 
     A generator must be confirmed with its current code. A security key takes two calls: the first returns a
     challenge, and the second sends the key's answer.
@@ -278,7 +288,9 @@ def _new_totp_factor(p: NewFactor, now: float) -> TotpFactor:
 
 @method("PUT", "/access/tfa/{userid}/{id}", permission=_MAY_CHANGE, protected=True, allow_token=False)
 async def update_factor(ctx: Context, p: ChangedFactor) -> None:
-    """Update a TFA entry of a user."""
+    """Enable or disable a second factor, or change its description.
+    The user is logged out everywhere. Recovery keys can't be changed.
+    """
     require_root_for_root(ctx, p.userid)
     await confirm_password(ctx, p.password)
     changes: dict[str, object] = {
@@ -311,7 +323,7 @@ async def update_factor(ctx: Context, p: ChangedFactor) -> None:
     allow_token=False,
 )
 async def remove_factor(ctx: Context, p: RemovedFactor) -> None:
-    """Delete a TFA entry by ID."""
+    """Delete one of a user's second factors, and log the user out everywhere."""
     require_root_for_root(ctx, p.userid)
     await confirm_password(ctx, p.password)
 
@@ -341,7 +353,9 @@ async def remove_factor(ctx: Context, p: RemovedFactor) -> None:
     commands=(Command("pveum user tfa unlock", "userid"),),
 )
 async def unlock(ctx: Context, p: UserPath) -> bool:
-    """Unlock a user's TFA authentication."""
+    """Accept a user's TOTP codes again after too many wrong ones have locked them.
+    The result tells whether they were locked.
+    """
     require_root_for_root(ctx, p.userid)
 
     def edit(draft: Draft) -> bool:

@@ -21,21 +21,26 @@ _PERMISSION = AnyOf((OwnUser(), UserPrivilege("User.Modify")))
 
 
 class TokenPath(UserPath):
-    tokenid: TokenName = Field(description="The token's name, without the user id.")
+    tokenid: TokenName = Field(
+        description="The token's name, which is the part after the '!' in NAME@REALM!TOKEN."
+    )
 
 
 class NewToken(TokenPath):
-    comment: Text | None = Field(None, max_length=2048, description="A note.")
+    comment: Text | None = Field(
+        None, max_length=2048, description="A note about the token, such as which program uses it."
+    )
     expire: int | None = Field(
         None,
         ge=0,
         le=names.MAX_NUMBER,
-        description="The Unix time at which the token expires. 0: when its user expires.",
+        description="The Unix time from which the token is refused. With 0, it lasts as long as its user.",
     )
     privsep: Boolean | None = Field(
         None,
         description=(
-            "Privilege separation: limit the token to the permissions that both it and its user have."
+            "Limit the token to the permissions that both it and its user were granted (the default for a "
+            "new token). With 0, it has all permissions of its user."
         ),
     )
 
@@ -47,7 +52,11 @@ class NewToken(TokenPath):
 
 class ChangedToken(NewToken):
     delete: str | None = Field(
-        None, max_length=4096, description="Settings to remove: comment, expire, privsep."
+        None,
+        max_length=4096,
+        description=(
+            "The settings to reset to their defaults, separated by commas: comment, expire or privsep."
+        ),
     )
 
 
@@ -58,14 +67,14 @@ class ChangedToken(NewToken):
     commands=(Command("pveum user token list", "userid"),),
 )
 async def list_tokens(ctx: Context, p: UserPath) -> list[TokenRow]:
-    """Get user API tokens."""
+    """List a user's API tokens, without their secrets."""
     user = edits.require_user(read_users(ctx.store), p.userid)
     return [token_row(name, token) for name, token in sorted(user.tokens.items())]
 
 
 @method("GET", "/access/users/{userid}/token/{tokenid}", permission=_PERMISSION)
 async def read_token(ctx: Context, p: TokenPath) -> dict[str, object]:
-    """Get specific API token information."""
+    """Get an API token's comment, expiry time and privilege separation, but not its secret."""
     return _info(edits.require_token(read_users(ctx.store), p.userid, p.tokenid))
 
 
@@ -77,7 +86,7 @@ async def read_token(ctx: Context, p: TokenPath) -> dict[str, object]:
     commands=(Command("pveum user token add", "userid", "tokenid"),),
 )
 async def create_token(ctx: Context, p: NewToken) -> dict[str, object]:
-    """Generate a new API token for a specific user. The value is shown once and kept only as a hash."""
+    """Create an API token for a user. Its secret is shown only this once, since Kvorum keeps just a hash."""
     require_root_for_root(ctx, p.userid)
     _refuse_own_token(ctx, p.userid)
     name, secret = f"{p.userid}!{p.tokenid}", str(uuid.uuid4())
@@ -102,7 +111,7 @@ async def create_token(ctx: Context, p: NewToken) -> dict[str, object]:
     commands=(Command("pveum user token modify", "userid", "tokenid"),),
 )
 async def update_token(ctx: Context, p: ChangedToken) -> dict[str, object]:
-    """Update API token for a specific user."""
+    """Change an API token's comment, expiry time or privilege separation. Its secret stays the same."""
     require_root_for_root(ctx, p.userid)
     _refuse_own_token(ctx, p.userid)
     deleted, attributes = names.unique_values(p.delete), p.attributes()
@@ -130,7 +139,7 @@ async def update_token(ctx: Context, p: ChangedToken) -> dict[str, object]:
     commands=(Command("pveum user token remove", "userid", "tokenid", aliases=("pveum user token delete",)),),
 )
 async def delete_token(ctx: Context, p: TokenPath) -> None:
-    """Remove API token for a specific user."""
+    """Delete an API token and the permissions that were granted to it."""
     require_root_for_root(ctx, p.userid)
 
     def edit(draft: Draft) -> None:

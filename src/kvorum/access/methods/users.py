@@ -45,32 +45,42 @@ Text = Annotated[str, AfterValidator(check_no_control_chars)]
 
 
 class UserPath(Parameters):
-    userid: UserId = Field(max_length=64, description="The user, name@realm.")
+    userid: UserId = Field(
+        max_length=64, description="The user's ID in the form NAME@REALM, such as max@pve."
+    )
 
 
 class UserFilter(Parameters):
     enabled: Boolean | None = Field(None, description="Only list enabled users (1) or disabled ones (0).")
-    full: Boolean = Field(False, description="Include groups and tokens.")
+    full: Boolean = Field(False, description="Add each user's groups and API tokens to the list.")
 
 
 class UserSettings(UserPath):
-    comment: Text | None = Field(None, max_length=2048, description="A note.")
-    email: Email | None = Field(None, max_length=254, description="E-mail address.")
-    enable: Boolean | None = Field(None, description="Whether the user may log in.")
+    comment: Text | None = Field(
+        None, max_length=2048, description="A note about the user, shown in the user list."
+    )
+    email: Email | None = Field(
+        None, max_length=254, description="The address at which the user gets notifications by mail."
+    )
+    enable: Boolean | None = Field(
+        None, description="Whether the user may log in and use API tokens. A new user is enabled by default."
+    )
     expire: int | None = Field(
         None,
         ge=0,
         le=names.MAX_NUMBER,
-        description="The Unix time at which the account expires. 0: never.",
+        description="The Unix time from which the user and its API tokens are refused. 0 means never.",
     )
-    firstname: Text | None = Field(None, max_length=1024, description="First name.")
-    groups: str | None = Field(None, description="Groups, separated by commas.")
+    firstname: Text | None = Field(None, max_length=1024, description="The user's given name.")
+    groups: str | None = Field(
+        None, description="The existing groups that the user belongs to, separated by commas."
+    )
     keys: str | None = Field(
         None,
         pattern="^[0-9a-zA-Z!=]{0,4096}$",
-        description="Is stored, but has no effect: Yubico OTP is not supported.",
+        description="Kvorum stores this value but ignores it, because Yubico OTP is not supported.",
     )
-    lastname: Text | None = Field(None, max_length=1024, description="Last name.")
+    lastname: Text | None = Field(None, max_length=1024, description="The user's family name.")
 
     def attributes(self) -> dict[str, object]:
         """Returns the user attributes that the request sets, by name."""
@@ -83,7 +93,7 @@ class NewUser(UserSettings):
         None,
         min_length=8,
         max_length=64,
-        description="The initial password. Only for users of the realm pve.",
+        description="The user's first password. It is refused unless the user is in the realm pve.",
     )
 
 
@@ -188,7 +198,7 @@ def _attributes(user: User) -> dict[str, object]:
     commands=(Command("pveum user add", "userid", aliases=("pveum useradd",)),),
 )
 async def create_user(ctx: Context, p: NewUser) -> None:
-    """Create new user."""
+    """Create a user in an existing realm. For the realm pam, this creates no Linux account."""
     name, _, realm = p.userid.rpartition("@")
     if realm not in read_realms(ctx.store).realms:
         raise ParameterError({"userid": f"realm '{realm}' does not exist"})
@@ -209,7 +219,7 @@ async def create_user(ctx: Context, p: NewUser) -> None:
 
 @method("GET", "/access/users/{userid}", permission=UserPrivilege("User.Modify", "Sys.Audit"))
 async def read_user(ctx: Context, p: UserPath) -> dict[str, object]:
-    """Get user configuration."""
+    """Get a user's settings, groups and API tokens."""
     config = read_users(ctx.store)
     user = edits.require_user(config, p.userid)
     tokens = {
@@ -228,7 +238,7 @@ async def read_user(ctx: Context, p: UserPath) -> dict[str, object]:
     commands=(Command("pveum user modify", "userid", aliases=("pveum usermod",)),),
 )
 async def update_user(ctx: Context, p: ChangedUser) -> None:
-    """Update user configuration. You can remove the user only from groups that you manage."""
+    """Change a user's settings or groups. You can remove the user only from groups that you manage."""
     require_root_for_root(ctx, p.userid)
     if p.append and p.groups is None:
         raise ParameterError({"append": "needs 'groups'"})
@@ -253,7 +263,7 @@ async def update_user(ctx: Context, p: ChangedUser) -> None:
     commands=(Command("pveum user delete", "userid", aliases=("pveum userdel",)),),
 )
 async def delete_user(ctx: Context, p: UserPath) -> None:
-    """Delete user, with its password, tokens, second factors and rights."""
+    """Delete a user with its password, API tokens, second factors and permissions."""
 
     await change(ctx.store, lambda draft: forget_user(draft, p.userid), who=ctx.identity.name)
     # Old tickets must not work for a new user who gets the same name.

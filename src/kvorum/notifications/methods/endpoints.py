@@ -64,15 +64,17 @@ Encoded = Annotated[Line, AfterValidator(lambda text: (webhook.decoded(text) and
 Port = Annotated[int, Field(ge=1, le=65535)]
 Mode = Literal["insecure", "starttls", "tls"]
 Verb = Literal["post", "put", "get"]
-_SERVER, _MODE = "The mail server.", "How the connection is encrypted."
+_SERVER = "The name or address of the mail server, such as mail.example.com."
 
 
 class Mail(Common):
     """The parameters that sendmail and SMTP targets have in common."""
 
-    author: Line | None = Field(None, description="The name of the sender.")
+    author: Line | None = Field(
+        None, description="The name that mails show as their sender, next to the address."
+    )
     mailto: Annotated[Lines, each(_address)] | None = Field(
-        None, description="The recipients' e-mail addresses."
+        None, description="The e-mail addresses to which notifications are sent."
     )
     mailto_user: Lines | None = Field(
         None,
@@ -82,7 +84,14 @@ class Mail(Common):
 
 
 class Sendmail(Mail):
-    from_address: Address | None = Field(None, alias="from-address", description="The address of the sender.")
+    from_address: Address | None = Field(
+        None,
+        alias="from-address",
+        description=(
+            "The address that mails come from. Default: the cluster's option 'email_from', or else root at "
+            "the node's host name."
+        ),
+    )
 
 
 class SendmailChange(Changed, Sendmail):
@@ -90,9 +99,20 @@ class SendmailChange(Changed, Sendmail):
 
 
 class SmtpSettings(Mail):
-    mode: Mode | None = Field(None, description=_MODE)
-    username: Line | None = Field(None, description="The user name for the login to the mail server.")
-    password: Line | None = Field(None, description="The password for the login to the mail server.")
+    mode: Mode | None = Field(
+        None,
+        description=(
+            "How the connection is encrypted: from the start (tls, the default), after STARTTLS (starttls), "
+            "or not at all (insecure)."
+        ),
+    )
+    username: Line | None = Field(
+        None,
+        description="The user name for the login to the mail server. Without it, Kvorum does not log in.",
+    )
+    password: Line | None = Field(
+        None, description="The password that belongs to 'username'. The API never returns it."
+    )
     port: Port | None = Field(
         None, description="The mail server's port. Default: 465 (tls), 587 (starttls) or 25 (insecure)."
     )
@@ -100,41 +120,62 @@ class SmtpSettings(Mail):
 
 class Smtp(SmtpSettings):
     server: Server = Field(description=_SERVER)
-    from_address: Address = Field(alias="from-address", description="The address of the sender.")
+    from_address: Address = Field(alias="from-address", description="The address that mails come from.")
 
 
 class SmtpChange(Changed, SmtpSettings):
     server: Server | None = Field(None, description=_SERVER)
-    from_address: Address | None = Field(None, alias="from-address", description="The address of the sender.")
+    from_address: Address | None = Field(
+        None, alias="from-address", description="The address that mails come from."
+    )
 
 
 class Gotify(Common):
-    server: Url = Field(description="The URL of the Gotify server.")
-    token: Line = Field(description="The Gotify application token.")
+    server: Url = Field(description="The Gotify server's URL, to which Kvorum appends /message.")
+    token: Line = Field(
+        description="The token of the Gotify application to post as. The API never returns it."
+    )
 
 
 class GotifyChange(Changed, Common):
-    server: Url | None = Field(None, description="The URL of the Gotify server.")
-    token: Line | None = Field(None, description="The Gotify application token.")
+    server: Url | None = Field(None, description="The Gotify server's URL, to which Kvorum appends /message.")
+    token: Line | None = Field(
+        None, description="The token of the Gotify application to post as. The API never returns it."
+    )
 
 
 class WebhookSettings(Common):
-    header: Pairs | None = Field(None, description="Headers as name=NAME,value=BASE64.")
-    body: Encoded | None = Field(None, description="The template of the body, in base64.")
+    header: Pairs | None = Field(
+        None,
+        description=(
+            "The request's HTTP headers, each as name=NAME,value=BASE64. A value may contain templates."
+        ),
+    )
+    body: Encoded | None = Field(
+        None,
+        description="The request's body, encoded in base64. It may contain templates, such as {{ message }}.",
+    )
     secret: Pairs | None = Field(
         None,
-        description="Secrets as name=NAME,value=BASE64. A name without a value keeps its existing secret.",
+        description=(
+            "Values that templates can use as {{ secrets.NAME }}, each as name=NAME,value=BASE64. A name "
+            "without a value keeps its existing secret."
+        ),
     )
 
 
 class Webhook(WebhookSettings):
-    method: Verb = Field(description="The HTTP method.")
-    url: Url = Field(description="The URL. It may contain templates.")
+    method: Verb = Field(description="The HTTP method of the request that delivers a notification.")
+    url: Url = Field(description="The http or https URL that receives the request. It may contain templates.")
 
 
 class WebhookChange(Changed, WebhookSettings):
-    method: Verb | None = Field(None, description="The HTTP method.")
-    url: Url | None = Field(None, description="The URL. It may contain templates.")
+    method: Verb | None = Field(
+        None, description="The HTTP method of the request that delivers a notification."
+    )
+    url: Url | None = Field(
+        None, description="The http or https URL that receives the request. It may contain templates."
+    )
 
 
 @dataclass(frozen=True, slots=True)
@@ -196,11 +237,17 @@ def _declare(kind: _Kind) -> None:
 
     create.__annotations__["p"], change.__annotations__["p"] = kind.create, kind.change
     for verb, route, handler, permission, summary in (
-        ("GET", path, list_targets, kind.list_permission, f"Returns a list of all {kind.name} endpoints."),
-        ("GET", f"{path}/{{name}}", read, READ, f"Return a specific {kind.name} endpoint."),
-        ("POST", path, create, CONNECT, f"Create a new {kind.name} endpoint."),
-        ("PUT", f"{path}/{{name}}", change, CONNECT, f"Update existing {kind.name} endpoint."),
-        ("DELETE", f"{path}/{{name}}", delete, MODIFY, f"Remove {kind.name} endpoint."),
+        ("GET", path, list_targets, kind.list_permission, f"List the targets of the type {kind.name}."),
+        ("GET", f"{path}/{{name}}", read, READ, f"Get the settings of one {kind.name} target."),
+        ("POST", path, create, CONNECT, f"Create a notification target of the type {kind.name}."),
+        ("PUT", f"{path}/{{name}}", change, CONNECT, f"Change the settings of one {kind.name} target."),
+        (
+            "DELETE",
+            f"{path}/{{name}}",
+            delete,
+            MODIFY,
+            f"Delete one {kind.name} target that no matcher uses.",
+        ),
     ):
         handler.__doc__ = summary
         typed_handler: Callable[[Context, Any], Awaitable[Any]] = handler

@@ -35,20 +35,35 @@ _PATH = "/cluster/notifications/matchers"
 
 class Matcher(Common):
     match_severity: Annotated[Lines, each(matching.severity_rule)] | None = Field(
-        None, alias="match-severity", description="The severities to match, such as 'warning,error'."
+        None,
+        alias="match-severity",
+        description=(
+            "Rules that each match a notification with one of the listed severities, such as 'warning,error'."
+        ),
     )
     match_field: Annotated[Lines, each(matching.field_rule)] | None = Field(
         None, alias="match-field",
-        description="The fields to match, such as 'exact:type=vzdump,fencing' or 'regex:hostname=^n[12]$'.",
+        description=(
+            "Rules that each test a field of the notification, such as 'exact:type=vzdump,fencing' or "
+            "'regex:hostname=^n[12]$'."
+        ),
     )  # fmt: skip
     match_calendar: Annotated[Lines, each(matching.calendar_rule)] | None = Field(
-        None, alias="match-calendar", description="The times to match, such as 'mon-fri 9-17'."
+        None,
+        alias="match-calendar",
+        description="Rules that each match the local time of the event, such as 'mon-fri 9-17'.",
     )
-    mode: Literal["all", "any"] | None = Field(None, description="Whether all rules must match, or any.")
+    mode: Literal["all", "any"] | None = Field(
+        None, description="Whether all rules must match (the default), or any one is enough."
+    )
     invert_match: Boolean | None = Field(
-        None, alias="invert-match", description="Invert the result of the rules."
+        None,
+        alias="invert-match",
+        description="Choose exactly those notifications that the rules don't match.",
     )
-    target: Lines | None = Field(None, description="Targets that get the notifications.")
+    target: Lines | None = Field(
+        None, description="The names of the targets that get the matching notifications."
+    )
 
 
 class MatcherChange(Changed, Matcher):
@@ -57,20 +72,22 @@ class MatcherChange(Changed, Matcher):
 
 @method("GET", _PATH, permission=USE, protected=True, commands=(Command("pvecm notifications matchers"),))
 async def matchers(ctx: Context, p: NoParameters) -> list[Row]:
-    """Returns a list of all matchers."""
+    """List the matchers, whose rules decide which targets get a notification."""
     entries = configuration(ctx.store).matchers.values()
     return [{**row(matcher), "origin": matcher.origin} for matcher in entries]
 
 
 @method("GET", f"{_PATH}/{{name}}", permission=READ, protected=True)
 async def matcher(ctx: Context, p: Named) -> Row:
-    """Return a specific matcher."""
+    """Get a matcher's rules and targets."""
     return with_digest(ctx, row(find(configuration(ctx.store).matchers, p.name, MATCHER)))
 
 
 @method("POST", _PATH, permission=MODIFY, protected=True)
 async def create(ctx: Context, p: Matcher) -> None:
-    """Create a new matcher."""
+    """Create a matcher that sends the notifications that match its rules to its targets.
+    A matcher without rules matches every notification.
+    """
     values, _ = settings(p)
     _check_targets(ctx, p)
     await write(ctx, lambda config: config.created(MATCHER, p.name, values))
@@ -78,7 +95,7 @@ async def create(ctx: Context, p: Matcher) -> None:
 
 @method("PUT", f"{_PATH}/{{name}}", permission=MODIFY, protected=True)
 async def change(ctx: Context, p: MatcherChange) -> None:
-    """Update existing matcher."""
+    """Change a matcher's rules, targets or other settings."""
     values, deleted = settings(p)
     _check_targets(ctx, p)
     old = find(configuration(ctx.store).matchers, p.name, MATCHER)
@@ -87,7 +104,7 @@ async def change(ctx: Context, p: MatcherChange) -> None:
 
 @method("DELETE", f"{_PATH}/{{name}}", permission=MODIFY, protected=True)
 async def delete(ctx: Context, p: Named) -> None:
-    """Remove matcher."""
+    """Delete a matcher. A changed built-in matcher is reset; an unchanged one can only be disabled."""
     old = find(configuration(ctx.store).matchers, p.name, MATCHER)
     if old.origin == "builtin":
         raise KvorumError(f"matcher '{p.name}' is built in and can't be removed; set 'disable' instead")
@@ -96,13 +113,13 @@ async def delete(ctx: Context, p: Named) -> None:
 
 @method("GET", "/cluster/notifications/matcher-fields", permission=READ)
 async def fields(ctx: Context, p: NoParameters) -> list[Row]:
-    """Returns known notification metadata fields."""
+    """List the fields of a notification that a 'match-field' rule can test."""
     return [{"name": name} for name in ("type", "hostname", "job-id")]
 
 
 @method("GET", "/cluster/notifications/matcher-field-values", permission=READ, protected=True)
 async def field_values(ctx: Context, p: NoParameters) -> list[Row]:
-    """Returns known notification metadata fields and their known values."""
+    """List the values for 'match-field' rules: the types of events, the nodes and the job IDs."""
     rows: list[Row] = [{"field": "type", "value": type} for type in BUILT_IN]
     rows += [{"field": "hostname", "value": member.name} for member in ctx.store.membership.members]
     for path in ("jobs.cfg", "replication.cfg"):

@@ -60,7 +60,12 @@ Lines = Annotated[tuple[Line, ...], BeforeValidator(_as_tuple)]
 A parameter with a ``-list`` format, in contrast, is split at these characters.
 """
 Name = Annotated[
-    str, Field(max_length=64, pattern=r"^[A-Za-z][\w.-]+$", description="The name, such as 'mail-to-admins'.")
+    str,
+    Field(
+        max_length=64,
+        pattern=r"^[A-Za-z][\w.-]+$",
+        description="The name of the target or matcher, such as 'mail-to-admins'.",
+    ),
 ]
 
 
@@ -71,14 +76,18 @@ class Named(Parameters):
 class Common(Named):
     """The parameters of both targets and matchers."""
 
-    comment: Line | None = Field(None, max_length=4096, description="A description.")
-    disable: Boolean | None = Field(None, description="Disable this target or matcher.")
+    comment: Line | None = Field(
+        None, max_length=4096, description="A one-line note about the target or matcher."
+    )
+    disable: Boolean | None = Field(
+        None, description="Keep the target or matcher, but don't use it for notifications."
+    )
 
 
 class Changed(Parameters):
     """The parameters that every update of a target or matcher accepts."""
 
-    delete: TextList = Field((), description="Settings to remove.")
+    delete: TextList = Field((), description="The names of the settings to remove, separated by commas.")
     digest: str | None = Field(
         None,
         max_length=64,

@@ -12,7 +12,7 @@ from kvorum.notifications.notifier import Notifier, configuration
     commands=(Command("pvecm notifications targets"),),
 )  # fmt: skip
 async def targets(ctx: Context, p: NoParameters) -> list[Row]:
-    """Returns a list of all entities that can be used as notification targets."""
+    """List the notification targets of all types, including the built-in and disabled ones."""
     rows = []
     for target in configuration(ctx.store).targets.values():
         row: Row = {"name": target.name, "type": target.type, "origin": target.origin}
@@ -26,5 +26,7 @@ async def targets(ctx: Context, p: NoParameters) -> list[Row]:
     commands=(Command("pvecm notifications test", "name"),),
 )  # fmt: skip
 async def test(ctx: Context, p: Named) -> None:
-    """Send a test notification to a provided target."""
+    """Send a test notification to a target now, even if the target is disabled.
+    If the delivery fails, the error gives the reason.
+    """
     await ctx.service(Notifier).test(p.name)
