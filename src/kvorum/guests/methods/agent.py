@@ -32,26 +32,26 @@ _FREEZE_S = 600.0
 _POLL_S = 0.2
 _RIGHTS = {"audit": "VM.GuestAgent.Audit", "files": "VM.GuestAgent.FileSystemMgmt", "power": "VM.PowerMgmt"}
 _COMMANDS: Mapping[str, tuple[str, str, str]] = {
-    "fsfreeze-freeze": ("POST", "files", "Freeze the guest's file systems."),
+    "fsfreeze-freeze": ("POST", "files", "Block writes to the guest's file systems until they are thawed."),
     "fsfreeze-status": ("POST", "audit files", "Tell whether the guest's file systems are frozen."),
-    "fsfreeze-thaw": ("POST", "files", "Thaw the guest's file systems."),
+    "fsfreeze-thaw": ("POST", "files", "Let the guest write to its frozen file systems again."),
     "fstrim": ("POST", "files", "Discard the blocks that the guest's file systems don't use."),
-    "get-fsinfo": ("GET", "audit", "Get the guest's file systems."),
+    "get-fsinfo": ("GET", "audit", "List the file systems that the guest has mounted."),
     "get-host-name": ("GET", "audit", "Get the guest's host name."),
-    "get-memory-block-info": ("GET", "audit", "The size of the guest's memory blocks."),
-    "get-memory-blocks": ("GET", "audit", "Get the guest's memory blocks."),
-    "get-osinfo": ("GET", "audit", "Get the guest's operating system."),
+    "get-memory-block-info": ("GET", "audit", "Get the size of the guest's memory blocks."),
+    "get-memory-blocks": ("GET", "audit", "List the guest's memory blocks and their states."),
+    "get-osinfo": ("GET", "audit", "Get the name and version of the guest's operating system."),
     "get-time": ("GET", "audit", "Get the guest's time in nanoseconds since 1970."),
     "get-timezone": ("GET", "audit", "Get the guest's time zone."),
-    "get-users": ("GET", "audit", "Get the users who are logged in to the guest."),
-    "get-vcpus": ("GET", "audit", "Get the guest's CPUs."),
-    "info": ("GET", "audit", "The agent's version and what it can do."),
-    "network-get-interfaces": ("GET", "audit", "Get the guest's network interfaces and their addresses."),
-    "ping": ("POST", "audit", "Check whether the agent answers."),
-    "shutdown": ("POST", "power", "Shut the guest down."),
-    "suspend-disk": ("POST", "power", "Suspend the guest to its disk."),
-    "suspend-hybrid": ("POST", "power", "Suspend the guest to memory and to its disk."),
-    "suspend-ram": ("POST", "power", "Suspend the guest to memory."),
+    "get-users": ("GET", "audit", "List the users who are logged in to the guest."),
+    "get-vcpus": ("GET", "audit", "List the vCPUs as the guest sees them."),
+    "info": ("GET", "audit", "Get the guest agent's version and the commands that it supports."),
+    "network-get-interfaces": ("GET", "audit", "List the guest's network interfaces and their addresses."),
+    "ping": ("POST", "audit", "Check whether the guest agent answers."),
+    "shutdown": ("POST", "power", "Ask the guest agent to shut the guest down."),
+    "suspend-disk": ("POST", "power", "Ask the guest to suspend itself to its own disk."),
+    "suspend-hybrid": ("POST", "power", "Ask the guest to suspend itself to memory and to its disk."),
+    "suspend-ram": ("POST", "power", "Ask the guest to suspend itself to memory."),
 }
 _WITHOUT_ANSWER = frozenset({"shutdown", "suspend-disk", "suspend-hybrid", "suspend-ram"})
 
@@ -68,12 +68,14 @@ class ExecParameters(GuestPath):
 
 
 class RunParameters(GuestPath):
-    command: list[str] = Field(min_length=1, description="The program and its arguments.")
+    command: list[str] = Field(
+        min_length=1, description="The program to run in the guest, followed by its arguments."
+    )
     input_data: str | None = Field(
         default=None,
         alias="input-data",
         max_length=65536,
-        description="The standard input of the program.",
+        description="The text that the program gets on its standard input.",
     )
     timeout: int = Field(
         default=30,
@@ -107,9 +109,9 @@ class PasswordParameters(GuestPath):
         min_length=5,
         max_length=1024,
         json_schema_extra={"ask": "Enter new password: ", "ask_again": "Retype new password: "},
-        description="The new password.",
+        description="The user's new password, or its hash with 'crypted'.",
     )
-    crypted: Boolean = Field(False, description="Whether the password is already hashed.")
+    crypted: Boolean = Field(False, description="Tell the guest agent that 'password' is already a hash.")
 
 
 async def _ask(
@@ -177,7 +179,7 @@ async def directory(ctx: Context, p: GuestPath) -> list[Answer]:
         where=Where.NODE, protected=True,
         commands=(Command("qm guest cmd", "vmid", "command", aliases=("qm agent",)),))  # fmt: skip
 async def ask(ctx: Context, p: CommandParameters) -> Answer:
-    """Execute a command of the guest agent."""
+    """Send the guest agent a command that has no arguments, such as ``ping`` or ``get-osinfo``."""
     if p.command not in _COMMANDS:
         raise ParameterError({"command": f"'{p.command}' is none of {', '.join(sorted(_COMMANDS))}"})
     return await _run_command(ctx, p.vmid, p.command)
@@ -185,7 +187,7 @@ async def ask(ctx: Context, p: CommandParameters) -> Answer:
 
 @method("POST", f"{_BASE}/exec", permission=Privilege(_VM, _UNRESTRICTED), where=Where.NODE, protected=True)
 async def execute(ctx: Context, p: ExecParameters) -> Answer:
-    """Run a program in the guest. Returns its pid, for `exec-status`."""
+    """Start a program in the guest without waiting for it. Returns its pid, for `exec-status`."""
     return {"pid": await _start_program(ctx, p.vmid, p.command, p.input_data)}
 
 
@@ -193,14 +195,17 @@ async def execute(ctx: Context, p: ExecParameters) -> Answer:
         where=Where.NODE, protected=True,
         commands=(Command("qm guest exec-status", "vmid", "pid"),))  # fmt: skip
 async def execute_status(ctx: Context, p: PidParameters) -> Answer:
-    """Get the status of a program that was started in the guest."""
+    """Tell whether a program started in the guest has ended, and get its exit code and output."""
     return await _status(ctx, p.vmid, p.pid)
 
 
 @method("POST", "/kvorum/nodes/{node}/qemu/{vmid}/guest-exec", permission=RootOnly(), where=Where.NODE,
         protected=True, commands=(Command("qm guest exec", "vmid", "command..."),))  # fmt: skip
 async def run(ctx: Context, p: RunParameters) -> Answer:
-    """Run a program in the guest and wait up to ``timeout`` seconds for it to exit (0: no limit)."""
+    """Run a program in the guest, and get its exit code and output.
+
+    If the program is still running after ``timeout`` seconds, it continues, and you get its pid instead.
+    """
     pid = await _start_program(ctx, p.vmid, p.command, p.input_data)
     if not p.synchronous:
         return {"pid": pid}
@@ -219,7 +224,7 @@ async def run(ctx: Context, p: RunParameters) -> Answer:
         permission=Privilege(_VM, "VM.GuestAgent.FileRead", _UNRESTRICTED, any_of=True),
         where=Where.NODE, protected=True)  # fmt: skip
 async def file_read(ctx: Context, p: ReadParameters) -> Answer:
-    """Read a file of the guest, at most 16 MiB of it."""
+    """Read up to 16 MiB of a file in the guest."""
     async with _open_file(ctx, p.vmid, p.file, "r") as handle:
         if p.offset:
             await _ask(ctx, p.vmid, "file-seek", {"handle": handle, "offset": p.offset, "whence": "set"})
@@ -236,7 +241,7 @@ async def file_read(ctx: Context, p: ReadParameters) -> Answer:
 @method("POST", f"{_BASE}/file-write", where=Where.NODE, protected=True,
         permission=Privilege(_VM, "VM.GuestAgent.FileWrite", _UNRESTRICTED, any_of=True))  # fmt: skip
 async def file_write(ctx: Context, p: WriteParameters) -> None:
-    """Write a file in the guest. With ``encode=0``, the given content is already in base64."""
+    """Create or overwrite a file in the guest. With ``encode=0``, give the content in base64."""
     content = base64.b64encode(p.content.encode()).decode() if p.encode else p.content
     async with _open_file(ctx, p.vmid, p.file, "wb") as handle:
         await _ask(ctx, p.vmid, "file-write", {"handle": handle, "buf-b64": content})
@@ -245,7 +250,7 @@ async def file_write(ctx: Context, p: WriteParameters) -> None:
 @method("POST", f"{_BASE}/set-user-password", permission=Privilege(_VM, _UNRESTRICTED), where=Where.NODE,
         protected=True, commands=(Command("qm guest passwd", "vmid", "username"),))  # fmt: skip
 async def set_user_password(ctx: Context, p: PasswordParameters) -> Answer:
-    """Set the password of a user of the guest."""
+    """Set the password of a user account inside the guest, through the guest agent."""
     encoded = base64.b64encode(p.password.encode()).decode()
     arguments = {"username": p.username, "password": encoded, "crypted": p.crypted}
     return {"result": await _ask(ctx, p.vmid, "set-user-password", arguments)}

@@ -24,7 +24,9 @@ class OvfParameters(GuestPath):
     )
     storage: StorageName = Field(description="The storage for the new disks.")
     format: Literal["raw", "qcow2", "vmdk"] | None = Field(None, description="The format of the new disks.")
-    dryrun: Boolean = Field(False, description="Only print the configuration of the guest.")
+    dryrun: Boolean = Field(
+        False, description="Create nothing; only write the VM's settings to the task's log."
+    )
 
 
 @method("POST", "/kvorum/nodes/{node}/qemu/{vmid}/import-ovf", permission=RootOnly(), where=Where.NODE,
@@ -34,7 +36,7 @@ class OvfParameters(GuestPath):
             Command("qm import", "vmid", "manifest"),
         ))  # fmt: skip
 async def import_ovf(ctx: Context, p: OvfParameters) -> Work:
-    """Create a new VM using parameters read from an OVF manifest."""
+    """Create a VM from an OVF or OVA file, and import its disks into a storage."""
     manifest = _file(ctx, p.manifest)
     if not manifest.is_absolute() or manifest.suffix.lower() not in (".ovf", ".ova"):
         raise ParameterError(

@@ -47,7 +47,13 @@ VmidList = Annotated[tuple[Vmid, ...], BeforeValidator(_split_each)]
 
 
 class SelectedGuests(Parameters):
-    vms: VmidList | None = Field(None, description="Only include these guests.")
+    vms: VmidList | None = Field(
+        None,
+        description=(
+            "The VMIDs of the guests to act on, separated by commas. Without this list, you need the "
+            "action's privilege on '/'."
+        ),
+    )
     max_workers: int | None = Field(
         None,
         alias="max-workers",
@@ -66,15 +72,19 @@ class SuspendAll(_NodeSelection):
 
 
 class MigrateAll(_NodeSelection):
-    target: NodeName = Field(description="Target node.")
+    target: NodeName = Field(description="The node that the guests move to. It must be online.")
     maxworkers: int | None = Field(None, ge=1, le=64, description="The former name of max-workers.")
     with_local_disks: Boolean = Field(
-        False, alias="with-local-disks", description="Also migrate disks on local storages."
+        False,
+        alias="with-local-disks",
+        description="Also migrate running guests that have local disks, and copy those disks.",
     )
 
 
 class StartAll(_NodeSelection):
-    force: Boolean = Field(False, description="Also start guests without 'onboot'.")
+    force: Boolean = Field(
+        False, description="Also start guests that don't have 'onboot' set. 'vms' implies this."
+    )
 
 
 class StopAll(_NodeSelection):
@@ -84,7 +94,13 @@ class StopAll(_NodeSelection):
         description="Stop guests that don't shut down in time. HA-managed guests are always stopped then.",
     )
     timeout: int = Field(
-        SHUTDOWN_TIMEOUT_S, ge=0, le=7200, description="The number of seconds that a guest has to shut down."
+        SHUTDOWN_TIMEOUT_S,
+        ge=0,
+        le=7200,
+        description=(
+            "The number of seconds that a guest has to shut down. Unless HA manages the guest, 'down' in its "
+            "setting 'startup' takes precedence."
+        ),
     )
 
 
@@ -98,7 +114,7 @@ class StopAll(_NodeSelection):
     commands=(Command("pvenode startall"),),
 )
 async def start_all(ctx: Context, p: StartAll) -> Work:
-    """Start all VMs on this node (by default only those with onboot=1)."""
+    """Start a node's guests in their start order, by default only those with ``onboot``."""
     manager = ctx.service(GuestManager)
     ignore_onboot = p.force or p.vms is not None
     selected = [
@@ -127,7 +143,7 @@ async def start_all(ctx: Context, p: StartAll) -> Work:
     commands=(Command("pvenode stopall"),),
 )
 async def stop_all(ctx: Context, p: StopAll) -> Work:
-    """Stop all VMs on this node."""
+    """Shut down a node's running guests in reverse start order."""
     manager = ctx.service(GuestManager)
     running = [vmid for vmid in _selected_vmids(ctx, p, "VM.PowerMgmt") if manager.running(vmid) is not None]
 
@@ -143,7 +159,7 @@ async def stop_all(ctx: Context, p: StopAll) -> Work:
     "POST", "/nodes/{node}/suspendall", permission=LoggedIn(), where=Where.NODE, protected=True, task=True
 )
 async def suspend_all(ctx: Context, p: SuspendAll) -> Work:
-    """Suspend all VMs."""
+    """Pause a node's running guests. Their memory stays in QEMU."""
     manager = ctx.service(GuestManager)
     running = [vmid for vmid in _selected_vmids(ctx, p, "VM.PowerMgmt") if manager.running(vmid) is not None]
 
@@ -164,7 +180,7 @@ async def suspend_all(ctx: Context, p: SuspendAll) -> Work:
     commands=(Command("pvenode migrateall", "target"),),
 )
 async def migrate_all(ctx: Context, p: MigrateAll) -> Work:
-    """Migrate all VMs of this node. Running VMs keep running."""
+    """Move a node's guests to another node. Running guests keep running."""
     manager, who = ctx.service(GuestManager), ctx.identity.name
     local_vmids = _selected_vmids(ctx, p, "VM.Migrate")
     if p.target == ctx.store.node:

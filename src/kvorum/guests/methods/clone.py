@@ -50,14 +50,23 @@ _MAY_CLONE = AllOf((
 
 
 class CloneParameters(GuestPath):
-    newid: Vmid = Field(description="VMID for the clone.")
-    name: str | None = Field(None, description="Set a name for the new VM.")
-    description: str | None = Field(None, max_length=8 << 10, description="Description for the new VM.")
-    pool: str | None = Field(None, description="Add the new VM to the specified pool.")
+    newid: Vmid = Field(description="The VMID that the clone gets. No other guest may have it.")
+    name: str | None = Field(
+        None, description="The clone's name. Default: the original's name after 'Copy-of-VM-'."
+    )
+    description: str | None = Field(
+        None, max_length=8 << 10, description="Notes about the clone. Default: the original's notes."
+    )
+    pool: str | None = Field(None, description="An existing pool that the clone becomes a member of.")
     snapname: str | None = Field(
         None, max_length=40, description="Clone this snapshot instead of the VM's current state."
     )
-    storage: StorageName | None = Field(None, description="The storage for the disks of a full clone.")
+    storage: StorageName | None = Field(
+        None,
+        description=(
+            "The storage for the disks of a full clone. Default: the storages of the original's disks."
+        ),
+    )
     format: Literal["raw", "qcow2", "vmdk"] | None = Field(
         None, description="The format of the disks of a full clone."
     )
@@ -75,8 +84,8 @@ class CloneParameters(GuestPath):
         None,
         ge=0,
         description=(
-            "I/O bandwidth limit in KiB/s, instead of the configured one. 0: no limit. Only privileged users "
-            "can exceed the configured limit."
+            "The speed limit for the copy, in KiB/s, instead of the configured one. 0: no limit. Only "
+            "privileged users can exceed the configured limit."
         ),
     )
 
@@ -85,21 +94,34 @@ class TemplateParameters(GuestPath):
     disk: str | None = Field(
         None,
         pattern=r"^((ide|sata|scsi|virtio)\d+|efidisk0|tpmstate0)$",
-        description="Only convert this disk to a base image.",
+        description="Make only this disk, such as scsi0, a base image for linked clones. Default: all disks.",
     )
 
 
 class FeatureParameters(GuestPath):
-    feature: Literal["snapshot", "clone", "copy"] = Field(description="Feature to check.")
+    feature: Literal["snapshot", "clone", "copy"] = Field(
+        description=(
+            "What to ask about: taking a snapshot ('snapshot'), a linked clone ('clone') or a full clone "
+            "('copy')."
+        )
+    )
     snapname: str | None = Field(
-        None, max_length=40, description="Check this snapshot instead of the VM's current state."
+        None,
+        max_length=40,
+        description=(
+            "Ask about a clone of this snapshot instead of the VM's current state. Ignored for the feature "
+            "'snapshot'."
+        ),
     )
 
 
 @method("POST", f"{_BASE}/clone", permission=_MAY_CLONE, where=Where.NODE, protected=True, task=True,
         commands=(Command("qm clone", "vmid", "newid"),))  # fmt: skip
 async def clone(ctx: Context, p: CloneParameters) -> Work:
-    """Create a copy of virtual machine/template."""
+    """Create a new VM as a full or linked clone of a VM or a template.
+
+    The clone's network cards get new MAC addresses.
+    """
     if p.name is not None:
         try:
             options.check("name", p.name)
@@ -145,7 +167,10 @@ async def clone(ctx: Context, p: CloneParameters) -> Work:
 @method("POST", f"{_BASE}/template", permission=Privilege("/vms/{vmid}", "VM.Allocate"), where=Where.NODE,
         protected=True, task=True, commands=(Command("qm template", "vmid"),))  # fmt: skip
 async def template(ctx: Context, p: TemplateParameters) -> Work:
-    """Create a Template."""
+    """Convert a VM to a template, which can be cloned but no longer started.
+
+    The VM must be stopped and have no snapshots.
+    """
     templates, who = ctx.service(Templates), ctx.identity.name
     high_availability(ctx).check_template(p.vmid)
     config = templates.check(p.vmid, p.disk or "")
@@ -160,7 +185,10 @@ async def template(ctx: Context, p: TemplateParameters) -> Work:
 @method("GET", f"{_BASE}/feature", permission=Privilege("/vms/{vmid}", "VM.Audit"), where=Where.NODE,
         protected=True)  # fmt: skip
 async def feature(ctx: Context, p: FeatureParameters) -> dict[str, object]:
-    """Check whether a virtual machine supports snapshots, linked clones or full copies."""
+    """Tell whether a VM allows a snapshot, a linked clone or a full clone.
+
+    The answer also lists the nodes that can reach the VM's volumes.
+    """
     manager, storages = ctx.service(GuestManager), ctx.service(Storages)
     config = manager.registry.config(p.vmid)
     nodes = _eligible_nodes(ctx, config, storages)

@@ -25,20 +25,23 @@ class DumpParameters(GuestPath):
 @method("GET", _PATH, permission=_AUDIT, where=Where.NODE,
         commands=(Command("qm cloudinit pending", "vmid", output="qm_pending"),))  # fmt: skip
 async def read_pending(ctx: Context, p: GuestPath) -> list[Row]:
-    """Get the cloudinit configuration with both current and pending values."""
+    """List a VM's cloud-init settings: the values on its drive, and changes not yet written."""
     return pending_rows(Registry(ctx.store).config(p.vmid))
 
 
 @method("PUT", _PATH, permission=Privilege("/vms/{vmid}", "VM.Config.Cloudinit"), where=Where.NODE,
         protected=True, commands=(Command("qm cloudinit update", "vmid"),))  # fmt: skip
 async def update(ctx: Context, p: GuestPath) -> None:
-    """Regenerate the cloud-init drive from the current settings."""
+    """Write a VM's current settings to its cloud-init drive, even while the VM runs."""
     await changes_of(ctx).renew_cloudinit(p.vmid, who=ctx.identity.name)
 
 
 @method("GET", f"{_PATH}/dump", permission=_AUDIT, where=Where.NODE, protected=True,
         commands=(Command("qm cloudinit dump", "vmid", "type", output="text"),))  # fmt: skip
 async def dump(ctx: Context, p: DumpParameters) -> str:
-    """Get automatically generated cloudinit config. A password's hash is not shown."""
+    """Get the user, network or meta data that a VM's settings produce for cloud-init.
+
+    The hash of ``cipassword`` is masked. If ``cicustom`` names a file for this type, you get that file.
+    """
     config = masked(ctx.service(GuestManager).registry.config(p.vmid))
     return (await CloudInit(ctx.service(Storages)).texts(config))[p.type]

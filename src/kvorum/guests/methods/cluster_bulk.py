@@ -84,17 +84,23 @@ class BulkSuspend(_Bulk):
         False, alias="to-disk", description="Hibernate the guests: save their memory to disk and stop QEMU."
     )
     statestorage: StorageName | None = Field(
-        None, description="The storage for the saved memory. Only with 'to-disk'."
+        None,
+        description=(
+            "The storage for the saved memory. Only with 'to-disk'. Default: each guest's 'vmstatestorage', "
+            "else the storage of its first disk, else 'local'."
+        ),
     )
 
 
 class BulkMigrate(_Bulk):
-    target: NodeName = Field(description="Target node.")
+    target: NodeName = Field(description="The node that the guests move to. It must be online.")
     online: Boolean = Field(
-        False, description="Use live migration. Without this, running guests are not migrated."
+        False, description="Migrate running guests while they run. Without this, they stay where they are."
     )
     with_local_disks: Boolean = Field(
-        False, alias="with-local-disks", description="Also migrate disks on local storages."
+        False,
+        alias="with-local-disks",
+        description="Also migrate running guests that have local disks, and copy those disks.",
     )
 
 
@@ -124,20 +130,20 @@ class WaitTaskParameters(Parameters):
 
 @method("POST", f"{_BASE}/start", permission=LoggedIn(), protected=True, task=True)
 async def start(ctx: Context, p: BulkStart) -> Work:
-    """Bulk start or resume all guests on the cluster."""
+    """Start the cluster's stopped guests and resume its paused ones, or only those in ``vms``."""
     return _work(ctx, p, "start", {}, wanted_status="stopped")
 
 
 @method("POST", f"{_BASE}/shutdown", permission=LoggedIn(), protected=True, task=True)
 async def shutdown(ctx: Context, p: BulkShutdown) -> Work:
-    """Bulk shutdown all guests on the cluster."""
+    """Shut down the cluster's running guests, or only those in ``vms``."""
     parameters = {"force_stop": p.force_stop, "timeout": p.timeout}
     return _work(ctx, p, "shutdown", parameters, wanted_status="running")
 
 
 @method("POST", f"{_BASE}/suspend", permission=LoggedIn(), protected=True, task=True)
 async def suspend(ctx: Context, p: BulkSuspend) -> Work:
-    """Bulk suspend all guests on the cluster."""
+    """Pause or hibernate the cluster's running guests, or only those in ``vms``."""
     if p.statestorage is not None and not p.to_disk:
         raise ParameterError({"statestorage": "can only be used with 'to-disk'"})
     if p.to_disk:
@@ -148,7 +154,7 @@ async def suspend(ctx: Context, p: BulkSuspend) -> Work:
 
 @method("POST", f"{_BASE}/migrate", permission=LoggedIn(), protected=True, task=True)
 async def migrate(ctx: Context, p: BulkMigrate) -> Work:
-    """Bulk migrate all guests on the cluster."""
+    """Move the guests of all other nodes to one node, or only the guests in ``vms``."""
     check_online(ctx, p.target)
     parameters = {"target": p.target, "online": p.online, "with_local_disks": p.with_local_disks}
     return _work(ctx, p, "migrate", parameters, privilege="VM.Migrate", workers=1)

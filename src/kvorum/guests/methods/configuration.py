@@ -64,8 +64,16 @@ _CONFIG = Privilege(
 
 
 class ReadParameters(GuestPath):
-    current: Boolean = Field(False, description="Show the current values, without pending changes.")
-    snapshot: str | None = Field(None, description="Show the configuration of this snapshot.")
+    current: Boolean = Field(
+        False,
+        description=(
+            "Show the values that are in effect. By default, pending changes are shown as if they were "
+            "applied."
+        ),
+    )
+    snapshot: str | None = Field(
+        None, description="Show the settings that are saved in the snapshot with this name."
+    )
 
 
 class ShowCommandParameters(GuestPath):
@@ -81,7 +89,10 @@ class DestroyParameters(GuestPath):
     destroy_unreferenced_disks: Boolean = Field(
         False,
         alias="destroy-unreferenced-disks",
-        description="Also destroy disks of the VM that are not in its configuration.",
+        description=(
+            "Also destroy disk images on this node's storages that carry the VMID but are not in the VM's "
+            "configuration."
+        ),
     )
     skiplock: SkipLock = False
 
@@ -96,7 +107,7 @@ class DestroyParameters(GuestPath):
     commands=(Command("qm create", "vmid"),),
 )
 async def create(ctx: Context, p: CreateParameters) -> Work:
-    """Create a virtual machine, or restore one from a backup."""
+    """Create a VM with the given settings, or restore one from the backup in ``archive``."""
     if p.archive:
         return await _restore_work(ctx, p, p.archive)
     restore_flags = {"force": p.force, "live-restore": p.live_restore}
@@ -165,7 +176,7 @@ def check_may_create(ctx: Context, vmid: int, pool: str | None) -> None:
 @method("GET", f"{_BASE}/config", permission=Privilege("/vms/{vmid}", "VM.Audit"), where=Where.NODE,
         commands=(Command("qm config", "vmid", output="qm_config"),))  # fmt: skip
 async def read(ctx: Context, p: ReadParameters) -> dict[str, object]:
-    """Get the virtual machine configuration."""
+    """Get a VM's settings and the digest of its configuration. ``cipassword`` is masked."""
     registry = Registry(ctx.store)
     file = registry.file(p.vmid)
     config = registry.config(p.vmid)
@@ -182,7 +193,7 @@ async def read(ctx: Context, p: ReadParameters) -> dict[str, object]:
 @method("GET", f"{_BASE}/pending", permission=Privilege("/vms/{vmid}", "VM.Audit"), where=Where.NODE,
         commands=(Command("qm pending", "vmid", output="qm_pending"),))  # fmt: skip
 async def read_pending(ctx: Context, p: GuestPath) -> list[pending.Row]:
-    """Get the virtual machine configuration with both current and pending values."""
+    """List a VM's settings, each with the value in effect and any pending change."""
     config = Registry(ctx.store).config(p.vmid)
     notes = {"description": config.document.description} if config.document.description else {}
     return [
@@ -195,7 +206,11 @@ async def read_pending(ctx: Context, p: GuestPath) -> list[pending.Row]:
 @method("PUT", f"{_BASE}/config", permission=_CONFIG, where=Where.NODE, protected=True,
         commands=(Command("qm set", "vmid"),))  # fmt: skip
 async def update(ctx: Context, p: ConfigParameters) -> None:
-    """Set virtual machine options synchronously. Prefer the POST method for changes that create disks."""
+    """Change or remove settings of a VM.
+
+    The answer comes when the change is done. For changes that create disks, prefer the POST method, which
+    runs as a task.
+    """
     change = _options(ctx, p)
     drives = {key: value for key, value in change.changes.items() if is_disk_key(key)}
     cds = {key: value for key, value in drives.items() if Disk.parse(value).is_cdrom}
@@ -205,7 +220,7 @@ async def update(ctx: Context, p: ConfigParameters) -> None:
 
 @method("POST", f"{_BASE}/config", permission=_CONFIG, where=Where.NODE, protected=True, task=True)
 async def update_task(ctx: Context, p: ConfigParameters) -> Work:
-    """Set virtual machine options in a task."""
+    """Change or remove settings of a VM in a task, which suits slow changes such as new disks."""
     manager = ctx.service(GuestManager)
     manager.registry.check_digest(p.vmid, p.digest)
     change = _options(ctx, p)
@@ -223,7 +238,7 @@ async def update_task(ctx: Context, p: ConfigParameters) -> Work:
 @method("DELETE", _BASE, permission=Privilege("/vms/{vmid}", "VM.Allocate"), where=Where.NODE, protected=True,
         task=True, commands=(Command("qm destroy", "vmid"),))  # fmt: skip
 async def destroy(ctx: Context, p: DestroyParameters) -> Work:
-    """Destroy the VM and all volumes that it owns."""
+    """Remove a stopped VM: its configuration and all volumes that it owns."""
     removal = Removal(ctx.service(GuestManager), ctx.service(Storages), ctx.service(Unfinished))
     who = ctx.identity.name
     high_availability(ctx).check_destroy(p.vmid, purge=p.purge)

@@ -86,7 +86,7 @@ class Picture(TypedDict):
 @method("POST", f"{_BASE}/vncproxy", permission=_CONSOLE, where=Where.NODE, protected=True,
         commands=(Command("qm vncproxy", "vmid", output="console"),))  # fmt: skip
 async def display(ctx: Context, p: DisplayParameters) -> DisplayOffer:
-    """Creates a VNC proxy connection to the virtual machine's display.
+    """Open a console for a running VM's display, and get the ticket and port to connect with.
 
     The client connects to a websocket, which uses the RFB protocol with VNC's password authentication. By
     default, the password is the console's ticket, of which VNC uses the first eight characters. The client
@@ -123,7 +123,7 @@ async def display(ctx: Context, p: DisplayParameters) -> DisplayOffer:
 @method("POST", f"{_BASE}/termproxy", permission=_CONSOLE, where=Where.NODE, protected=True,
         commands=(Command("qm terminal", "vmid", output="console"),))  # fmt: skip
 async def terminal(ctx: Context, p: TerminalParameters) -> ConsoleOffer:
-    """Creates a proxy connection to a serial port of the virtual machine."""
+    """Open a console for a running VM's serial port, and get the ticket and port to connect with."""
     guest, ports = ctx.service(GuestManager).require_running(p.vmid), ctx.service(SerialPorts)
     sockets = sorted(key for key, value in guest.config.serials.items() if value == "socket")
     if not sockets:
@@ -139,13 +139,13 @@ async def terminal(ctx: Context, p: TerminalParameters) -> ConsoleOffer:
 
 @method("GET", f"{_BASE}/vncwebsocket", permission=_CONSOLE, where=Where.NODE, protected=True, websocket=True)
 async def websocket(ctx: Context, p: GuestSocketParameters) -> WebSocketHandler:
-    """Opens the websocket of a console that was requested with ``vncproxy`` or ``termproxy``."""
+    """Connect by websocket to a console that ``vncproxy`` or ``termproxy`` has opened."""
     return attach_handler(ctx, p, _path(p.vmid))
 
 
 @method("GET", f"/kvorum{_BASE}/screenshot", permission=_CONSOLE, where=Where.NODE, protected=True)
 async def screenshot(ctx: Context, p: GuestPath) -> Download[Picture]:
-    """Get a picture of the virtual machine's display (returns PNG)."""
+    """Take a screenshot of a running VM's display, as a PNG image."""
     from kvorum.guests.console import display
 
     manager = ctx.service(GuestManager)
@@ -158,7 +158,7 @@ async def screenshot(ctx: Context, p: GuestPath) -> Download[Picture]:
 @method("PUT", f"{_BASE}/sendkey", permission=_CONSOLE, where=Where.NODE,
         protected=True, commands=(Command("qm sendkey", "vmid", "key"),))  # fmt: skip
 async def sendkey(ctx: Context, p: KeyParameters) -> None:
-    """Send a key event to the virtual machine, such as ``ctrl-alt-delete``."""
+    """Press a key or a combination of keys, such as ``ctrl-alt-delete``, on a VM's keyboard."""
     keys = [{"type": "qcode", "data": name} for name in p.key.split("-") if name]
     await ctx.service(GuestManager).require_running(p.vmid).monitor.execute("send-key", {"keys": keys})
 
@@ -166,7 +166,10 @@ async def sendkey(ctx: Context, p: KeyParameters) -> None:
 @method("POST", f"{_BASE}/monitor", where=Where.NODE, protected=True,
         permission=Privilege("/vms/{vmid}", "Sys.Audit", "Sys.Modify", any_of=True))  # fmt: skip
 async def monitor(ctx: Context, p: MonitorParameters) -> str:
-    """Execute a command of QEMU's human monitor. Without `Sys.Modify`, only `info` and `help` are allowed."""
+    """Run a command in the QEMU monitor of a VM, and get its output as text.
+
+    Without `Sys.Modify`, only `info` and `help` are allowed.
+    """
     word = p.command.split()[:1]
     if word not in (["info"], ["help"]):
         ctx.require(f"/vms/{p.vmid}", "Sys.Modify")

@@ -54,11 +54,12 @@ def _short_unit(size: str) -> str:
 
 class ResizeParameters(GuestPath):
     disk: str = Field(
-        pattern=r"^((ide|scsi|virtio|sata)\d+|efidisk0|tpmstate0)$", description="The disk, such as scsi0."
+        pattern=r"^((ide|scsi|virtio|sata)\d+|efidisk0|tpmstate0)$",
+        description="The disk to grow, such as scsi0.",
     )
     size: Annotated[str, BeforeValidator(_short_unit)] = Field(
         pattern=r"^\+?\d+(\.\d+)?[KMGT]?$",
-        description="The new size, such as 32G, or the additional size, such as +10G.",
+        description="The new size, such as 32G, or the amount to add, such as +10G.",
     )
     digest: str | None = Field(
         None, description="Refuse the change if the configuration no longer has this SHA-1 digest."
@@ -69,7 +70,7 @@ class ResizeParameters(GuestPath):
 class ImportParameters(GuestPath):
     source: str = Field(description="The path of the disk image on this node.")
     storage: StorageName = Field(description="The storage for the new disk.")
-    format: str | None = Field(None, description="The format of the new disk.")
+    format: str | None = Field(None, description="The format of the new disk, such as raw or qcow2.")
     target_disk: str | None = Field(
         None,
         alias="target-disk",
@@ -82,19 +83,31 @@ class ImportParameters(GuestPath):
         None,
         ge=0,
         description=(
-            "I/O bandwidth limit in KiB/s, instead of the configured one. 0: no limit. Only privileged users "
-            "can exceed the configured limit."
+            "The speed limit for the copy, in KiB/s, instead of the configured one. 0: no limit. Only "
+            "privileged users can exceed the configured limit."
         ),
     )
 
 
 class MoveParameters(GuestPath):
-    disk: str = Field(description="The disk you want to move.")
-    storage: StorageName | None = Field(None, description="Target storage.")
-    format: Literal["raw", "qcow2", "vmdk"] | None = Field(
-        None, description="The format of the disk on the target storage."
+    disk: str = Field(description="The disk to move, such as scsi1 or unused0.")
+    storage: StorageName | None = Field(
+        None, description="The storage that the disk is copied to. Give either this or 'target-vmid'."
     )
-    delete: Boolean = Field(False, description="Delete the original disk after it was copied.")
+    format: Literal["raw", "qcow2", "vmdk"] | None = Field(
+        None,
+        description=(
+            "The format of the copy. Default: the disk's present format if the storage supports it, else the "
+            "storage's first format."
+        ),
+    )
+    delete: Boolean = Field(
+        False,
+        description=(
+            "Delete the old volume after the copy, instead of keeping it as an unused disk. Refused if a "
+            "snapshot needs the volume."
+        ),
+    )
     digest: str | None = Field(
         None,
         max_length=40,
@@ -104,11 +117,18 @@ class MoveParameters(GuestPath):
         None,
         ge=0,
         description=(
-            "I/O bandwidth limit in KiB/s, instead of the configured one. 0: no limit. Only privileged users "
-            "can exceed the configured limit."
+            "The speed limit for the copy, in KiB/s, instead of the configured one. 0: no limit. Only "
+            "privileged users can exceed the configured limit."
         ),
     )
-    target_vmid: Vmid | None = Field(None, alias="target-vmid", description="Reassign the disk to this VM.")
+    target_vmid: Vmid | None = Field(
+        None,
+        alias="target-vmid",
+        description=(
+            "Give the disk to the VM with this VMID, without copying it. Not with 'storage', 'format', "
+            "'delete' or 'bwlimit'."
+        ),
+    )
     target_disk: str | None = Field(
         None,
         alias="target-disk",
@@ -128,7 +148,7 @@ class MoveParameters(GuestPath):
             Command("qm disk move", "vmid", "disk", "storage", aliases=("qm move-disk", "qm move_disk")),
         ))  # fmt: skip
 async def move(ctx: Context, p: MoveParameters) -> Work:
-    """Move volume to different storage or to a different VM."""
+    """Move a VM's disk to another storage or format, or give it to another VM."""
     for name, key in (("disk", p.disk), ("target-disk", p.target_disk or p.disk)):
         if not _is_volume_key(key):
             raise ParameterError(
@@ -246,7 +266,10 @@ async def resize(ctx: Context, p: ResizeParameters) -> Work:
             Command("qm disk import", "vmid", "source", "storage", aliases=("qm importdisk",)),
         ))  # fmt: skip
 async def import_disk(ctx: Context, p: ImportParameters) -> Work:
-    """Import an external disk image as an unused disk in a VM (or as ``target-disk``)."""
+    """Copy a disk image on the node into a storage, and add it to a VM.
+
+    It becomes an unused disk unless ``target-disk`` names a drive.
+    """
     target_key = p.target_disk or p.target_disk_too
     manager, storages, who = ctx.service(GuestManager), ctx.service(Storages), ctx.identity.name
     unfinished = ctx.service(Unfinished)

@@ -37,13 +37,13 @@ def _incoming(ctx: Context) -> Incoming:
 
 @method("POST", f"{_INCOMING}/check", permission=NodeOnly(), where=Where.NODE, protected=True)
 async def incoming_check(ctx: Context, p: RequestParameters) -> list[str]:
-    """Return all reasons why a guest can't migrate to this node."""
+    """List all reasons why a guest can't migrate to this node."""
     return await _incoming(ctx).check(_request(p))
 
 
 @method("POST", f"{_INCOMING}/prepare", permission=NodeOnly(), where=Where.NODE, protected=True)
 async def incoming_prepare(ctx: Context, p: RequestParameters) -> dict[str, object]:
-    """Create disks, and start a QEMU that waits for the guest."""
+    """Prepare this node for a migration: create disks, and start a QEMU that waits for the guest."""
     answer: dict[str, object] = msgspec.to_builtins(await _incoming(ctx).prepare(_request(p)))
     return answer
 

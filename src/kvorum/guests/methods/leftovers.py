@@ -54,7 +54,7 @@ async def leftovers(ctx: Context, p: LeftoversParameters) -> list[dict[str, obje
 @method("POST", "/kvorum/nodes/{node}/leftovers", permission=RootOnly(), where=Where.NODE, protected=True,
         task=True, commands=(Command("qm disk cleanup"),))  # fmt: skip
 async def cleanup(ctx: Context, p: CleanupParameters) -> Work:
-    """Clean up after interrupted operations now."""
+    """Clean up after a node's interrupted operations now, instead of at its next attempt."""
     from kvorum.guests.volumes.leftovers import Leftovers
 
     service = ctx.service(Leftovers)
@@ -71,14 +71,22 @@ async def cleanup(ctx: Context, p: CleanupParameters) -> Work:
 
 class RescanParameters(Parameters):
     node: NodeName
-    vmid: Vmid | None = Field(None, description="Only scan for volumes of this VM.")
-    dryrun: Boolean = Field(False, description="Only show what would change.")
+    vmid: Vmid | None = Field(
+        None, description="Only correct the configuration of this VM. Default: all VMs of the node."
+    )
+    dryrun: Boolean = Field(
+        False, description="Change nothing; only write the corrections to the task's log."
+    )
 
 
 @method("POST", "/kvorum/nodes/{node}/rescan", permission=RootOnly(), where=Where.NODE, protected=True,
         task=True, commands=(Command("qm disk rescan", aliases=("qm rescan",)),))  # fmt: skip
 async def rescan(ctx: Context, p: RescanParameters) -> Work:
-    """Rescan all storages and update disk sizes and unused disk images."""
+    """Compare the configurations of a node's VMs with the storages, and correct them.
+
+    Wrong disk sizes are replaced, and a VM's volumes that its configuration lacks become unused disks. Locked
+    or busy VMs are skipped.
+    """
     from kvorum.guests.disk_move.rescan import Rescan
 
     manager, who = ctx.service(GuestManager), ctx.identity.name

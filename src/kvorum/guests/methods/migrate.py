@@ -49,8 +49,10 @@ class PreconditionParameters(GuestPath):
 
 
 class MigrateParameters(GuestPath):
-    target: NodeName = Field(description="The target node.")
-    online: Boolean = Field(False, description="Migrate the VM while it runs.")
+    target: NodeName = Field(description="The node that the VM moves to.")
+    online: Boolean = Field(
+        False, description="Migrate the VM while it runs. Without this, a running VM is refused."
+    )
     with_local_disks: Boolean = Field(
         default=False,
         alias="with-local-disks",
@@ -67,8 +69,8 @@ class MigrateParameters(GuestPath):
         default=None,
         ge=0,
         description=(
-            "I/O bandwidth limit in KiB/s, instead of the configured one. 0: no limit. Only privileged users "
-            "can exceed the configured limit. Ignored for HA-managed VMs."
+            "The speed limit for the copy, in KiB/s, instead of the configured one. 0: no limit. Only "
+            "privileged users can exceed the configured limit. Ignored for HA-managed VMs."
         ),
     )
     force: Boolean = Field(False, description="Has no effect.")
@@ -95,7 +97,10 @@ class MigrateParameters(GuestPath):
 
 @method("GET", _PATH, permission=_MIGRATE, where=Where.NODE, protected=True)
 async def preconditions(ctx: Context, p: PreconditionParameters) -> dict[str, object]:
-    """Get preconditions for migration."""
+    """Tell which online nodes have the storages that a VM needs to migrate there.
+
+    The answer also lists the VM's local volumes and the node's USB devices that it uses.
+    """
     manager, storages = ctx.service(GuestManager), ctx.service(Storages)
     config = manager.registry.config(p.vmid)
     local, needed = [], set()
@@ -128,7 +133,7 @@ async def preconditions(ctx: Context, p: PreconditionParameters) -> dict[str, ob
 @method("POST", _PATH, permission=_MIGRATE, where=Where.NODE, protected=True, task=True,
         commands=(Command("qm migrate", "vmid", "target"),))  # fmt: skip
 async def migrate(ctx: Context, p: MigrateParameters) -> Work:
-    """Migrate virtual machine. Creates a new migration task."""
+    """Move a VM to another node. If HA manages the VM, HA is asked to move it."""
     manager = ctx.service(GuestManager)
     manager.check_quorum()
     targets = storage_map(p.targetstorage)

@@ -45,7 +45,7 @@ LONGEST_SETTING = 8192
 _MAX_LENGTHS = {"sshkeys": 65_536, "tags": 2048}
 
 
-SkipLock = Annotated[RootBoolean, Field(description="Ignore the lock of the VM. Only for root.")]
+SkipLock = Annotated[RootBoolean, Field(description="Proceed even if the VM is locked. Only for root.")]
 
 
 class GuestPath(Parameters):

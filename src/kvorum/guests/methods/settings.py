@@ -37,11 +37,11 @@ class CreateBase(_WithSettings):
 
     node: NodeName
     vmid: Vmid
-    start: Boolean = Field(False, description="Start the VM after it was created.")
+    start: Boolean = Field(False, description="Start the VM as soon as it is created or restored.")
     storage: StorageName | None = Field(
         None, description="The storage for restored disks. Only with 'archive'."
     )
-    pool: str | None = Field(None, description="Add the VM to this pool.")
+    pool: str | None = Field(None, description="An existing pool that the VM becomes a member of.")
     unique: Boolean = Field(
         False, description="Give the network cards new MAC addresses. Only with 'archive'."
     )
@@ -49,14 +49,16 @@ class CreateBase(_WithSettings):
         None,
         ge=0,
         description=(
-            "I/O bandwidth limit in KiB/s, instead of the configured one. 0: no limit. Only privileged users "
-            "can exceed the configured limit."
+            "The speed limit for restoring or importing disks, in KiB/s, instead of the configured one. 0: "
+            "no limit. Only privileged users can exceed the configured limit."
         ),
     )
     archive: str | None = Field(
         None, description="The volume id of the backup to restore. Root may also use the path of a file."
     )
-    force: Boolean = Field(False, description="Overwrite an existing VM. Only with 'archive'.")
+    force: Boolean = Field(
+        False, description="Let the restore replace a stopped VM that has this VMID. Only with 'archive'."
+    )
     live_restore: Boolean = Field(False, alias="live-restore", description=LIVE_RESTORE)
     ha_managed: Annotated[Boolean, refused("create the VM, then run 'ha-manager add vm:VMID'")] = Field(
         False, alias="ha-managed", description="Not supported here: use 'ha-manager add vm:VMID'."
@@ -66,8 +68,13 @@ class CreateBase(_WithSettings):
 class ConfigBase(_WithSettings, GuestPath):
     """The parameters for changing a guest's configuration."""
 
-    delete: str | None = Field(None, description="Settings to remove, separated by commas.")
-    revert: str | None = Field(None, description="Pending changes to revert, separated by commas.")
+    delete: str | None = Field(
+        None, description="The names of the settings to remove, separated by commas, such as net1,tags."
+    )
+    revert: str | None = Field(
+        None,
+        description="The names of the settings whose pending changes are discarded, separated by commas.",
+    )
     digest: str | None = Field(
         None, description="Refuse the change if the configuration no longer has this SHA-1 digest."
     )

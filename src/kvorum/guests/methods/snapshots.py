@@ -32,12 +32,14 @@ _NOTES_BYTES = 8 << 10
 
 
 class SnapshotPath(GuestPath):
-    snapname: str = Field(max_length=40, description="The name of the snapshot.")
+    snapname: str = Field(max_length=40, description="The snapshot's name, which is unique within the VM.")
 
 
 class TakeParameters(SnapshotPath):
     description: str | None = Field(
-        None, max_length=_NOTES_BYTES, description="A description of the snapshot."
+        None,
+        max_length=_NOTES_BYTES,
+        description="Notes about the snapshot, which the list of snapshots shows.",
     )
     vmstate: Boolean = Field(False, description="Also save the memory of a running VM.")
 
@@ -46,8 +48,8 @@ class RollbackParameters(SnapshotPath):
     start: Boolean = Field(
         False,
         description=(
-            "Start the VM after the rollback. If the snapshot includes memory, the VM runs afterwards in any "
-            "case."
+            "Start the VM after the rollback. If the snapshot includes the memory and all drives, the VM "
+            "runs afterwards in any case."
         ),
     )
 
@@ -61,14 +63,16 @@ class DeleteParameters(SnapshotPath):
 
 class DescribeParameters(SnapshotPath):
     description: str | None = Field(
-        None, max_length=_NOTES_BYTES, description="A description of the snapshot."
+        None,
+        max_length=_NOTES_BYTES,
+        description="Notes about the snapshot, which the list of snapshots shows.",
     )
 
 
 @method("GET", _BASE, permission=Privilege(_VM, "VM.Audit"), where=Where.NODE, protected=True,
         commands=(Command("qm listsnapshot", "vmid"),))  # fmt: skip
 async def listed(ctx: Context, p: GuestPath) -> list[tree.Row]:
-    """List all snapshots. The last entry is the guest's current state."""
+    """List a VM's snapshots, oldest first. The last entry, ``current``, is the VM's present state."""
     manager = ctx.service(GuestManager)
     file = manager.registry.file(p.vmid)
     return tree.rows(manager.registry.config(p.vmid), file.digest, manager.running(p.vmid) is not None)
@@ -77,7 +81,7 @@ async def listed(ctx: Context, p: GuestPath) -> list[tree.Row]:
 @method("POST", _BASE, permission=Privilege(_VM, "VM.Snapshot"), where=Where.NODE, protected=True, task=True,
         commands=(Command("qm snapshot", "vmid", "snapname"),))  # fmt: skip
 async def take(ctx: Context, p: TakeParameters) -> Work:
-    """Snapshot a VM."""
+    """Take a snapshot of a VM's settings and disks, and with ``vmstate`` also of its memory."""
     snapshots, who = ctx.service(Snapshots), ctx.identity.name
     snapshots.check_taking(p.vmid, p.snapname)
 
@@ -91,14 +95,14 @@ async def take(ctx: Context, p: TakeParameters) -> Work:
 
 @method("GET", _SNAPSHOT, permission=LoggedIn())
 async def directory(ctx: Context, p: SnapshotPath) -> list[dict[str, str]]:
-    """Directory index of a snapshot."""
+    """List the subpaths of a snapshot."""
     return [{"cmd": name} for name in ("config", "rollback")]
 
 
 @method("DELETE", _SNAPSHOT, permission=Privilege(_VM, "VM.Snapshot"), where=Where.NODE, protected=True,
         task=True, commands=(Command("qm delsnapshot", "vmid", "snapname"),))  # fmt: skip
 async def delete(ctx: Context, p: DeleteParameters) -> Work:
-    """Delete a VM snapshot."""
+    """Delete a snapshot of a VM, with its saved disk states and memory."""
     snapshots, who = ctx.service(Snapshots), ctx.identity.name
     snapshots.check_deleting(p.vmid, p.snapname)
 
@@ -112,7 +116,10 @@ async def delete(ctx: Context, p: DeleteParameters) -> Work:
         permission=Privilege(_VM, "VM.Snapshot", "VM.Snapshot.Rollback", any_of=True),
         commands=(Command("qm rollback", "vmid", "snapname"),))  # fmt: skip
 async def rollback(ctx: Context, p: RollbackParameters) -> Work:
-    """Rollback VM state to specified snapshot."""
+    """Return a VM's disks and settings to the state of a snapshot.
+
+    A running VM is stopped first. Disks that were added after the snapshot become unused disks.
+    """
     snapshots, who = ctx.service(Snapshots), ctx.identity.name
     manager, ha, start = ctx.service(GuestManager), high_availability(ctx), HaRequest("start", p.vmid, who)
     _, snapshot = await snapshots.check_rollback(p.vmid, p.snapname)
@@ -138,7 +145,7 @@ async def rollback(ctx: Context, p: RollbackParameters) -> Work:
         permission=Privilege(_VM, "VM.Snapshot", "VM.Snapshot.Rollback", "VM.Audit",
                              any_of=True))  # fmt: skip
 async def read(ctx: Context, p: SnapshotPath) -> dict[str, object]:
-    """Get snapshot configuration."""
+    """Get the settings and the notes that are saved in a snapshot."""
     config = Registry(ctx.store).config(p.vmid)
     snapshot = tree.snapshot(config, p.snapname)
     return shown_settings(reading.read(config.document, snapshot.name).settings, snapshot.description)
@@ -148,7 +155,7 @@ async def read(ctx: Context, p: SnapshotPath) -> dict[str, object]:
     "PUT", f"{_SNAPSHOT}/config", permission=Privilege(_VM, "VM.Snapshot"), where=Where.NODE, protected=True
 )
 async def describe(ctx: Context, p: DescribeParameters) -> None:
-    """Update snapshot metadata."""
+    """Replace the notes of a snapshot. Without ``description``, nothing changes."""
     if p.description is not None:
         who = ctx.identity.name
         await ctx.service(Snapshots).describe(p.vmid, p.snapname, p.description, who=who)

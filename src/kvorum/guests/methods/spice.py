@@ -41,13 +41,15 @@ class SpiceParameters(GuestPath):
 
 
 class SpiceSocketParameters(GuestPath):
-    ticket: str = Field(max_length=1024, description="The session's ticket.")
+    ticket: str = Field(
+        max_length=1024, description="The ticket that 'spiceproxy' issued for the SPICE session."
+    )
 
 
 @method("POST", f"{_BASE}/spiceproxy", permission=Privilege("/vms/{vmid}", "VM.Console"), where=Where.NODE,
         protected=True)  # fmt: skip
 async def spice(ctx: Context, p: SpiceParameters) -> ViewerFile[SpiceConfig]:
-    """Returns a SPICE configuration to connect to the virtual machine.
+    """Begin a SPICE session for a running VM, and get the settings that a client connects with.
 
     With the response format ``spiceconfig``, the answer is a connection file for virt-viewer. The client must
     connect within 40 s.
@@ -80,7 +82,7 @@ async def spice(ctx: Context, p: SpiceParameters) -> ViewerFile[SpiceConfig]:
 @method("GET", f"/kvorum{_BASE}/spicesocket", permission=Anyone(), where=Where.NODE, protected=True,
         websocket=True)  # fmt: skip
 async def channel(ctx: Context, p: SpiceSocketParameters) -> WebSocketHandler:
-    """Opens a websocket for one channel of a SPICE session. The node's spiceproxy calls this method.
+    """Open a websocket for one channel of a SPICE session. The node's spiceproxy calls this method.
 
     The ticket identifies the session. The user who created the session must still have ``VM.Console`` on the
     VM. The SPICE client must send the session's password over the channel.

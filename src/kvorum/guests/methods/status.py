@@ -125,7 +125,11 @@ class SuspendParameters(GuestPath):
         default=False, description="Hibernate the VM: save its memory to disk and stop QEMU."
     )
     statestorage: StorageName | None = Field(
-        default=None, description="The storage for the saved memory. Only with 'todisk'."
+        default=None,
+        description=(
+            "The storage for the saved memory. Only with 'todisk'. Default: the VM's 'vmstatestorage', else "
+            "the storage of its first disk, else 'local'."
+        ),
     )
 
 
@@ -143,14 +147,17 @@ class ResumeParameters(GuestPath):
     commands=(Command("qm list", output="qm_list"),),
 )
 async def index(ctx: Context, p: ListParameters) -> Encoded[list[Row]]:
-    """Virtual machine index (per node)."""
+    """List a node's VMs with their status and resource usage.
+
+    You see only the VMs on which you have ``VM.Audit``.
+    """
     rows, allowed = ctx.service(GuestManager).rows(), ctx.rights()
     return Encoded.rows(row for vmid, row in rows if allowed(f"/vms/{vmid}", "VM.Audit"))
 
 
 @method("GET", _BASE, permission=LoggedIn())
 async def directory(ctx: Context, p: GuestPath) -> list[Row]:
-    """Directory index of a virtual machine."""
+    """List the subpaths of a VM."""
     names = (
         *("agent", "cloudinit", "config", "migrate", "monitor", "pending", "resize", "sendkey"),
         *("spiceproxy", "status", "termproxy", "unlink", "vncproxy", "vncwebsocket"),
@@ -160,7 +167,7 @@ async def directory(ctx: Context, p: GuestPath) -> list[Row]:
 
 @method("GET", f"{_BASE}/status", permission=LoggedIn())
 async def status_directory(ctx: Context, p: GuestPath) -> list[Row]:
-    """Directory index of a virtual machine's status."""
+    """List the subpaths for reading and changing a VM's status."""
     names = ("current", "reboot", "reset", "resume", "shutdown", "start", "stop", "suspend")
     return [{"subdir": name} for name in names]
 
@@ -174,7 +181,7 @@ async def status_directory(ctx: Context, p: GuestPath) -> list[Row]:
     commands=(Command("qm status", "vmid", output="qm_status"),),
 )
 async def current(ctx: Context, p: GuestPath) -> Row:
-    """Get virtual machine status."""
+    """Tell whether a VM runs, and get its resource usage and HA state."""
     manager = ctx.service(GuestManager)
     row = guest_row(manager.record(p.vmid))
     with contextlib.suppress(GuestError):
@@ -191,7 +198,7 @@ async def current(ctx: Context, p: GuestPath) -> Row:
     commands=(Command("qm start", "vmid"),),
 )  # fmt: skip
 async def start(ctx: Context, p: StartParameters) -> Work:
-    """Start virtual machine."""
+    """Start a VM, or wake it from hibernation. If HA manages the VM, HA is asked to start it."""
     manager = ctx.service(GuestManager)
     manager.check_known(p.vmid)
     manager.check_quorum()
@@ -210,7 +217,7 @@ async def start(ctx: Context, p: StartParameters) -> Work:
     commands=(Command("qm stop", "vmid"),),
 )  # fmt: skip
 async def stop(ctx: Context, p: StopParameters) -> Work:
-    """Stop virtual machine. The qemu process will exit immediately."""
+    """Switch a VM off at once, without letting its operating system shut down."""
     manager = ctx.service(GuestManager)
     _check_can_end(ctx, manager, p, "stop")
     request = HaRequest("stop", p.vmid, ctx.identity.name)
@@ -241,7 +248,11 @@ async def _cancel_shutdowns(ctx: Context, p: StopParameters, log: TaskLog) -> No
     commands=(Command("qm shutdown", "vmid"),),
 )  # fmt: skip
 async def shutdown(ctx: Context, p: ShutdownParameters) -> Work:
-    """Shut down the VM: press its power button and wait. With ``forceStop``, stop it after the timeout."""
+    """Ask a VM's operating system to shut down, and wait until the VM is off.
+
+    The guest agent is asked first if it is enabled; then the power button is pressed. With ``forceStop``, the
+    VM is stopped after the timeout.
+    """
     manager = ctx.service(GuestManager)
     _check_can_end(ctx, manager, p, "shutdown")
     request = HaRequest("shutdown", p.vmid, ctx.identity.name, p.timeout)
@@ -264,7 +275,7 @@ async def shutdown(ctx: Context, p: ShutdownParameters) -> Work:
     commands=(Command("qm reset", "vmid"),),
 )  # fmt: skip
 async def reset(ctx: Context, p: ResetParameters) -> Work:
-    """Reset virtual machine."""
+    """Press a running VM's reset button: it boots again without shutting down."""
     manager = ctx.service(GuestManager)
     check_running(manager, p.vmid, skiplock=p.skiplock)
 
@@ -279,7 +290,7 @@ async def reset(ctx: Context, p: ResetParameters) -> Work:
     commands=(Command("qm reboot", "vmid"),),
 )  # fmt: skip
 async def reboot(ctx: Context, p: RebootParameters) -> Work:
-    """Reboot the VM by shutting it down, and starting it again. Applies pending changes."""
+    """Shut a VM down and start it again, so that its pending changes take effect."""
     manager = ctx.service(GuestManager)
     check_running(manager, p.vmid)
     manager.check_quorum()
@@ -301,7 +312,7 @@ async def reboot(ctx: Context, p: RebootParameters) -> Work:
     commands=(Command("qm suspend", "vmid"),),
 )  # fmt: skip
 async def suspend(ctx: Context, p: SuspendParameters) -> Work:
-    """Suspend virtual machine. Its memory stays in QEMU, or is saved to disk with ``todisk``."""
+    """Pause a running VM, or hibernate it with ``todisk``. A paused VM's memory stays in QEMU."""
     require_suspend_to_disk(ctx, p.vmid, "todisk", p.todisk, "statestorage", p.statestorage)
     manager, who = ctx.service(GuestManager), ctx.identity.name
     check_running(manager, p.vmid, skiplock=p.skiplock)
@@ -325,7 +336,7 @@ async def suspend(ctx: Context, p: SuspendParameters) -> Work:
     commands=(Command("qm resume", "vmid"),),
 )  # fmt: skip
 async def resume(ctx: Context, p: ResumeParameters) -> Work:
-    """Resume a virtual machine that was paused or suspended to disk."""
+    """Let a paused, sleeping or hibernated VM continue where it left off."""
     manager = ctx.service(GuestManager)
     if manager.registry.config(p.vmid).lock == SUSPENDED and manager.running(p.vmid) is None:
         manager.check_quorum()
