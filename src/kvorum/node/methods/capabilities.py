@@ -20,7 +20,10 @@ class ArchFilter(NodePath):
 
 @method("GET", "/nodes/{node}/capabilities/qemu/cpu", permission=LoggedIn())
 async def cpu_models(ctx: Context, p: ArchFilter) -> list[Row]:
-    """List all custom and default CPU models."""
+    """List the CPU models that a VM can use, with their vendors.
+
+    The list is fixed: it does not depend on the node's CPU, and has no custom models.
+    """
     if p.arch == "aarch64":
         return []
     return [
@@ -32,7 +35,7 @@ async def cpu_models(ctx: Context, p: ArchFilter) -> list[Row]:
     "GET", "/nodes/{node}/capabilities/qemu/machines", permission=LoggedIn(), where=Where.NODE, protected=True
 )
 async def machines(ctx: Context, p: ArchFilter) -> list[Row]:
-    """Get available QEMU/KVM machine types."""
+    """List the q35 and i440fx machine versions of the node's QEMU, newest first."""
     if p.arch == "aarch64":
         return []
     return capabilities.machine_rows(ctx.service(GuestManager).starter.facts.machine_types)
@@ -40,5 +43,5 @@ async def machines(ctx: Context, p: ArchFilter) -> list[Row]:
 
 @method("GET", "/nodes/{node}/capabilities/qemu/migration", permission=AUDIT, where=Where.NODE)
 async def migration(ctx: Context, p: NodePath) -> Row:
-    """Get node-specific QEMU migration capabilities of the node."""
+    """Get the optional migration features of a node. 'has-dbus-vmstate' is always false."""
     return {"has-dbus-vmstate": False}

@@ -12,13 +12,24 @@ from kvorum.store import Delete, Expect, Operation, Write
 
 
 class Upload(NodePath):
-    certificates: str = Field(max_length=1 << 18, description="PEM encoded certificate (chain).")
+    certificates: str = Field(
+        max_length=1 << 18,
+        description=(
+            "The certificate for the web page in PEM form, followed by any intermediate certificates."
+        ),
+    )
     key: str | None = Field(
         None,
         max_length=1 << 16,
-        description="PEM encoded private key. Default: the key of the current custom certificate.",
+        description=(
+            "The private key of the first certificate, in PEM form and without a passphrase. Default: the "
+            "key of the current custom certificate."
+        ),
     )
-    force: Boolean = Field(False, description="Replace an existing custom certificate.")
+    force: Boolean = Field(
+        False,
+        description="Replace the node's custom certificate. Without this, the call fails if there is one.",
+    )
     restart: Boolean = Field(
         False, description="Has no effect: the web page uses the new certificate at once."
     )
@@ -38,7 +49,7 @@ class Removal(NodePath):
     commands=(Command("pvenode cert info"),),
 )
 async def info(ctx: Context, p: NodePath) -> list[Row]:
-    """Get information about node's certificates."""
+    """List the cluster's CA certificate, the node's own certificate and its custom one, if any."""
     rows = []
     for path, name in (
         ("pve-root-ca.pem", "pve-root-ca.pem"),
@@ -60,7 +71,7 @@ async def info(ctx: Context, p: NodePath) -> list[Row]:
     commands=(Command("pvenode cert set", "certificates", "key"),),
 )
 async def upload(ctx: Context, p: Upload) -> Row:
-    """Upload or update custom certificate chain and key."""
+    """Install a custom certificate and its private key for a node's web page and API."""
     path = f"nodes/{p.node}/pveproxy-ssl"
     old, old_key = ctx.store.read(f"{path}.pem"), ctx.store.read(f"{path}.key")
     if old is not None and not p.force:
@@ -86,7 +97,7 @@ async def upload(ctx: Context, p: Upload) -> Row:
     commands=(Command("pvenode cert delete"),),
 )
 async def remove(ctx: Context, p: Removal) -> None:
-    """DELETE custom certificate chain and key."""
+    """Remove a node's custom certificate and its key, so that it uses its own certificate again."""
     paths = [f"nodes/{p.node}/pveproxy-ssl.{extension}" for extension in ("pem", "key")]
     operations: list[Operation] = [Delete(path) for path in paths if ctx.store.read(path) is not None]
     if operations:

@@ -37,7 +37,11 @@ class _Checked:
 
 class Options(Parameters):
     bwlimit: Annotated[str, _Checked("bwlimit")] | None = Field(
-        None, description="I/O bandwidth limits by operation, in KiB/s."
+        None,
+        description=(
+            "The cluster's bandwidth limits in KiB/s for 'clone', 'migration', 'move' and 'restore', and a "
+            "'default', such as 'default=51200,migration=102400'."
+        ),
     )
     consent_text: str | None = Field(
         None, alias="consent-text", max_length=65536, description="Is stored, but has no effect."
@@ -46,16 +50,26 @@ class Options(Parameters):
         None, description="The console viewer that GET /version reports to clients. The web page ignores it."
     )
     crs: Annotated[str, _Checked("crs")] | None = Field(
-        None, description="Cluster resource scheduling: how HA chooses nodes for guests."
+        None,
+        description=(
+            "How HA chooses nodes for guests and whether it rebalances them, such as "
+            "'ha=static,ha-rebalance-on-start=1'."
+        ),
     )
-    delete: TextList = Field((), description="Settings to remove.")
+    delete: TextList = Field(
+        (), description="The names of the options to remove from datacenter.cfg, separated by commas."
+    )
     description: str | None = Field(None, max_length=65536, description="Notes about the cluster.")
     email_from: str | None = Field(None, description="The default sender address of notification e-mails.")
     fencing: Annotated[str, _Checked("fencing")] | None = Field(
         None, description="Is stored, but has no effect."
     )
     ha: Annotated[str, _Checked("ha")] | None = Field(
-        None, description="HA settings: the shutdown policy and the timing."
+        None,
+        description=(
+            "What HA does with the guests of a node that shuts down ('shutdown_policy', by default "
+            "'conditional'), and whether its 'timing' is 'usual' or 'fast'."
+        ),
     )
     http_proxy: str | None = Field(
         None, pattern="^http://.*$", description="The HTTP proxy for downloads, webhooks and Gotify."
@@ -67,7 +81,11 @@ class Options(Parameters):
         None, description="Is stored, but has no effect."
     )
     mac_prefix: Annotated[str, _Checked("mac_prefix")] | None = Field(
-        None, description="The prefix of generated MAC addresses."
+        None,
+        description=(
+            "The first one to five bytes of the MAC addresses that Kvorum generates for VMs, such as "
+            "BC:24:11. A multicast prefix is refused."
+        ),
     )
     max_workers: int | None = Field(
         None, ge=1, description="Is stored, but has no effect: use 'max-workers' of the bulk action."
@@ -77,7 +95,12 @@ class Options(Parameters):
     )
     migration_unsecure: str | None = Field(None, description="Is stored, but has no effect: use 'migration'.")
     next_id: Annotated[str, _Checked("next-id")] | None = Field(
-        None, alias="next-id", description="The range from which free VM ids are proposed."
+        None,
+        alias="next-id",
+        description=(
+            "The range from which free VMIDs are proposed; 'upper' itself is excluded. Default: "
+            "'lower=100,upper=1000000'."
+        ),
     )
     notify: Annotated[str, _Checked("notify")] | None = Field(
         None, description="Is stored, but has no effect: use notification matchers."
@@ -102,13 +125,21 @@ class Options(Parameters):
         None, alias="user-tag-access", description="Is stored, but has no effect."
     )
     webauthn: Annotated[str, _Checked("webauthn")] | None = Field(
-        None, description="The WebAuthn settings, for security keys."
+        None,
+        description=(
+            "How the cluster identifies itself to security keys that serve as a second factor: its domain "
+            "('id'), its name ('rp'), the web page's URL ('origin') and 'allow-subdomains'."
+        ),
     )
 
 
 @method("GET", "/cluster/options", permission=LoggedIn())
 async def read_options(ctx: Context, p: NoParameters) -> Row:
-    """Get datacenter options. Without 'Sys.Audit' on '/' not all options are returned."""
+    """Get the options that apply to the whole cluster, from datacenter.cfg.
+
+    Without Sys.Audit on /, you get only 'console', 'consent-text', 'description', 'keyboard', 'language' and
+    'tag-style'. Without Sys.Modify on /, 'http_proxy' lacks its user and password.
+    """
     file = ctx.store.read(datacenter.FILE)
     text = file.text if file else ""
     if not ctx.allowed("/", "Sys.Modify"):
@@ -121,7 +152,7 @@ async def read_options(ctx: Context, p: NoParameters) -> Row:
 
 @method("PUT", "/cluster/options", permission=CLUSTER_MODIFY, protected=True)
 async def set_options(ctx: Context, p: Options) -> None:
-    """Set datacenter options."""
+    """Change or remove options that apply to the whole cluster. The others keep their values."""
     changes = p.model_dump(by_alias=True, exclude_none=True, exclude={"delete", "description"})
     if conflicts := sorted(set(p.delete) & changes.keys()):
         raise ParameterError({key: f"can't delete '{key}' and set it at the same time" for key in conflicts})

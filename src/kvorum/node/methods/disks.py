@@ -17,7 +17,9 @@ from kvorum.storage import zfs_pools
 
 class DiskList(NodePath):
     include_partitions: Boolean = Field(
-        False, alias="include-partitions", description="Also include partitions."
+        False,
+        alias="include-partitions",
+        description="Add a row for each partition, after the row of its disk.",
     )
     skipsmart: Boolean = Field(False, description="Has no effect: SMART data is never read.")
     type: Literal["unused", "journal_disks"] | None = Field(
@@ -33,24 +35,30 @@ class DiskList(NodePath):
     protected=True,
 )
 async def disk_list(ctx: Context, p: DiskList) -> list[Row]:
-    """List local disks."""
+    """List a node's disks with their size, model and serial number, and what uses them."""
     return await asyncio.to_thread(disks.disks, partitions=p.include_partitions, unused=p.type == "unused")
 
 
 @method("GET", "/nodes/{node}/disks/zfs", permission=CLUSTER_AUDIT, where=Where.NODE, protected=True)
 async def pool_list(ctx: Context, p: NodePath) -> list[Row]:
-    """List Zpools."""
+    """List the ZFS pools of a node."""
     return await asyncio.to_thread(zfs_pools)
 
 
 class DiskHealth(NodePath):
-    disk: str = Field(pattern=r"^/dev/[a-zA-Z0-9/]+$", description="Block device name.")
+    disk: str = Field(
+        pattern=r"^/dev/[a-zA-Z0-9/]+$",
+        description="The disk's device path, such as /dev/sda. It is only quoted in the answer.",
+    )
     healthonly: Boolean = Field(False, description="Has no effect.")
 
 
 @method("GET", "/nodes/{node}/disks/smart", permission=CLUSTER_AUDIT, where=Where.NODE, protected=True)
 async def disk_health(ctx: Context, p: DiskHealth) -> Row:
-    """Get the SMART health of a disk. The result is always UNKNOWN; use smartd(8) to monitor disks."""
+    """Get the smartctl command that shows a disk's health.
+
+    Kvorum reads no SMART data, so 'health' is always UNKNOWN; use smartd(8) to monitor disks.
+    """
     return {
         "health": "UNKNOWN",
         "type": "text",
@@ -60,7 +68,7 @@ async def disk_health(ctx: Context, p: DiskHealth) -> Row:
 
 @method("GET", "/nodes/{node}/apt/versions", permission=AUDIT, where=Where.NODE)
 async def version_list(ctx: Context, p: NodePath) -> list[Row]:
-    """Get package information for important packages."""
+    """List the installed versions of Kvorum, Corosync, QEMU, systemd and ifupdown on a node."""
     try:
         return await asyncio.to_thread(installed.rows)
     except OSError as error:
@@ -69,5 +77,8 @@ async def version_list(ctx: Context, p: NodePath) -> list[Row]:
 
 @method("GET", "/nodes/{node}/apt/update", permission=MODIFY, where=Where.NODE, protected=True)
 async def update_list(ctx: Context, p: NodePath) -> list[Row]:
-    """List available updates."""
+    """List the installed packages that 'apt-get dist-upgrade' would upgrade on a node.
+
+    This call does not refresh apt's package lists.
+    """
     return await ctx.service(Updates).rows()

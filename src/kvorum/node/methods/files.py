@@ -28,15 +28,25 @@ Address = Annotated[str, AfterValidator(_address), SchemaPattern(IP_ADDRESS)]
 
 class Dns(NodePath):
     search: str = Field(
-        max_length=255, pattern=r"^[A-Za-z0-9._ -]+$", description="Search domain for host-name lookup."
+        max_length=255,
+        pattern=r"^[A-Za-z0-9._ -]+$",
+        description="The domain that is appended to short host names. Separate several domains with spaces.",
     )
-    dns1: Address | None = Field(None, description="First name server.")
-    dns2: Address | None = Field(None, description="Second name server.")
-    dns3: Address | None = Field(None, description="Third name server.")
+    dns1: Address | None = Field(
+        None, description="The IP address of the first name server in /etc/resolv.conf."
+    )
+    dns2: Address | None = Field(
+        None, description="The IP address of the second name server in /etc/resolv.conf."
+    )
+    dns3: Address | None = Field(
+        None, description="The IP address of the third name server in /etc/resolv.conf."
+    )
 
 
 class TimeZone(NodePath):
-    timezone: str = Field(max_length=64, description="Time zone, such as Europe/Berlin.")
+    timezone: str = Field(
+        max_length=64, description="The name of a time zone in /usr/share/zoneinfo, such as Europe/Berlin."
+    )
 
 
 class Hosts(NodePath):
@@ -48,13 +58,16 @@ class Hosts(NodePath):
 
 @method("GET", "/nodes/{node}/dns", permission=AUDIT, where=Where.NODE, protected=True)
 async def read_dns(ctx: Context, p: NodePath) -> Row:
-    """Read DNS settings."""
+    """Get a node's search domain and its first three name servers, from /etc/resolv.conf."""
     return dict(await asyncio.to_thread(ctx.service(HostFiles).dns))
 
 
 @method("PUT", "/nodes/{node}/dns", permission=MODIFY, where=Where.NODE, protected=True)
 async def set_dns(ctx: Context, p: Dns) -> None:
-    """Write DNS settings."""
+    """Replace the search domain and the first three name servers in a node's /etc/resolv.conf.
+
+    Those of the three that you leave out are removed.
+    """
     servers = [server for server in (p.dns1, p.dns2, p.dns3) if server]
     files = ctx.service(HostFiles)
     async with files.edit_lock:
@@ -63,7 +76,7 @@ async def set_dns(ctx: Context, p: Dns) -> None:
 
 @method("GET", "/nodes/{node}/time", permission=AUDIT, where=Where.NODE, protected=True)
 async def read_time(ctx: Context, p: NodePath) -> Row:
-    """Read server time and time zone settings."""
+    """Get a node's time zone and its clock, as Unix time and shifted to local time."""
     now = time.time()
     zone = ctx.service(HostFiles).timezone()
     return {"time": int(now), "localtime": int(now) + zone.offset_s(now), "timezone": zone.name}
@@ -71,7 +84,7 @@ async def read_time(ctx: Context, p: NodePath) -> Row:
 
 @method("PUT", "/nodes/{node}/time", permission=MODIFY, where=Where.NODE, protected=True)
 async def set_time(ctx: Context, p: TimeZone) -> None:
-    """Set time zone."""
+    """Change the time zone of a node, by pointing /etc/localtime to it."""
     files = ctx.service(HostFiles)
     async with files.edit_lock:
         await asyncio.to_thread(files.set_timezone, p.timezone)
@@ -80,14 +93,14 @@ async def set_time(ctx: Context, p: TimeZone) -> None:
 
 @method("GET", "/nodes/{node}/hosts", permission=CLUSTER_AUDIT, where=Where.NODE, protected=True)
 async def read_hosts(ctx: Context, p: NodePath) -> Row:
-    """Get the content of /etc/hosts."""
+    """Get the text of a node's /etc/hosts, with a digest to detect concurrent changes."""
     text, digest = await asyncio.to_thread(ctx.service(HostFiles).hosts)
     return {"data": text, "digest": digest}
 
 
 @method("POST", "/nodes/{node}/hosts", permission=MODIFY, where=Where.NODE, protected=True)
 async def set_hosts(ctx: Context, p: Hosts) -> None:
-    """Write /etc/hosts."""
+    """Replace the whole text of a node's /etc/hosts."""
     files = ctx.service(HostFiles)
     async with files.edit_lock:
         if p.digest and (await asyncio.to_thread(files.hosts))[1] != p.digest:

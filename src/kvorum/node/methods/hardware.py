@@ -17,14 +17,23 @@ class PciFilter(NodePath):
     pci_class_blacklist: TextList = Field(
         ("05", "06", "0b"),
         alias="pci-class-blacklist",
-        description="Class codes to omit. Default: memory, bridges and processors.",
+        description=(
+            "Leave out devices whose hexadecimal class code starts with one of these prefixes. Default: "
+            "memory controllers, bridges and processors."
+        ),
     )
-    verbose: Boolean = Field(True, description="Also show vendors and names.")
+    verbose: Boolean = Field(
+        True,
+        description=(
+            "Include each device's class, vendor, name and IOMMU group. With 0, a row has only the PCI "
+            "address."
+        ),
+    )
 
 
 @method("GET", "/nodes/{node}/hardware", permission=LoggedIn(), where=Where.NODE)
 async def index(ctx: Context, p: NodePath) -> list[Row]:
-    """Index of hardware types."""
+    """List the buses whose devices a node can report: pci and usb."""
     return [{"type": "pci"}, {"type": "usb"}]
 
 
@@ -33,11 +42,11 @@ async def index(ctx: Context, p: NodePath) -> list[Row]:
     where=Where.NODE, protected=True,
 )  # fmt: skip
 async def usb(ctx: Context, p: NodePath) -> list[Row]:
-    """List local USB devices."""
+    """List the USB devices of a node, including hubs, sorted by bus and port."""
     return await asyncio.to_thread(hardware.usb_devices)
 
 
 @method("GET", "/nodes/{node}/hardware/pci", permission=_AUDIT_OR_MODIFY, where=Where.NODE, protected=True)
 async def pci(ctx: Context, p: PciFilter) -> list[Row]:
-    """List local PCI devices."""
+    """List the PCI devices of a node, sorted by address."""
     return await asyncio.to_thread(hardware.pci_devices, p.pci_class_blacklist, verbose=p.verbose)

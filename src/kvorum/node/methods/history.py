@@ -29,7 +29,10 @@ _GUEST = Privilege("/vms/{vmid}", "VM.Audit")
 class _RrdQuery(Parameters):
     node: NodeName
     cf: Literal["AVERAGE", "MAX"] | None = Field(
-        None, description="The RRD consolidation function. Default: AVERAGE."
+        None,
+        description=(
+            "Whether each point in time shows the average or the maximum of its interval. Default: AVERAGE."
+        ),
     )
 
 
@@ -53,7 +56,10 @@ class StorageRrdQuery(_RrdQuery):
     )
 
 
-_DS = Field(min_length=1, description="The data sources to plot.")
+_DS = Field(
+    min_length=1,
+    description="The values to draw, separated by commas. Use the field names that 'rrddata' returns.",
+)
 
 
 class NodePicture(NodeRrdQuery):
@@ -79,13 +85,13 @@ class Picture(TypedDict):
 
 @method("GET", "/nodes/{node}/rrddata", permission=AUDIT, where=Where.NODE, protected=True)
 async def node(ctx: Context, p: NodeRrdQuery) -> list[Row]:
-    """Read node RRD statistics."""
+    """Get the history of a node's CPU, memory, root file system and network usage."""
     return await ctx.service(Recorder).rows(NODE, p.node, p.timeframe, p.cf)
 
 
 @method("GET", "/nodes/{node}/qemu/{vmid}/rrddata", permission=_GUEST, where=Where.NODE, protected=True)
 async def guest(ctx: Context, p: GuestRrdQuery) -> list[Row]:
-    """Read VM RRD statistics."""
+    """Get the history of a VM's CPU, memory, disk and network usage."""
     return await ctx.service(Recorder).rows(GUEST, str(p.vmid), p.timeframe, p.cf)
 
 
@@ -93,25 +99,25 @@ async def guest(ctx: Context, p: GuestRrdQuery) -> list[Row]:
     "GET", "/nodes/{node}/storage/{storage}/rrddata", permission=_STORAGE, where=Where.NODE, protected=True
 )
 async def storage(ctx: Context, p: StorageRrdQuery) -> list[Row]:
-    """Read storage RRD statistics."""
+    """Get the history of a storage's total and used bytes, as seen by one node."""
     return await ctx.service(Recorder).rows(STORAGE, f"{p.node}/{p.storage}", p.timeframe, p.cf)
 
 
 @method("GET", "/nodes/{node}/rrd", permission=AUDIT, where=Where.NODE, protected=True)
 async def node_picture(ctx: Context, p: NodePicture) -> Download[Picture]:
-    """Read node RRD statistics (returns PNG)."""
+    """Draw the history of a node's usage as a graph in PNG format."""
     return await _picture(ctx, NODE, p.node, p)
 
 
 @method("GET", "/nodes/{node}/qemu/{vmid}/rrd", permission=_GUEST, where=Where.NODE, protected=True)
 async def guest_picture(ctx: Context, p: GuestPicture) -> Download[Picture]:
-    """Read VM RRD statistics (returns PNG)."""
+    """Draw the history of a VM's usage as a graph in PNG format."""
     return await _picture(ctx, GUEST, str(p.vmid), p)
 
 
 @method("GET", "/nodes/{node}/storage/{storage}/rrd", permission=_STORAGE, where=Where.NODE, protected=True)
 async def storage_picture(ctx: Context, p: StoragePicture) -> Download[Picture]:
-    """Read storage RRD statistics (returns a PNG)."""
+    """Draw the history of a storage's total or used bytes as a graph in PNG format."""
     return await _picture(ctx, STORAGE, f"{p.node}/{p.storage}", p)
 
 

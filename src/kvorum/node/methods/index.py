@@ -21,16 +21,24 @@ from kvorum.store import Store
 
 
 class ResourceFilter(Parameters):
-    type: Literal["vm", "storage", "node", "sdn"] | None = Field(None, description="Only rows of this type.")
+    type: Literal["vm", "storage", "node", "sdn"] | None = Field(
+        None, description="List only guests ('vm'), storages or nodes. With 'sdn', the list is always empty."
+    )
 
 
 class NextId(Parameters):
-    vmid: Vmid | None = Field(None, description="Only check whether this id is free.")
+    vmid: Vmid | None = Field(
+        None,
+        description="Check this VMID instead of searching: it is returned if free, and refused if in use.",
+    )
 
 
 @method("GET", "/nodes", permission=LoggedIn())
 async def list_nodes(ctx: Context, p: NoParameters) -> list[Row]:
-    """Cluster node index."""
+    """List the nodes of the cluster with their status, usage and certificate fingerprint.
+
+    The usage of a node is only included if you have Sys.Audit on it.
+    """
     is_allowed = ctx.rights()
     rows = [
         row if is_allowed(f"/nodes/{row['node']}", "Sys.Audit") else resources.bare_node_row(row)
@@ -44,7 +52,7 @@ async def list_nodes(ctx: Context, p: NoParameters) -> list[Row]:
 
 @method("GET", "/cluster/resources", permission=LoggedIn())
 async def cluster_resources(ctx: Context, p: ResourceFilter) -> Encoded[list[Row]]:
-    """Resources index (cluster wide)."""
+    """List the guests, nodes, storages and pools of the cluster that you may see."""
     cache, is_allowed, rows = ctx.service(ResourceRows), ctx.rights(), list[bytes]()
     if p.type in (None, "vm"):
         rows += [row for vmid, row in cache.guests().items() if is_allowed(f"/vms/{vmid}", "VM.Audit")]
@@ -63,7 +71,10 @@ async def cluster_resources(ctx: Context, p: ResourceFilter) -> Encoded[list[Row
 
 @method("GET", "/cluster/nextid", permission=LoggedIn())
 async def cluster_nextid(ctx: Context, p: NextId) -> str:
-    """Get next free VMID. Pass a VMID to assert that it is free (at time of check)."""
+    """Get the lowest free VMID in the cluster's 'next-id' range, or check a given VMID.
+
+    The VMID is not reserved, so another caller may take it first.
+    """
     running = {record.vmid for records in read_strays(ctx.store).values() for record in records}
     used_ids = owners(ctx.store.guests()).keys() | running
     if p.vmid is not None:

@@ -13,14 +13,19 @@ from kvorum.node.methods.models import Row
 
 
 class ScheduleQuery(Parameters):
-    schedule: Schedule = Field(description="Job schedule. The format is a subset of systemd calendar events.")
-    starttime: int | None = Field(None, description="The Unix time to start from. Default: now.")
+    schedule: Schedule = Field(
+        description=(
+            "The schedule to evaluate, such as 'hourly' or '02:30'. Kvorum understands a subset of "
+            "systemd's calendar events."
+        )
+    )
+    starttime: int | None = Field(None, description="List the run times after this Unix time. Default: now.")
     iterations: int = Field(10, ge=1, le=100, description="The number of future run times to list.")
 
 
 @method("GET", "/cluster/jobs/schedule-analyze", permission=LoggedIn())
 async def schedule_analyze(ctx: Context, p: ScheduleQuery) -> list[Row]:
-    """Returns a list of future schedule runtimes."""
+    """List the next times at which a job with a given schedule would run."""
     event = CalendarEvent.parse(p.schedule)
     try:
         moment = datetime.datetime.fromtimestamp(p.starttime if p.starttime is not None else time.time())

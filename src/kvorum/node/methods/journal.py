@@ -25,24 +25,54 @@ Moment = Annotated[str, Field(pattern=_MOMENT), AfterValidator(_moment)]
 
 
 class SyslogQuery(NodePath):
-    start: int = Field(0, ge=0, description="The first line, counted from 0.")
-    limit: int = Field(50, ge=0, le=journal.MAX_LINES, description="The maximum number of lines.")
-    since: Moment | None = Field(None, description="Only lines since this time: YYYY-MM-DD [HH:MM[:SS]].")
-    until: Moment | None = Field(None, description="Only lines until this time: YYYY-MM-DD [HH:MM[:SS]].")
-    service: str | None = Field(None, max_length=128, description="Only lines of this systemd unit.")
+    start: int = Field(
+        0, ge=0, description="The number of matching lines to skip, beginning with the oldest."
+    )
+    limit: int = Field(
+        50, ge=0, le=journal.MAX_LINES, description="The maximum number of lines to return. 0 means 5000."
+    )
+    since: Moment | None = Field(
+        None, description="Leave out lines before this local time of the node: YYYY-MM-DD [HH:MM[:SS]]."
+    )
+    until: Moment | None = Field(
+        None, description="Leave out lines after this local time of the node: YYYY-MM-DD [HH:MM[:SS]]."
+    )
+    service: str | None = Field(
+        None,
+        max_length=128,
+        description=(
+            "Return only the lines of this systemd unit. A name without a dot gets the suffix '.service'."
+        ),
+    )
 
 
 class JournalQuery(NodePath):
-    since: int | None = Field(None, ge=0, description="The Unix time to start from.")
-    until: int | None = Field(None, ge=0, description="The Unix time to end at.")
-    lastentries: int | None = Field(None, ge=0, description="Only return the last N entries.")
-    startcursor: str | None = Field(None, max_length=512, description="Start after this cursor.")
-    endcursor: str | None = Field(None, max_length=512, description="End before this cursor.")
+    since: int | None = Field(
+        None,
+        ge=0,
+        description="Leave out entries before this Unix time. Ignored with 'lastentries' or 'startcursor'.",
+    )
+    until: int | None = Field(None, ge=0, description="Leave out entries after this Unix time.")
+    lastentries: int | None = Field(
+        None,
+        ge=0,
+        description="Return only this many of the newest entries, at most 5000. Ignored with 'startcursor'.",
+    )
+    startcursor: str | None = Field(
+        None,
+        max_length=512,
+        description="Return the entries after this cursor, which is the last item of an earlier answer.",
+    )
+    endcursor: str | None = Field(
+        None,
+        max_length=512,
+        description="Return the entries before this cursor, which is the first item of an earlier answer.",
+    )
 
 
 @method("GET", "/nodes/{node}/syslog", permission=_SYSLOG, where=Where.NODE, protected=True)
 async def syslog(ctx: Context, p: SyslogQuery) -> Page[Row]:
-    """Read system log."""
+    """Get a page of numbered lines from a node's journal, oldest first."""
     lines, total = await journal.page(
         p.start, p.limit, since=_unix_time(p.since), until=_unix_time(p.until), service=p.service
     )
@@ -51,7 +81,10 @@ async def syslog(ctx: Context, p: SyslogQuery) -> Page[Row]:
 
 @method("GET", "/nodes/{node}/journal", permission=_SYSLOG, where=Where.NODE, protected=True)
 async def read_journal(ctx: Context, p: JournalQuery) -> list[str]:
-    """Read the journal. The first and last lines are the cursors of the first and last entries."""
+    """Get up to 5000 lines of a node's journal, between two times or two cursors.
+
+    Unless the list is empty, it begins with the cursor of the first entry and ends with that of the last.
+    """
     return await journal.span(
         since=p.since,
         until=p.until,

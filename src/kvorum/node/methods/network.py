@@ -89,48 +89,153 @@ class NetworkFilter(NodePath):
             "include_sdn",
         ]
         | None
-    ) = Field(None, description="Only interfaces of this type.")
+    ) = Field(
+        None,
+        description=(
+            "List only interfaces of this type. 'any_bridge' and 'any_local_bridge' match Linux and OVS "
+            "bridges; 'include_sdn' matches every interface."
+        ),
+    )
 
 
 class InterfacePath(NodePath):
-    iface: Iface = Field(description="The interface's name.")
+    iface: Iface = Field(description="The name of the network interface, such as vmbr0 or eno1.5.")
 
 
 class Interface(InterfacePath):
-    type: Type = Field(description="Network interface type.")
-    address: Line | None = Field(None, description="IPv4 address.")
-    address6: Line | None = Field(None, description="IPv6 address.")
-    autostart: Boolean | None = Field(None, description="Automatically start interface on boot.")
+    type: Type = Field(
+        description=(
+            "The kind of interface. It decides which checks apply, and which defaults a new bridge or bond "
+            "gets."
+        )
+    )
+    address: Line | None = Field(
+        None,
+        description=(
+            "The interface's static IPv4 address, without a prefix length. It needs 'netmask'; or use "
+            "'cidr' instead of both."
+        ),
+    )
+    address6: Line | None = Field(
+        None,
+        description=(
+            "The interface's static IPv6 address, without a prefix length. It needs 'netmask6'; or use "
+            "'cidr6' instead of both."
+        ),
+    )
+    autostart: Boolean | None = Field(None, description="Bring the interface up when the node boots.")
     bond_primary: Iface | None = Field(
-        None, alias="bond-primary", description="The primary interface of a bond."
+        None,
+        alias="bond-primary",
+        description=(
+            "The member that a bond prefers. It needs the mode active-backup, balance-tlb or balance-alb."
+        ),
     )
-    bond_mode: BondMode | None = Field(None, description="Bonding mode.")
+    bond_mode: BondMode | None = Field(
+        None, description="How a bond spreads traffic over its members, or fails over between them."
+    )
     bond_xmit_hash_policy: Literal["layer2", "layer2+3", "layer3+4"] | None = Field(
-        None, description="The transmit hash policy of a bond."
+        None,
+        description=(
+            "The packet headers by which a bond chooses the member that sends. It needs the mode "
+            "balance-xor, 802.3ad or balance-tlb."
+        ),
     )
-    bridge_ports: TextList | None = Field(None, description="The interfaces to add to the bridge.")
-    bridge_vids: Line | None = Field(None, description="The allowed VLANs, such as '2 4 100-200'.")
-    bridge_vlan_aware: Boolean | None = Field(None, description="Enable bridge VLAN support.")
-    cidr: Line | None = Field(None, description="IPv4 address with its prefix length, such as 192.0.2.5/24.")
+    bridge_ports: TextList | None = Field(
+        None,
+        description=(
+            "All ports of a bridge, separated by spaces. A port must not have an address, or belong to "
+            "another bridge or bond."
+        ),
+    )
+    bridge_vids: Line | None = Field(
+        None,
+        description=(
+            "The VLAN tags that a bridge carries, such as '2 4 100-200'. It needs 'bridge_vlan_aware'."
+        ),
+    )
+    bridge_vlan_aware: Boolean | None = Field(
+        None, description="Make a bridge filter its traffic by VLAN tag."
+    )
+    cidr: Line | None = Field(
+        None, description="The interface's static IPv4 address with its prefix length, such as 192.0.2.5/24."
+    )
     cidr6: Line | None = Field(
-        None, description="IPv6 address with its prefix length, such as 2001:db8::5/64."
+        None,
+        description="The interface's static IPv6 address with its prefix length, such as 2001:db8::5/64.",
     )
-    comments: str | None = Field(None, max_length=8192, description="Comments on the IPv4 configuration.")
-    comments6: str | None = Field(None, max_length=8192, description="Comments on the IPv6 configuration.")
-    gateway: Line | None = Field(None, description="Default gateway address.")
-    gateway6: Line | None = Field(None, description="Default IPv6 gateway address.")
-    mtu: int | None = Field(None, ge=1280, le=65520, description="MTU.")
-    netmask: Line | None = Field(None, description="IPv4 network mask.")
-    netmask6: int | None = Field(None, ge=0, le=128, description="IPv6 prefix length.")
-    ovs_bonds: TextList | None = Field(None, description="The interfaces of an OVS bond.")
-    ovs_bridge: Iface | None = Field(None, description="The OVS bridge of an OVS port.")
-    ovs_options: Line | None = Field(None, max_length=1024, description="OVS interface options.")
-    ovs_ports: TextList | None = Field(None, description="The interfaces to add to the OVS bridge.")
-    ovs_tag: int | None = Field(None, ge=1, le=4094, description="The VLAN tag of an OVS port.")
-    slaves: TextList | None = Field(None, description="The interfaces of a bond.")
-    vlan_id: int | None = Field(None, alias="vlan-id", ge=1, le=4094, description="The VLAN's tag.")
+    comments: str | None = Field(
+        None,
+        max_length=8192,
+        description="Notes that are kept as comment lines with the interface's IPv4 settings.",
+    )
+    comments6: str | None = Field(
+        None,
+        max_length=8192,
+        description="Notes that are kept as comment lines with the interface's IPv6 settings.",
+    )
+    gateway: Line | None = Field(
+        None,
+        description=(
+            "The IPv4 address of the node's default router. Only one interface can have it, and that "
+            "interface needs an IPv4 address."
+        ),
+    )
+    gateway6: Line | None = Field(
+        None,
+        description=(
+            "The IPv6 address of the node's default router. Only one interface can have it, and that "
+            "interface needs an IPv6 address."
+        ),
+    )
+    mtu: int | None = Field(
+        None,
+        ge=1280,
+        le=65520,
+        description="The size of the largest packet that the interface sends, in bytes.",
+    )
+    netmask: Line | None = Field(
+        None, description="The subnet mask or prefix length for 'address', such as 255.255.255.0 or 24."
+    )
+    netmask6: int | None = Field(
+        None, ge=0, le=128, description="The prefix length for 'address6', such as 64."
+    )
+    ovs_bonds: TextList | None = Field(
+        None, description="All members of an Open vSwitch bond, separated by spaces."
+    )
+    ovs_bridge: Iface | None = Field(None, description="The Open vSwitch bridge that this port belongs to.")
+    ovs_options: Line | None = Field(
+        None,
+        max_length=1024,
+        description=(
+            "Further settings for Open vSwitch, which Kvorum writes to the file without interpreting them."
+        ),
+    )
+    ovs_ports: TextList | None = Field(
+        None, description="All ports of an Open vSwitch bridge, separated by spaces."
+    )
+    ovs_tag: int | None = Field(None, ge=1, le=4094, description="The VLAN tag of an Open vSwitch port.")
+    slaves: TextList | None = Field(
+        None,
+        description=(
+            "All members of a bond, separated by spaces. A member must not have an address, or belong to "
+            "another bond or bridge."
+        ),
+    )
+    vlan_id: int | None = Field(
+        None,
+        alias="vlan-id",
+        ge=1,
+        le=4094,
+        description=(
+            "The tag of a VLAN interface. If the name contains a tag, as in eno1.5, this is optional and "
+            "must match it."
+        ),
+    )
     vlan_raw_device: Iface | None = Field(
-        None, alias="vlan-raw-device", description="The parent interface of the VLAN."
+        None,
+        alias="vlan-raw-device",
+        description="The interface that carries a VLAN. A name such as eno1.5 already implies it.",
     )
 
     def settings(self) -> dict[str, object]:
@@ -148,7 +253,9 @@ class Interface(InterfacePath):
 
 
 class ChangedInterface(Interface):
-    delete: TextList = Field((), description="Settings to remove.")
+    delete: TextList = Field(
+        (), description="The names of the settings to remove from the interface, separated by commas."
+    )
 
 
 class Apply(NodePath):
@@ -169,7 +276,10 @@ class Apply(NodePath):
 
 @method("GET", "/nodes/{node}/network", permission=LoggedIn(), where=Where.NODE, protected=True)
 async def index(ctx: Context, p: NetworkFilter) -> Page[Row]:
-    """List the network interfaces with pending changes included. The field 'changes' has the pending diff."""
+    """List a node's network interfaces, with the pending changes included.
+
+    If changes are pending, the field 'changes' shows them as a diff.
+    """
     files = ctx.service(HostFiles)
     rows = [row for row in await _rows(files) if network.matches_type(row, p.type)]
     current, pending = await asyncio.to_thread(_read_current_and_pending, files)
@@ -179,7 +289,7 @@ async def index(ctx: Context, p: NetworkFilter) -> Page[Row]:
 
 @method("GET", "/nodes/{node}/network/{iface}", permission=AUDIT, where=Where.NODE, protected=True)
 async def read(ctx: Context, p: InterfacePath) -> Row:
-    """Read network device configuration."""
+    """Get the settings and the state of a network interface, with pending changes included."""
     for row in await _rows(ctx.service(HostFiles)):
         if row["iface"] == p.iface:
             return row
@@ -188,7 +298,7 @@ async def read(ctx: Context, p: InterfacePath) -> Row:
 
 @method("POST", "/nodes/{node}/network", permission=MODIFY, where=Where.NODE, protected=True)
 async def create(ctx: Context, p: Interface) -> None:
-    """Create network device configuration."""
+    """Add a network interface to a node, as a change that is pending until you apply it."""
     files = ctx.service(HostFiles)
     async with files.edit_lock:
         current, pending = await asyncio.to_thread(_read_current_and_pending, files)
@@ -203,7 +313,7 @@ async def create(ctx: Context, p: Interface) -> None:
 
 @method("PUT", "/nodes/{node}/network/{iface}", permission=MODIFY, where=Where.NODE, protected=True)
 async def update(ctx: Context, p: ChangedInterface) -> None:
-    """Update network device configuration."""
+    """Change the settings of a network interface. The change is pending until you apply it."""
     files = ctx.service(HostFiles)
     async with files.edit_lock:
         current, pending = await asyncio.to_thread(_read_current_and_pending, files)
@@ -219,7 +329,10 @@ async def update(ctx: Context, p: ChangedInterface) -> None:
 
 @method("DELETE", "/nodes/{node}/network/{iface}", permission=MODIFY, where=Where.NODE, protected=True)
 async def delete(ctx: Context, p: InterfacePath) -> None:
-    """Delete network device configuration."""
+    """Remove a network interface's configuration, as a change that is pending until you apply it.
+
+    This is refused while a bridge, bond, VLAN or alias depends on the interface.
+    """
     files = ctx.service(HostFiles)
     async with files.edit_lock:
         current, pending = await asyncio.to_thread(_read_current_and_pending, files)
@@ -235,7 +348,7 @@ async def delete(ctx: Context, p: InterfacePath) -> None:
 
 @method("DELETE", "/nodes/{node}/network", permission=MODIFY, where=Where.NODE, protected=True)
 async def revert(ctx: Context, p: NodePath) -> None:
-    """Revert network configuration changes."""
+    """Discard a node's pending network changes. The running network stays as it is."""
     files = ctx.service(HostFiles)
     async with files.edit_lock:
         await durable.in_thread(files.remove, PENDING)
@@ -243,7 +356,7 @@ async def revert(ctx: Context, p: NodePath) -> None:
 
 @method("PUT", "/nodes/{node}/network", permission=MODIFY, where=Where.NODE, protected=True, task=True)
 async def reload(ctx: Context, p: Apply) -> Work:
-    """Reload network configuration: replace the current file with the pending one, and run ifreload.
+    """Apply a node's pending changes to /etc/network/interfaces, and load them with ifreload.
 
     If the node does not become reachable in time, the old file is restored. The node counts as reachable when
     the other nodes and a default gateway answer again, provided that they answered before the change. If the

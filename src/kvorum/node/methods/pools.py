@@ -23,18 +23,25 @@ Kind = Literal["qemu", "lxc", "storage"]
 
 
 class PoolFilter(Parameters):
-    poolid: PoolName | None = Field(None, description="Only this pool, with its members.")
-    type: Kind | None = Field(None, description="Only members of this kind.")
+    poolid: PoolName | None = Field(None, description="List only this pool, and include its members.")
+    type: Kind | None = Field(
+        None,
+        description=(
+            "Include only VMs ('qemu') or storages as members; 'lxc' matches nothing. It needs 'poolid'."
+        ),
+    )
 
 
 class PoolPath(Parameters):
-    poolid: PoolName = Field(description="The pool.")
-    type: Kind | None = Field(None, description="Only members of this kind.")
+    poolid: PoolName = Field(description="The name of the pool.")
+    type: Kind | None = Field(
+        None, description="Include only VMs ('qemu') or storages as members; 'lxc' matches nothing."
+    )
 
 
 @method("GET", "/pools", permission=LoggedIn(), commands=(Command("pveum pool list"),))
 async def list_pools(ctx: Context, p: PoolFilter) -> list[Row]:
-    """List pools, or one with its members."""
+    """List the pools that you may see, or one pool with its guests and storages."""
     if p.type is not None and p.poolid is None:
         raise ParameterError({"type": "needs 'poolid'"})
     all_pools = read_users(ctx.store).pools
@@ -52,7 +59,10 @@ async def list_pools(ctx: Context, p: PoolFilter) -> list[Row]:
 
 @method("GET", "/pools/{poolid}", permission=Privilege("/pool/{poolid}", "Pool.Audit"))
 async def read_pool(ctx: Context, p: PoolPath) -> Row:
-    """Get pool configuration. This older form does not support nested pools."""
+    """Get a pool's comment, and those of its guests and storages that you may see.
+
+    For a nested pool, use GET /pools with 'poolid' instead.
+    """
     pool = _require_pool(read_users(ctx.store).pools.get(p.poolid), p.poolid)
     return {**_comment(pool), "members": _members(ctx, pool, p.type)}
 

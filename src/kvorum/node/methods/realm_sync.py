@@ -28,12 +28,22 @@ _FLAGS = ("enabled", "enable-new")
 
 
 class JobId(Parameters):
-    id: str = Field(max_length=64, pattern=r"^[A-Za-z][A-Za-z0-9_-]+$", description="The job's id.")
+    id: str = Field(
+        max_length=64,
+        pattern=r"^[A-Za-z][A-Za-z0-9_-]+$",
+        description="The name of the sync job, which you choose when you create it.",
+    )
 
 
 class SyncJob(JobId):
     schedule: Schedule = Field(description="When the job runs, such as 'hourly' or '02:30'.")
-    scope: Literal["users", "groups", "both"] | None = Field(None, description="What to sync.")
+    scope: Literal["users", "groups", "both"] | None = Field(
+        None,
+        description=(
+            "Whether the job syncs users, groups or both. Required unless the realm's "
+            "'sync-defaults-options' set it."
+        ),
+    )
     remove_vanished: str | None = Field(
         None,
         alias="remove-vanished",
@@ -49,8 +59,10 @@ class SyncJob(JobId):
         alias="enable-new",
         description="Enable the users that the sync creates, so that they can log in.",
     )
-    enabled: Boolean | None = Field(None, description="Whether the job runs.")
-    comment: str | None = Field(None, max_length=512, description="Description for the job.")
+    enabled: Boolean | None = Field(
+        None, description="Whether the job runs on its schedule. A new job is enabled by default."
+    )
+    comment: str | None = Field(None, max_length=512, description="A note that is shown with the job.")
 
     def settings(self) -> dict[str, str]:
         """Returns the given options in the format of jobs.cfg."""
@@ -59,7 +71,11 @@ class SyncJob(JobId):
 
 
 class NewJob(SyncJob):
-    realm: str | None = Field(None, max_length=32, description="The realm.")
+    realm: str | None = Field(
+        None,
+        max_length=32,
+        description="The LDAP or Active Directory realm to sync. The call is refused without it.",
+    )
 
 
 class ChangedJob(SyncJob):
@@ -71,12 +87,18 @@ class ChangedJob(SyncJob):
             "on this realm."
         ),
     )
-    delete: TextList = Field((), description="Settings to remove.")
+    delete: TextList = Field(
+        (),
+        description=(
+            "The names of the job's settings to remove, separated by commas. 'schedule' and 'realm' can't "
+            "be removed."
+        ),
+    )
 
 
 @method("GET", "/cluster/jobs/realm-sync", permission=CLUSTER_AUDIT)
 async def list_jobs(ctx: Context, p: NoParameters) -> list[Row]:
-    """List configured realm-sync-jobs."""
+    """List the jobs that sync a realm's users and groups, with their last and next run times."""
     runs = shared_runs(ctx.store)
     rows = []
     for job in jobs_of_type(ctx.store, TYPE).values():
@@ -90,13 +112,13 @@ async def list_jobs(ctx: Context, p: NoParameters) -> list[Row]:
 
 @method("GET", "/cluster/jobs/realm-sync/{id}", permission=CLUSTER_AUDIT)
 async def read_job(ctx: Context, p: JobId) -> Row:
-    """Read realm-sync job definition."""
+    """Get the realm, the schedule and the options of a sync job."""
     return _row(_job(ctx, p.id))
 
 
 @method("POST", "/cluster/jobs/realm-sync/{id}", permission=_SYNC, protected=True)
 async def create_job(ctx: Context, p: NewJob) -> None:
-    """Create new realm-sync job."""
+    """Create a job that syncs users and groups from LDAP or Active Directory on a schedule."""
     if p.realm is None:
         raise ParameterError({"realm": "choose the realm to sync"})
     settings = p.settings()
@@ -112,7 +134,7 @@ async def create_job(ctx: Context, p: NewJob) -> None:
 
 @method("PUT", "/cluster/jobs/realm-sync/{id}", permission=_SYNC, protected=True)
 async def update_job(ctx: Context, p: ChangedJob) -> None:
-    """Update realm-sync job definition."""
+    """Change the schedule or the options of a job that syncs a realm."""
     if "schedule" in p.delete:
         raise ParameterError({"delete": "a job needs a schedule; to stop the job, set 'enabled' to 0"})
     job = _job(ctx, p.id)
@@ -132,7 +154,7 @@ async def update_job(ctx: Context, p: ChangedJob) -> None:
 
 @method("DELETE", "/cluster/jobs/realm-sync/{id}", permission=CLUSTER_MODIFY, protected=True)
 async def delete_job(ctx: Context, p: JobId) -> None:
-    """Delete realm-sync job definition."""
+    """Remove a job that syncs a realm. The users and groups that it created remain."""
     job = _job(ctx, p.id)
     await change_jobs(ctx.store, lambda file: file.without(job), who=ctx.identity.name)
 

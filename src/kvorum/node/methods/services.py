@@ -21,12 +21,14 @@ Name = Literal[
 
 
 class ServicePath(NodePath):
-    service: Name = Field(description="Service ID.")
+    service: Name = Field(
+        description="The name of a systemd service on the node. Some accepted names may not be installed."
+    )
 
 
 @method("GET", "/nodes/{node}/services", permission=AUDIT, where=Where.NODE, protected=True)
 async def index(ctx: Context, p: NodePath) -> list[Row]:
-    """Service list."""
+    """List the installed system services that Kvorum can control on a node, with their state."""
     units = await ctx.service(ServiceControl).states(services.UNITS)
     return [
         services.row(name, units[name]) for name in sorted(services.UNITS) if units[name].load != "not-found"
@@ -35,13 +37,13 @@ async def index(ctx: Context, p: NodePath) -> list[Row]:
 
 @method("GET", "/nodes/{node}/services/{service}", permission=AUDIT)
 async def directory(ctx: Context, p: ServicePath) -> list[Row]:
-    """Directory index."""
+    """List the subpaths of a service."""
     return [{"subdir": name} for name in ("state", "start", "stop", "restart", "reload")]
 
 
 @method("GET", "/nodes/{node}/services/{service}/state", permission=AUDIT, where=Where.NODE, protected=True)
 async def state(ctx: Context, p: ServicePath) -> Row:
-    """Read service properties."""
+    """Get systemd's state of a service: whether it runs, and whether it is enabled."""
     return services.row(p.service, (await ctx.service(ServiceControl).states([p.service]))[p.service])
 
 
@@ -54,7 +56,7 @@ async def state(ctx: Context, p: ServicePath) -> Row:
     task=True,
 )
 async def start(ctx: Context, p: ServicePath) -> Work:
-    """Start service."""
+    """Start a service on a node through systemd."""
     return await _work(ctx, p, "start")
 
 
@@ -67,7 +69,10 @@ async def start(ctx: Context, p: ServicePath) -> Work:
     task=True,
 )
 async def stop(ctx: Context, p: ServicePath) -> Work:
-    """Stop service."""
+    """Stop a service on a node through systemd.
+
+    This is refused for pve-cluster, pvedaemon and pveproxy, because the API needs them.
+    """
     if p.service in services.ESSENTIAL:
         raise ParameterError(
             {
@@ -90,7 +95,10 @@ async def stop(ctx: Context, p: ServicePath) -> Work:
     task=True,
 )
 async def restart(ctx: Context, p: ServicePath) -> Work:
-    """Hard restart service."""
+    """Stop a service on a node and start it again.
+
+    The service pvedaemon runs this task itself, so it restarts after the task has ended.
+    """
     return await _work(ctx, p, "restart")
 
 
@@ -103,7 +111,10 @@ async def restart(ctx: Context, p: ServicePath) -> Work:
     task=True,
 )
 async def reload(ctx: Context, p: ServicePath) -> Work:
-    """Reload service. If the reload fails or is not supported, the service is restarted."""
+    """Make a service on a node reload its configuration.
+
+    If the reload fails or is not supported, the service is restarted. pvedaemon is always restarted.
+    """
     return await _work(ctx, p, "reload")
 
 

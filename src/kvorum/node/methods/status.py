@@ -42,7 +42,10 @@ class ConfigQuery(NodePath):
             "wakeonlan",
         ]
         | None
-    ) = Field(None, description="Return only a specific property from the node configuration.")
+    ) = Field(
+        None,
+        description="Return only this option, without the digest. If it is not set, the answer is empty.",
+    )
 
 
 class Config(NodePath):
@@ -68,10 +71,16 @@ class Config(NodePath):
         description="The seconds to wait at boot before the guests with 'onboot' are started.",
     )
     wakeonlan: str | None = Field(
-        None, description="The node's MAC address for wake on LAN, and options for sending the packet."
+        None,
+        description=(
+            "The MAC address that wakes this node, and how other nodes send the packet: "
+            "MAC[,bind-interface=NAME][,broadcast-address=IP]."
+        ),
     )
     description: str | None = Field(None, max_length=65536, description="Notes about the node.")
-    delete: TextList = Field((), description="Settings to remove.")
+    delete: TextList = Field(
+        (), description="The names of the node's options to remove, separated by commas."
+    )
     digest: str | None = Field(
         None, max_length=40, description="Refuse the change if the file no longer has this digest."
     )
@@ -79,21 +88,21 @@ class Config(NodePath):
 
 @method("GET", "/nodes/{node}/status", permission=AUDIT, where=Where.NODE)
 async def node_status(ctx: Context, p: NodePath) -> Row:
-    """Read node status."""
+    """Get a node's uptime, kernel, CPU model, and usage of CPU, memory, swap and root disk."""
     published = record.decode(ctx.store.published(record.KEY).get(ctx.store.node, b""))
     return facts.status(published or facts.Sampler().record)
 
 
 @method("POST", "/nodes/{node}/status", permission=_POWER, where=Where.NODE, protected=True)
 async def node_power(ctx: Context, p: Power) -> None:
-    """Reboot or shutdown a node."""
+    """Tell systemd to reboot a node or to power it off."""
     target = "reboot.target" if p.command == "reboot" else "poweroff.target"
     await ctx.service(ServiceControl).power(target)
 
 
 @method("GET", "/nodes/{node}/version", permission=LoggedIn(), where=Where.NODE)
 async def node_version(ctx: Context, p: NodePath) -> Version:
-    """API version details."""
+    """Get the API version that a node is compatible with, which is not Kvorum's own version."""
     return VERSION
 
 
@@ -105,13 +114,13 @@ async def node_version(ctx: Context, p: NodePath) -> Version:
     commands=(Command("pvesubscription get"),),
 )
 async def subscription(ctx: Context, p: NodePath) -> Row:
-    """Read subscription info."""
+    """Get the fixed subscription status 'notfound'. Kvorum needs no subscription key."""
     return {"status": "notfound", "message": "No subscription key is needed."}
 
 
 @method("GET", "/nodes/{node}/netstat", permission=AUDIT, where=Where.NODE)
 async def netstat(ctx: Context, p: NodePath) -> list[Row]:
-    """Read tap/vm network device interface counters."""
+    """List the bytes that each network card of a node's running VMs has received and sent."""
     rows: list[Row] = []
     for name, counters in sorted(psutil.net_io_counters(pernic=True).items()):
         if match := _TAP.fullmatch(name):
@@ -129,7 +138,11 @@ async def netstat(ctx: Context, p: NodePath) -> list[Row]:
 
 @method("GET", "/nodes/{node}/report", permission=AUDIT, where=Where.NODE, protected=True)
 async def node_report(ctx: Context, p: NodePath) -> str:
-    """Gather various systems information about a node."""
+    """Get a text report on a node for support requests.
+
+    It covers versions, cluster members, usage, network interfaces, the main configuration files of the
+    cluster, and a list of the node's guests.
+    """
     return await report.gather(ctx.store)
 
 
@@ -141,7 +154,7 @@ async def node_report(ctx: Context, p: NodePath) -> str:
     commands=(Command("pvenode config get"),),
 )
 async def read_config(ctx: Context, p: ConfigQuery) -> Row:
-    """Get node configuration options."""
+    """Get the options of a node, such as its notes and its MAC address for wake on LAN."""
     file = ctx.store.read(node_config.path(p.node))
     values = node_config.api_options(OptionsFile.parse(file.text if file else ""))
     if p.property is not None:
@@ -158,7 +171,7 @@ async def read_config(ctx: Context, p: ConfigQuery) -> Row:
     commands=(Command("pvenode config set"),),
 )
 async def set_config(ctx: Context, p: Config) -> None:
-    """Set node configuration options."""
+    """Change or remove options of a node. The others keep their values."""
     changes = p.model_dump(
         by_alias=True, exclude_none=True, exclude={"node", "delete", "digest", "description"}
     )
@@ -183,7 +196,10 @@ async def set_config(ctx: Context, p: Config) -> None:
     commands=(Command("pvenode wakeonlan", "node"),),
 )
 async def wakeonlan(ctx: Context, p: NodePath) -> str:
-    """Try to wake a node via 'wake on LAN' network packet."""
+    """Send a wake-on-LAN packet to another node, and get the MAC address that it was sent to.
+
+    The address comes from that node's option 'wakeonlan'. Kvorum does not check whether the node starts.
+    """
     if p.node == ctx.store.node:
         raise ParameterError(
             {"node": f"'{p.node}' is the node that answered this request, so it is already on"}

@@ -64,13 +64,13 @@ class SpiceShellParameters(ShellParameters):
 
 @method("POST", "/nodes/{node}/vncshell", permission=_CONSOLE, where=Where.NODE, protected=True)
 async def vnc_shell(ctx: Context, p: VncShellParameters) -> ConsoleOffer:
-    """Creates a VNC Shell proxy. Not supported: use ``termproxy`` for a node's shell."""
+    """Request a node's shell over VNC, which Kvorum always refuses. Use ``termproxy`` instead."""
     raise _unsupported_error("VNC", p.node)
 
 
 @method("POST", "/nodes/{node}/spiceshell", permission=_CONSOLE, where=Where.NODE, protected=True)
 async def spice_shell(ctx: Context, p: SpiceShellParameters) -> ConsoleOffer:
-    """Creates a SPICE shell. Not supported: use ``termproxy`` for a node's shell."""
+    """Request a node's shell over SPICE, which Kvorum always refuses. Use ``termproxy`` instead."""
     raise _unsupported_error("SPICE", p.node)
 
 
