@@ -35,7 +35,7 @@ _ROOT_ONLY = ("dumpdir", "script", "tmpdir")
 
 
 class JobId(Parameters):
-    id: str = Field(max_length=50, pattern=r"^\S+$", description="The job's id.")
+    id: str = Field(max_length=50, pattern=r"^\S+$", description="The ID of the backup job.")
 
 
 class JobParameters(BackupParameters):
@@ -43,17 +43,26 @@ class JobParameters(BackupParameters):
 
     schedule: Schedule | None = Field(None, description="When the job runs, such as 'sat 02:00'.")
     starttime: str | None = Field(
-        None, pattern=r"^\d{1,2}:\d{1,2}$", description="Old form of 'schedule': the time of day, HH:MM."
+        None,
+        pattern=r"^\d{1,2}:\d{1,2}$",
+        description=(
+            "An older way to set 'schedule': the time of day, as HH:MM. Ignored if 'schedule' is set."
+        ),
     )
     dow: str | None = Field(
-        None, description="Old form of 'schedule': the days of the week. Needs 'starttime'."
+        None,
+        description=(
+            "An older way to set 'schedule': the days of the week, such as mon,thu. Needs 'starttime'."
+        ),
     )
-    enabled: Boolean | None = Field(None, description="Whether the job runs.")
+    enabled: Boolean | None = Field(
+        None, description="Whether the job runs on its schedule. A new job does, unless this is 0."
+    )
     repeat_missed: Boolean | None = Field(
         None, alias="repeat-missed", description="Make up for a run that was missed while the node was off."
     )
     stop: Boolean | None = Field(None, description="Has no effect in a job.")
-    comment: str | None = Field(None, max_length=512, description="Description for the job.")
+    comment: str | None = Field(None, max_length=512, description="A note about the job, for administrators.")
 
     def settings(self) -> dict[str, str]:
         """Returns the options that the caller has set, formatted for jobs.cfg.
@@ -71,25 +80,36 @@ class JobParameters(BackupParameters):
 
 
 class CreateParameters(JobParameters):
-    id: str | None = Field(None, max_length=50, pattern=r"^\S+$", description="The job's id.")
+    id: str | None = Field(
+        None,
+        max_length=50,
+        pattern=r"^\S+$",
+        description="The ID of the new job. Default: 'backup-' followed by random characters.",
+    )
 
 
 class UpdateParameters(JobParameters):
-    id: str = Field(max_length=50, pattern=r"^\S+$", description="The job's id.")
-    delete: TextList = Field((), description="Settings to delete.")
+    id: str = Field(max_length=50, pattern=r"^\S+$", description="The ID of the backup job to change.")
+    delete: TextList = Field(
+        (),
+        description=(
+            "The names of the settings to remove from the job, separated by commas. 'schedule' can't be "
+            "removed."
+        ),
+    )
     digest: str | None = Field(None, description="Refuse the change if jobs.cfg no longer has this digest.")
 
 
 @method("GET", "/cluster/backup", permission=AUDIT)
 async def backup_list(ctx: Context, p: NoParameters) -> list[Row]:
-    """List vzdump backup schedule."""
+    """List the cluster's backup jobs, with their settings and the time of their next run."""
     defaults = await _defaults(ctx)
     return [_row(job, defaults) for job in backup_jobs(ctx.store).values()]
 
 
 @method("GET", "/cluster/backup/{id}", permission=AUDIT)
 async def backup_job(ctx: Context, p: JobId) -> Row:
-    """Read vzdump backup job definition."""
+    """Get the settings of a backup job, and the time of its next run."""
     defaults = await _defaults(ctx)
     file = ctx.store.read(FILE)
     return {**_row(_job(ctx, p.id), defaults), "digest": file.digest if file else ""}
@@ -97,7 +117,9 @@ async def backup_job(ctx: Context, p: JobId) -> Row:
 
 @method("POST", "/cluster/backup", permission=MODIFY, protected=True)
 async def create(ctx: Context, p: CreateParameters) -> None:
-    """Create new vzdump backup job."""
+    """Create a job that backs up guests on a schedule.
+    It needs 'schedule', and one of 'vmid', 'pool' and 'all'.
+    """
     settings = p.settings()
     _check_settings(ctx, settings)
     if "schedule" not in settings:
@@ -113,7 +135,7 @@ async def create(ctx: Context, p: CreateParameters) -> None:
 
 @method("PUT", "/cluster/backup/{id}", permission=MODIFY, protected=True)
 async def update(ctx: Context, p: UpdateParameters) -> None:
-    """Update vzdump backup job definition."""
+    """Change the settings of a backup job. A new selection of guests replaces the old one."""
     settings = p.settings()
     for name in ("delete", "digest"):
         settings.pop(name, None)
@@ -139,14 +161,14 @@ async def update(ctx: Context, p: UpdateParameters) -> None:
 
 @method("DELETE", "/cluster/backup/{id}", permission=MODIFY, protected=True)
 async def delete(ctx: Context, p: JobId) -> None:
-    """Delete vzdump backup job definition."""
+    """Remove a backup job. The backups that it has made are kept."""
     job = _job(ctx, p.id)
     await change_jobs(ctx.store, lambda file: file.without(job), who=ctx.identity.name)
 
 
 @method("GET", "/cluster/backup/{id}/included_volumes", permission=AUDIT)
 async def included_volumes(ctx: Context, p: JobId) -> Row:
-    """Returns included guests and the backup status of their disks."""
+    """List the guests that a backup job selects, and whether it backs up each of their disks."""
     owner_of = owners(ctx.store.guests())
     users = ctx.store.read("user.cfg")
     covered = coverage.covered(
@@ -162,7 +184,7 @@ async def included_volumes(ctx: Context, p: JobId) -> Row:
 
 @method("GET", "/cluster/backup-info/not-backed-up", permission=AUDIT)
 async def not_backed_up(ctx: Context, p: NoParameters) -> list[Row]:
-    """Shows all guests which are not covered by any backup job."""
+    """List the guests that no enabled backup job backs up."""
     owner_of = owners(ctx.store.guests())
     names = {guest.vmid: guest.name for guests in read_records(ctx.store).values() for guest in guests}
     users = ctx.store.read("user.cfg")

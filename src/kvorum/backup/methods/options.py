@@ -49,11 +49,17 @@ class BackupParameters(Parameters):
     Options that apply only to containers are accepted, but have no effect.
     """
 
-    vmid: Vmids | None = Field(None, description="The IDs of the guests to back up.")
-    all: Boolean | None = Field(None, description="Back up all guests of the node.")
-    exclude: Vmids | None = Field(None, description="Back up all guests except these.")
-    pool: str | None = Field(None, description="Back up all guests of this pool.")
-    node: NodeName | None = Field(None, description="Only run on this node.")
+    vmid: Vmids | None = Field(None, description="The VMIDs of the guests to back up, separated by commas.")
+    all: Boolean | None = Field(None, description="Back up every guest on each node where the backup runs.")
+    exclude: Vmids | None = Field(
+        None, description="Back up all guests except those with these VMIDs, separated by commas."
+    )
+    pool: str | None = Field(
+        None, description="Back up the guests that are in this pool when the backup starts."
+    )
+    node: NodeName | None = Field(
+        None, description="The only node that runs the job. By default, each node backs up its own guests."
+    )
     mode: Literal["snapshot", "suspend", "stop"] | None = Field(
         None,
         description=(
@@ -61,12 +67,27 @@ class BackupParameters(Parameters):
             "again when the backup begins."
         ),
     )
-    storage: StorageName | None = Field(None, description="Store the backups on this storage.")
-    dumpdir: str | None = Field(None, description="Store the backups in this directory; only for root.")
-    compress: Literal["0", "1", "gzip", "lzo", "zstd"] | None = Field(
-        None, description="The compression of the backup. 0: none; 1: zstd."
+    storage: StorageName | None = Field(
+        None, description="The storage that gets the backups. It must allow the content 'backup'."
     )
-    zstd: int | None = Field(None, ge=0, description="The number of zstd threads. 0: half of the cores.")
+    dumpdir: str | None = Field(
+        None,
+        description=(
+            "An existing directory that gets the backups, instead of a storage. Only root may set it."
+        ),
+    )
+    compress: Literal["0", "1", "gzip", "lzo", "zstd"] | None = Field(
+        None,
+        description=(
+            "How to compress a backup file: gzip, lzo or zstd. 0 means no compression, and 1 means zstd. "
+            "Ignored on a restic storage."
+        ),
+    )
+    zstd: int | None = Field(
+        None,
+        ge=0,
+        description="How many threads compress with zstd, at most one per core. 0 uses half of the cores.",
+    )
     pigz: int | None = Field(None, description="Has no effect: gzip uses one thread; use zstd.")
     bwlimit: int | None = Field(None, ge=0, description="The limit on the read rate, in KiB/s. 0: no limit.")
     ionice: int | None = Field(
@@ -84,18 +105,41 @@ class BackupParameters(Parameters):
     stopwait: int | None = Field(
         None, ge=0, description="How long to wait for a guest to shut down in mode 'stop', in minutes."
     )
-    script: str | None = Field(None, description="Hook script; only for root.")
+    script: str | None = Field(
+        None,
+        description=(
+            "The path of a script that the node runs as root in each phase of the backup, with the phase as "
+            "its first argument. Only root may set it."
+        ),
+    )
     notes_template: Annotated[str, AfterValidator(_check_template)] | None = Field(
         None, alias="notes-template", max_length=1024,
         description="The backups' notes. {{cluster}}, {{guestname}}, {{node}} and {{vmid}} are filled in.",
     )  # fmt: skip
-    protected: Boolean | None = Field(None, description="Protect the backups from being removed.")
+    protected: Boolean | None = Field(
+        None,
+        description=(
+            "Mark the new backups as protected, so that they can't be removed or pruned. Refused with "
+            "'dumpdir'."
+        ),
+    )
     prune_backups: Annotated[str, AfterValidator(_check_prune_rules), SchemaPattern(prune.FORM)] | None = (
         Field(
-            None, alias="prune-backups", description="Use these retention options instead of the storage's."
+            None,
+            alias="prune-backups",
+            description=(
+                "The rules for which backups to keep, such as keep-last=3,keep-daily=7. They replace the "
+                "storage's rules."
+            ),
         )
     )
-    remove: Boolean | None = Field(None, description="Remove older backups according to 'prune-backups'.")
+    remove: Boolean | None = Field(
+        None,
+        description=(
+            "After a guest's backup, remove those of its backups that the retention rules don't keep. Has "
+            "no effect with 'dumpdir'."
+        ),
+    )
     restore_test: Boolean | None = Field(
         None,
         alias="restore-test",
@@ -107,7 +151,9 @@ class BackupParameters(Parameters):
     fleecing: str | None = Field(
         None, description="Has no effect: fleecing is always on, with the overwritten data kept on the node."
     )
-    performance: str | None = Field(None, description="Has no effect.")
+    performance: str | None = Field(
+        None, description="Has no effect: Kvorum accepts the value and ignores it."
+    )
     mailto: str | None = Field(
         None,
         description="E-mail addresses that get the report, instead of the notification targets.",
@@ -118,7 +164,10 @@ class BackupParameters(Parameters):
     notification_mode: Literal["auto", "legacy-sendmail", "notification-system", "none"] | None = Field(
         None,
         alias="notification-mode",
-        description="How to send the report. 'auto' uses 'mailto' if set, else the notification targets.",
+        description=(
+            "Where the report goes: to 'mailto' (legacy-sendmail), to the notification targets "
+            "(notification-system), or nowhere (none). 'auto' uses 'mailto' if set, else the targets."
+        ),
     )
     quiet: Boolean | None = Field(
         None, description="Print only errors on the command line. Has no effect in jobs and the API."

@@ -37,15 +37,20 @@ class RestoreParameters(GuestPath):
         description="The storage for all disks. By default, each disk is restored to its original storage.",
     )
     unique: Boolean = Field(False, description="Give the network cards new MAC addresses.")
-    force: Boolean = Field(False, description="Overwrite an existing VM.")
+    force: Boolean = Field(
+        False,
+        description=(
+            "Overwrite the VM that has this VMID, if there is one. A live restore can't overwrite a VM."
+        ),
+    )
     start: Boolean = Field(False, description="Start the VM once it is restored.")
-    pool: str | None = Field(None, description="Add the VM to this pool.")
+    pool: str | None = Field(None, description="The pool that the restored VM joins.")
     bwlimit: int | None = Field(
         None,
         ge=0,
         description=(
-            "I/O bandwidth limit in KiB/s, instead of the configured one. 0: no limit. Only privileged users "
-            "can exceed the configured limit."
+            "The highest speed of the restore in KiB/s, instead of the configured limit. 0: no limit. Only "
+            "privileged users can exceed the configured limit."
         ),
     )
     live_restore: Boolean = Field(False, alias="live-restore", description=LIVE_RESTORE)
@@ -54,7 +59,7 @@ class RestoreParameters(GuestPath):
 @method("POST", "/kvorum/nodes/{node}/qemu/{vmid}/restore", permission=RootOnly(), where=Where.NODE,
         protected=True, task=True, commands=(Command("qmrestore", "archive", "vmid"),))  # fmt: skip
 async def restore(ctx: Context, p: RestoreParameters) -> Work:
-    """Restore a virtual machine from a backup."""
+    """Restore a VM's configuration and disks from a backup."""
     options = RestoreOptions(
         p.vmid, p.archive, p.storage or "", unique=p.unique, force=p.force, start=p.start,
         live=p.live_restore, pool=p.pool or "", rate_kib_s=p.bwlimit,

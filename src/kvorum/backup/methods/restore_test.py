@@ -33,8 +33,8 @@ log = logging.getLogger(__name__)
 
 
 class RestoreTestParameters(Parameters):
-    node: NodeName = Field(description="The node.")
-    volume: str = Field(description="The backup, such as nas:backup/FILE.")
+    node: NodeName = Field(description="The node that runs the test VM.")
+    volume: str = Field(description="The volume ID of the backup to test, such as nas:backup/FILE.")
     storage: StorageName | None = Field(
         None, description="The storage for the test VM's disks. Default: each disk's original storage."
     )

@@ -55,15 +55,19 @@ _SENSITIVE_DEFAULTS = frozenset({"dumpdir", "exclude-path", "mailto", "script", 
 
 
 class VzdumpParameters(BackupParameters):
-    node: NodeName = Field(description="The node.")
+    node: NodeName = Field(description="The node that makes the backups. Guests on other nodes are skipped.")
     job_id: str | None = Field(
         None,
         alias="job-id",
         max_length=50,
         pattern=r"^\S+$",
-        description="The id of the backup job, for the field 'job-id' of notifications. Only for root.",
+        description=(
+            "The ID of the backup job, for the field 'job-id' of notifications. Only root may set it."
+        ),
     )
-    stop: Boolean = Field(False, description="Stop running backup jobs on this node.")
+    stop: Boolean = Field(
+        False, description="Stop the backups that are running on the node, and start no new one."
+    )
     stdout: Boolean | None = Field(
         None, description="Write the backup to standard output. Only on the command line."
     )
@@ -71,18 +75,27 @@ class VzdumpParameters(BackupParameters):
 
 class DefaultsParameters(Parameters):
     node: NodeName
-    storage: StorageName | None = Field(None, description="Show the defaults for backups to this storage.")
+    storage: StorageName | None = Field(
+        None,
+        description="The storage whose retention rules to show. Default: the node's default backup storage.",
+    )
 
 
 class ExtractParameters(Parameters):
     node: NodeName
-    volume: str = Field(description="The backup, such as nas:backup/FILE.")
+    volume: str = Field(
+        description=(
+            "The volume ID of the backup, such as nas:backup/FILE. Root may also use the path of a file."
+        )
+    )
 
 
 @method("POST", "/nodes/{node}/vzdump", permission=LoggedIn(), where=Where.NODE, protected=True, task=True,
         commands=(Command("vzdump", "vmid..."),))  # fmt: skip
 async def vzdump(ctx: Context, p: VzdumpParameters) -> Work | str:
-    """Create a backup of virtual machines. Returns 'OK' when none of them is on this node."""
+    """Back up the selected guests of a node.
+    If none of them is on the node, the result is 'OK', and no task starts.
+    """
     if p.stop:
         return await _stop(ctx)
     requested = p.explicit_options()
@@ -135,7 +148,9 @@ async def start_job(services: Services, store: Store, job: Section) -> None:
 
 @method("GET", "/nodes/{node}/vzdump/defaults", permission=LoggedIn(), where=Where.NODE, protected=True)
 async def defaults(ctx: Context, p: DefaultsParameters) -> BackupDefaults:
-    """Get the currently configured vzdump defaults."""
+    """Get the options that a backup on a node uses if its request doesn't set them.
+    They come from the storage's retention rules, /etc/vzdump.conf and Kvorum's built-in values.
+    """
     options = await merged_options(ctx, {"storage": p.storage} if p.storage else {})
     acl_path = f"/storage/{options['storage']}"
     ctx.require(acl_path, "Datastore.Audit", "Datastore.AllocateSpace")
@@ -147,7 +162,7 @@ async def defaults(ctx: Context, p: DefaultsParameters) -> BackupDefaults:
 @method("GET", "/nodes/{node}/vzdump/extractconfig", permission=LoggedIn(), where=Where.NODE, protected=True,
         commands=(Command("pvesm extractconfig", "volume", output="text"),))  # fmt: skip
 async def extract_config(ctx: Context, p: ExtractParameters) -> str:
-    """Extract configuration from vzdump backup archive."""
+    """Get the guest's configuration that is saved in a backup, as text."""
     content = await client.inspect_backup(await find_archive(ctx, p.volume))
     return content.configs.get(CONFIG, "")
 

@@ -37,7 +37,11 @@ _REMOVABLE = {"schedule", "rate", "points", "boot-test", "disable", "comment", "
 
 
 JobId = Annotated[
-    str, Field(pattern=r"^[1-9][0-9]{2,8}-\d{1,9}$", description="The job's id: GUEST-NUMBER, such as 100-0.")
+    str,
+    Field(
+        pattern=r"^[1-9][0-9]{2,8}-\d{1,9}$",
+        description="The ID of the replication job: the guest's VMID, a hyphen and a number, such as 100-0.",
+    ),
 ]
 Times = Annotated[
     Schedule | None,
@@ -47,7 +51,16 @@ Times = Annotated[
         )
     ),
 ]
-Rate = Annotated[float | None, Field(ge=0.001, description="Rate limit in MB/s. Default: no limit.")]
+Rate = Annotated[
+    float | None,
+    Field(
+        ge=0.001,
+        description=(
+            "The highest speed at which the job sends data, in MB/s (1 MB is 1,000,000 bytes). Default: no "
+            "limit."
+        ),
+    ),
+]
 Points = Annotated[
     int | None, Field(ge=1, le=1000, description="How many restore points the target keeps. Default: 1.")
 ]
@@ -61,7 +74,9 @@ BootTest = Annotated[
         ),
     ),
 ]
-Comment = Annotated[str | None, Field(max_length=4096, description="A description.")]
+Comment = Annotated[
+    str | None, Field(max_length=4096, description="A note about the job, for administrators.")
+]
 
 
 class ReplicationId(Parameters):
@@ -69,17 +84,23 @@ class ReplicationId(Parameters):
 
 
 class CreateParameters(ReplicationId):
-    type: Literal["local"] = Field("local", description="The kind of job.")
+    type: Literal["local"] = Field(
+        "local", description="The only type is 'local': the job replicates to another node of this cluster."
+    )
     target: NodeName = Field(description="The node that keeps the replica.")
     schedule: Times = None
     rate: Rate = None
     points: Points = None
     boot_test: BootTest = None
-    disable: Boolean | None = Field(None, description="Don't run the job.")
+    disable: Boolean | None = Field(None, description="Pause the job. Its settings and its replica are kept.")
     comment: Comment = None
     source: NodeName | None = Field(None, description="The guest's node. Kvorum keeps this up to date.")
     remove_job: Literal["local", "full"] | None = Field(
-        None, description="Mark the job for removal; 'full' removes the replica too."
+        None,
+        description=(
+            "Have Kvorum remove the job in the background. 'full' removes the replica too, and 'local' "
+            "leaves it on the target."
+        ),
     )
 
 
@@ -88,13 +109,21 @@ class UpdateParameters(ReplicationId):
     rate: Rate = None
     points: Points = None
     boot_test: BootTest = None
-    disable: Boolean | None = Field(None, description="Don't run the job.")
+    disable: Boolean | None = Field(None, description="Pause the job. Its settings and its replica are kept.")
     comment: Comment = None
     source: NodeName | None = Field(None, description="The guest's node. Kvorum keeps this up to date.")
     remove_job: Literal["local", "full"] | None = Field(
-        None, description="Mark the job for removal; 'full' removes the replica too."
+        None,
+        description=(
+            "Have Kvorum remove the job in the background. 'full' removes the replica too, and 'local' "
+            "leaves it on the target."
+        ),
     )
-    delete: str | None = Field(None, max_length=4096, description="Settings to remove, separated by commas.")
+    delete: str | None = Field(
+        None,
+        max_length=4096,
+        description="The names of the settings to remove from the job, separated by commas.",
+    )
     digest: str | None = Field(
         None,
         max_length=64,
@@ -112,13 +141,13 @@ class DeleteParameters(ReplicationId):
 
 @method("GET", "/cluster/replication", permission=LoggedIn(), commands=(Command("pvesr list"),))
 async def replication_jobs(ctx: Context, p: NoParameters) -> list[Row]:
-    """List replication jobs."""
+    """List the replication jobs of all guests that the caller may see, with their settings."""
     return [row for row in rows(ctx.store) if ctx.allowed(f"/vms/{row['guest']}", "VM.Audit")]
 
 
 @method("GET", "/cluster/replication/{id}", permission=LoggedIn(), commands=(Command("pvesr read", "id"),))
 async def replication_job(ctx: Context, p: ReplicationId) -> Row:
-    """Read replication job configuration."""
+    """Get the settings of a replication job, such as its target and schedule."""
     file = ctx.store.read(FILE)
     return {**job_row(ctx, p.id), "digest": file.digest if file else ""}
 
@@ -131,7 +160,9 @@ async def replication_job(ctx: Context, p: ReplicationId) -> Row:
     commands=(Command("pvesr create-local-job", "id", "target", fixed={"type": "local"}),),
 )
 async def create(ctx: Context, p: CreateParameters) -> None:
-    """Create a new replication job."""
+    """Create a job that keeps a replica of a VM's local disks on another node.
+    Without 'schedule', it runs every 15 minutes.
+    """
     store, vmid = ctx.store, int(p.id.partition("-")[0])
     _check_right(ctx, vmid)
     await need_feature(store, REPLICATION)
@@ -162,7 +193,7 @@ async def create(ctx: Context, p: CreateParameters) -> None:
     ),
 )
 async def update(ctx: Context, p: UpdateParameters) -> None:
-    """Update replication job configuration."""
+    """Change the settings of a replication job. Its target can't be changed."""
     _check_right(ctx, int(p.id.partition("-")[0]))
     job_row(ctx, p.id)
     delete = {word for word in re.split(r"[,;\s]+", p.delete or "") if word}
@@ -185,7 +216,10 @@ async def update(ctx: Context, p: UpdateParameters) -> None:
     commands=(Command("pvesr delete", "id"),),
 )
 async def delete(ctx: Context, p: DeleteParameters) -> None:
-    """Mark replication job for removal. Its target removes the replica, then the job."""
+    """Remove a replication job and its replica.
+    The job stays listed until its target has removed the replica. With 'keep' or 'force', the job is removed
+    at once, and the replica stays.
+    """
     _check_right(ctx, int(p.id.partition("-")[0]))
     job_row(ctx, p.id)
     if p.force or p.keep:

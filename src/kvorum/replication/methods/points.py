@@ -37,17 +37,19 @@ _ID = r"^[0-9a-f]{16}$"
 
 
 class RollbackParameters(Parameters):
-    node: NodeName = Field(description="The node's name.")
+    node: NodeName = Field(description="The node that the VM is on.")
     id: JobId
-    point: str = Field(pattern=_ID, description="The restore point, as 'pvesr points' lists it.")
+    point: str = Field(pattern=_ID, description="The ID of the restore point, as 'pvesr points' lists it.")
 
 
 class CloneParameters(Parameters):
-    node: NodeName = Field(description="The node's name.")
+    node: NodeName = Field(description="The node that keeps the replica. The new VM is created there.")
     id: JobId
-    newid: Vmid = Field(description="The new VM's id.")
-    point: str | None = Field(None, pattern=_ID, description="The restore point. Default: the newest.")
-    start: Boolean = Field(False, description="Start the new VM.")
+    newid: Vmid = Field(description="The VMID of the new VM. It must not be in use.")
+    point: str | None = Field(
+        None, pattern=_ID, description="The ID of the restore point to copy. Default: the newest."
+    )
+    start: Boolean = Field(False, description="Start the new VM once it is created.")
 
 
 @method(
@@ -59,8 +61,7 @@ class CloneParameters(Parameters):
 )
 async def points(ctx: Context, p: ReplicationId) -> list[Row]:
     """List the restore points that a job's target keeps, the newest first.
-
-    ``size`` is roughly the number of bytes that the removal of a restore point would free.
+    'size' is roughly the number of bytes that the removal of a restore point would free.
     """
     job = _job(ctx, p.id)
     path = f"/kvorum/nodes/{job.target}/replica/{job.id}/points"

@@ -44,14 +44,14 @@ class PointParameters(ReplicaPath):
 
 @method("POST", f"{_PATH}/newest", permission=NodeOnly(), where=Where.NODE, protected=True)
 async def newest(ctx: Context, p: ReplicaPath) -> str:
-    """Return the id of the newest restore point; empty if there is none."""
+    """Get the ID of a replica's newest restore point, or an empty string if it has none."""
     replica = await ctx.service(Receiver).replicas.current(p.id)
     return replica.newest.id if replica is not None and replica.newest is not None else ""
 
 
 @method("POST", f"{_PATH}/record", permission=NodeOnly(), where=Where.NODE, protected=True)
 async def record(ctx: Context, p: ReplicaPath) -> dict[str, object] | None:
-    """Return the record of a job's replica on this node, if there is one."""
+    """Get a node's record of a job's replica, or null if it keeps none."""
     receiver = ctx.service(Receiver)
     async with receiver.exclusive(p.id):  # a migration may use the volumes next, so they must be closed
         replica = await receiver.replicas.current(p.id)
@@ -60,7 +60,7 @@ async def record(ctx: Context, p: ReplicaPath) -> dict[str, object] | None:
 
 @method("POST", f"{_PATH}/points", permission=NodeOnly(), where=Where.NODE, protected=True)
 async def points(ctx: Context, p: ReplicaPath) -> list[dict[str, object]]:
-    """Return the restore points, the newest first."""
+    """List the restore points of a replica on a node, the newest first."""
     return point_rows(await ctx.service(Receiver).replicas.current(p.id))
 
 
@@ -95,31 +95,31 @@ async def begin(ctx: Context, p: BeginParameters) -> dict[str, object]:
 
 @method("POST", f"{_PATH}/digests", permission=NodeOnly(), where=Where.NODE, protected=True)
 async def digests(ctx: Context, p: DigestsParameters) -> str:
-    """Return the digests of a disk's blocks."""
+    """Get the digests of the 64 KiB blocks in a range of a replica's disk, in base64."""
     return await ctx.service(Receiver).digests(p.id, p.key, p.offset, p.length)
 
 
 @method("POST", f"{_PATH}/open", permission=NodeOnly(), where=Where.NODE, protected=True)
 async def open_volumes(ctx: Context, p: ReplicaPath) -> dict[str, object]:
-    """Serve the volumes for writing."""
+    """Serve a replica's volumes over NBD, so that the job's source can write to them."""
     answer: dict[str, object] = msgspec.to_builtins(await ctx.service(Receiver).open(p.id))
     return answer
 
 
 @method("POST", f"{_PATH}/complete", permission=NodeOnly(), where=Where.NODE, protected=True)
 async def complete(ctx: Context, p: CompleteParameters) -> None:
-    """Create a restore point from the data that was sent."""
+    """Create a restore point from the data that the job's source has sent."""
     await ctx.service(Receiver).complete(p.id, p.point, p.at, p.config, p.sent, p.beside)
 
 
 @method("POST", f"{_PATH}/show", permission=NodeOnly(), where=Where.NODE, protected=True)
 async def show(ctx: Context, p: PointParameters) -> dict[str, object]:
-    """Serve a restore point for reading."""
+    """Serve the disks of a restore point over NBD, for reading."""
     answer: dict[str, object] = msgspec.to_builtins(await ctx.service(Receiver).serve_point(p.id, p.point))
     return answer
 
 
 @method("POST", f"{_PATH}/end", permission=NodeOnly(), where=Where.NODE, protected=True)
 async def end(ctx: Context, p: ReplicaPath) -> None:
-    """Stop serving the volumes or the restore point."""
+    """Stop serving a replica's volumes or restore point over NBD."""
     await ctx.service(Receiver).end(p.id)

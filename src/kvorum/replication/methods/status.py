@@ -38,11 +38,15 @@ _PATH = "/nodes/{node}/replication"
 
 
 class NodePath(Parameters):
-    node: NodeName = Field(description="The node's name.")
+    node: NodeName = Field(
+        description=(
+            "The node that handles the request: the guest's node for a job, the target for a replica."
+        )
+    )
 
 
 class NodeReplication(NodePath):
-    guest: Vmid | None = Field(None, description="Only jobs of this guest.")
+    guest: Vmid | None = Field(None, description="List only the jobs of the guest with this VMID.")
 
 
 class NodeJob(NodePath):
@@ -56,8 +60,8 @@ class TakeOverParameters(NodeJob):
 
 
 class LogParameters(NodeJob):
-    start: int = Field(0, ge=0, description="The first line, counted from 0.")
-    limit: int = Field(50, ge=0, description="The maximum number of lines. 0: all.")
+    start: int = Field(0, ge=0, description="How many lines to skip at the start of the log.")
+    limit: int = Field(50, ge=0, description="How many lines to return at most. 0 returns all of them.")
 
 
 @method(
@@ -69,7 +73,7 @@ class LogParameters(NodeJob):
     commands=(Command("pvesr status"),),
 )
 async def node_replication(ctx: Context, p: NodeReplication) -> list[Row]:
-    """List status of all replication jobs on this node."""
+    """List the replication jobs of a node's guests, with their last and next runs."""
     owner_of, runner = owners(ctx.store.guests()), ctx.services.find(Runner)
     test_results = read_results(ctx.store)
     return [
@@ -88,19 +92,19 @@ async def node_replication(ctx: Context, p: NodeReplication) -> list[Row]:
 
 @method("GET", f"{_PATH}/{{id}}", permission=LoggedIn())
 async def index(ctx: Context, p: NodeJob) -> list[Row]:
-    """Directory index."""
+    """List the subpaths of a replication job."""
     return [{"name": name} for name in ("log", "schedule_now", "status")]
 
 
 @method("GET", f"{_PATH}/{{id}}/status", permission=LoggedIn(), where=Where.NODE, protected=True)
 async def job_status(ctx: Context, p: NodeJob) -> Row:
-    """Get replication job status."""
+    """Get a replication job's settings, the result of its last run, and its next run's time."""
     return {**job_row(ctx, p.id), "vmtype": "qemu", **ctx.service(Runner).status(p.id)}
 
 
 @method("GET", f"{_PATH}/{{id}}/log", permission=LoggedIn(), where=Where.NODE, protected=True)
 async def read_log(ctx: Context, p: LogParameters) -> list[Row]:
-    """Read replication job log."""
+    """Get the log lines of a replication job's last run."""
     job_row(ctx, p.id)
     lines = ctx.service(Runner).log(p.id)[p.start :]
     return [{"n": p.start + n, "t": line} for n, line in enumerate(lines[: p.limit or None], 1)]
@@ -115,7 +119,9 @@ async def read_log(ctx: Context, p: LogParameters) -> list[Row]:
     commands=(Command("pvesr schedule-now", "id"),),
 )
 async def schedule_now(ctx: Context, p: NodeJob) -> str:
-    """Schedule replication job to start as soon as possible."""
+    """Start a run of a replication job now, without waiting for its end.
+    If the job is running, it runs again afterwards.
+    """
     _check_right(ctx, job_row(ctx, p.id))
     ctx.service(Runner).run_now(p.id)
     return p.id

@@ -40,10 +40,15 @@ class PruneParameters(Parameters):
     prune_backups: str | None = Field(
         None,
         alias="prune-backups",
-        description="Use these retention options instead of those from the storage configuration.",
+        description=(
+            "The rules for which backups to keep, such as keep-last=3,keep-daily=7. Default: the storage's "
+            "rules. Without any rules, all backups are kept."
+        ),
     )
-    type: Literal["qemu", "lxc"] | None = Field(None, description="Only consider backups of this type.")
-    vmid: Vmid | None = Field(None, description="Only consider backups for this guest.")
+    type: Literal["qemu", "lxc"] | None = Field(
+        None, description="Include only the backups of VMs (qemu) or of containers (lxc)."
+    )
+    vmid: Vmid | None = Field(None, description="Include only the backups of the guest with this VMID.")
 
 
 class PruneRow(TypedDict):
@@ -58,8 +63,8 @@ class PruneRow(TypedDict):
 
 @method("GET", _PATH, permission=AUDIT, where=Where.NODE, protected=True)
 async def preview(ctx: Context, p: PruneParameters) -> list[PruneRow]:
-    """Show which backups a prune would keep and which it would remove. A later prune may decide differently
-    if backups are added or removed in the meantime.
+    """List a storage's backups, and mark which of them the retention rules would remove.
+    Nothing is removed, and the marks can change when backups are added or removed.
     """
     return [
         _row(backup)
@@ -74,7 +79,9 @@ async def preview(ctx: Context, p: PruneParameters) -> list[PruneRow]:
 @method("DELETE", _PATH, permission=LoggedIn(), where=Where.NODE, protected=True, task=True,
         commands=(Command("pvesm prune-backups", "storage"),))  # fmt: skip
 async def remove(ctx: Context, p: PruneParameters) -> Work:
-    """Prune backups. Only those using the standard naming scheme are considered."""
+    """Remove the backups on a storage that the retention rules don't keep.
+    Protected and renamed backups are always kept.
+    """
     acl_path = f"/storage/{p.storage}"
     may_prune_guest = p.vmid is not None and ctx.allowed(acl_path, "Datastore.AllocateSpace") and ctx.allowed(
         f"/vms/{p.vmid}", "VM.Backup"

@@ -29,18 +29,20 @@ class NodePath(Parameters):
 
 
 class NfsParameters(NodePath):
-    server: str = Field(description="The server address (name or IP).")
+    server: str = Field(description="The host name or IP address of the file server.")
 
 
 class CifsParameters(NfsParameters):
-    username: str | None = Field(None, description="User name.")
-    password: str | None = Field(None, description="User password.")
-    domain: str | None = Field(None, description="SMB domain (Workgroup).")
+    username: str | None = Field(
+        None, description="The user to log in as on the server. Without it, no password is sent."
+    )
+    password: str | None = Field(None, description="The password of 'username' on the server.")
+    domain: str | None = Field(None, description="The domain or workgroup that 'username' belongs to.")
 
 
 @method("GET", "/nodes/{node}/scan", permission=LoggedIn())
 async def index(ctx: Context, p: NodePath) -> list[dict[str, str]]:
-    """Index of available scan methods."""
+    """List the kinds of storage that a node can search for: cifs, nfs and zfs."""
     return [{"method": name} for name in ("cifs", "nfs", "zfs")]
 
 
@@ -53,7 +55,9 @@ async def index(ctx: Context, p: NodePath) -> list[dict[str, str]]:
     commands=(Command("pvesm scan nfs", "server", aliases=("pvesm nfsscan",)),),
 )
 async def nfs(ctx: Context, p: NfsParameters) -> list[Export]:
-    """Scan remote NFS server."""
+    """List the exports of an NFS server, and the clients that may mount each one.
+    A server with only NFS 4 does not list its exports.
+    """
     return await asyncio.to_thread(scan.exports, _server(p.server))
 
 
@@ -66,7 +70,7 @@ async def nfs(ctx: Context, p: NfsParameters) -> list[Export]:
     commands=(Command("pvesm scan cifs", "server", aliases=("pvesm cifsscan",)),),
 )
 async def cifs(ctx: Context, p: CifsParameters) -> list[Share]:
-    """Scan remote CIFS server."""
+    """List the file shares of an SMB (CIFS) server, except for the hidden ones."""
     return await asyncio.to_thread(
         scan.shares, _server(p.server), p.username or "", p.password or "", p.domain or ""
     )
@@ -81,7 +85,7 @@ async def cifs(ctx: Context, p: CifsParameters) -> list[Share]:
     commands=(Command("pvesm scan zfs", aliases=("pvesm zfsscan",)),),
 )
 async def zfs_file_systems(ctx: Context, p: NodePath) -> list[Pool]:
-    """Scan zfs pool list on local node."""
+    """List the ZFS pools of a node, and the file systems in them."""
     names = await asyncio.to_thread(zfs.run, "list", "-H", "-o", "name", "-t", "filesystem")
     return [Pool(pool=name) for name in names.splitlines()]
 

@@ -65,16 +65,28 @@ class StorageSettings(Parameters):
 
     storage: StorageName
     content: Annotated[str, SchemaPattern(list_of("|".join(("none", *CONTENT_TYPES))))] | None = Field(
-        None, description="The allowed types of content, separated by commas."
+        None, description="What the storage may hold, separated by commas, such as images,iso,backup."
     )
     nodes: Annotated[str, SchemaPattern(f"(?:{list_of(ids.NODE)})?")] | None = Field(
-        None, description="The nodes that can use the storage. Default: all."
+        None, description="The nodes that can use the storage, separated by commas. Default: all nodes."
     )
-    shared: Boolean | None = Field(None, description="Whether all nodes see the same files at this path.")
-    disable: Boolean | None = Field(None, description="Disable the storage.")
-    format: DiskFormat | None = Field(None, description="The default format of new disks.")
+    shared: Boolean | None = Field(
+        None,
+        description=(
+            "Declare that all nodes see the same files on the storage. A storage on a server, such as an "
+            "NFS export, always counts as shared."
+        ),
+    )
+    disable: Boolean | None = Field(None, description="Keep the storage's settings, but let no node use it.")
+    format: DiskFormat | None = Field(
+        None, description="The format that a new disk gets if its request names none."
+    )
     preallocation: Annotated[str, SchemaPattern("off|metadata|falloc|full")] | None = Field(
-        None, description="How to reserve space for new disks: off, metadata, falloc or full."
+        None,
+        description=(
+            "How to reserve space for new disk files: off (the default), metadata, falloc or full. For raw "
+            "files, metadata is the same as off."
+        ),
     )
     password: str | None = Field(
         None, description="The password of a CIFS share, or the password that encrypts a restic repository."
@@ -104,15 +116,23 @@ class StorageSettings(Parameters):
 
 class CreateParameters(StorageSettings):
     type: str
-    path: str | None = Field(None, description="The directory of the storage.")
+    path: str | None = Field(
+        None,
+        description="The absolute path of the storage's directory or mount point. It can't be changed later.",
+    )
     repository: str | None = Field(
         None,
-        description="For restic: /PATH, sftp:USER@HOST:/PATH, rest:https://HOST/NAME or s3:HOST/BUCKET.",
+        description=(
+            "The address of a restic repository: /PATH, sftp:USER@HOST:/PATH, rest:https://HOST/NAME or "
+            "s3:HOST/BUCKET. It can't be changed later."
+        ),
     )
 
 
 class UpdateParameters(StorageSettings):
-    delete: str | None = Field(None, description="Settings to remove, separated by commas.")
+    delete: str | None = Field(
+        None, description="The names of the settings to remove from the storage, separated by commas."
+    )
     digest: str | None = Field(
         None, description="Refuse the change if storage.cfg no longer has this SHA-1 digest."
     )
@@ -120,18 +140,22 @@ class UpdateParameters(StorageSettings):
 
 class NodeParameters(Parameters):
     node: NodeName
-    storage: StorageName | None = Field(None, description="Only show this storage.")
+    storage: StorageName | None = Field(None, description="List only the storage with this name.")
     content: ContentTypes | None = Field(
-        None, description="Only show storages that allow this type of content."
+        None, description="List only storages that allow one of these types of content, such as images,iso."
     )
-    enabled: Boolean = Field(False, description="Only show enabled storages.")
-    target: NodeName | None = Field(None, description="Only show storages that this node can use too.")
-    format: Boolean = Field(False, description="Also show the disk formats that each storage supports.")
+    enabled: Boolean = Field(False, description="Leave out the storages that are disabled.")
+    target: NodeName | None = Field(
+        None, description="The name of a second node. List only storages that are enabled there too."
+    )
+    format: Boolean = Field(
+        False, description="Add each storage's supported disk formats and its default format."
+    )
 
 
 @method("GET", "/storage", permission=LoggedIn(), protected=True)
 async def index(ctx: Context, p: IndexParameters) -> list[Row]:
-    """Storage index."""
+    """List the cluster's storages that the caller may see, with their settings."""
     entries = ctx.service(Storages).config().entries
     return [_row(ctx, e) for e in entries if (p.type is None or e.type == p.type) and is_visible(ctx, e.id)]
 
@@ -144,7 +168,7 @@ async def index(ctx: Context, p: IndexParameters) -> list[Row]:
     commands=(Command("pvesm add", "type", "storage"),),
 )
 async def create(ctx: Context, p: CreateParameters) -> Row:
-    """Create a new storage."""
+    """Add a storage to the cluster. The type is btrfs, cifs, dir, nfs, restic or zfspool."""
     storages = ctx.service(Storages)
     if p.type not in storages.kinds():
         raise ParameterError({"type": f"'{p.type}' is not supported; allowed: {', '.join(storages.kinds())}"})
@@ -168,7 +192,7 @@ async def create(ctx: Context, p: CreateParameters) -> Row:
     protected=True,
 )
 async def read(ctx: Context, p: StoragePath) -> Row:
-    """Read storage configuration."""
+    """Get the settings of a storage, without its passwords."""
     return _row(ctx, ctx.service(Storages).config().get(p.storage))
 
 
@@ -180,7 +204,7 @@ async def read(ctx: Context, p: StoragePath) -> Row:
     commands=(Command("pvesm set", "storage"),),
 )
 async def update(ctx: Context, p: UpdateParameters) -> Row:
-    """Update storage configuration."""
+    """Change the settings of a storage. Its type and path can't be changed."""
     storages = ctx.service(Storages)
     old = storages.config()
     options = p.options(frozenset({"delete", "digest"}))
@@ -211,7 +235,7 @@ async def update(ctx: Context, p: UpdateParameters) -> Row:
     commands=(Command("pvesm remove", "storage"),),
 )
 async def delete(ctx: Context, p: StoragePath) -> None:
-    """Delete storage configuration; the data stays where it is."""
+    """Remove a storage and its saved passwords from the cluster. Its data is not deleted."""
     storages = ctx.service(Storages)
     old = storages.config()
     secret_operations = drop_passwords(ctx.store, p.storage, *SECRETS)
@@ -229,7 +253,7 @@ async def delete(ctx: Context, p: StoragePath) -> None:
     commands=(Command("pvesm status", output="storage_status"),),
 )
 async def node_index(ctx: Context, p: NodeParameters) -> list[Row]:
-    """Get status for all datastores."""
+    """List a node's storages, with their state and their total, used and free bytes."""
     storages = ctx.service(Storages)
     rows = []
     content_types = frozenset(split_list(p.content or ""))
@@ -247,13 +271,13 @@ async def node_index(ctx: Context, p: NodeParameters) -> list[Row]:
 
 @method("GET", "/nodes/{node}/storage/{storage}", permission=AUDIT)
 async def directory(ctx: Context, p: NodeStoragePath) -> list[Row]:
-    """Directory index of a storage."""
+    """List the subpaths of a storage."""
     return [{"subdir": name} for name in ("content", "rrddata", "status")]
 
 
 @method("GET", "/nodes/{node}/storage/{storage}/status", permission=AUDIT, where=Where.NODE, protected=True)
 async def status(ctx: Context, p: NodeStoragePath) -> Row:
-    """Read storage status."""
+    """Get a storage's state on a node, and its total, used and free bytes."""
     storages = ctx.service(Storages)
     return _state(await storages.state(storages.config().get(p.storage)))
 

@@ -44,13 +44,27 @@ It is restricted, because a user could use such requests to scan the node's netw
 class _NewFile(Parameters):
     node: NodeName
     storage: StorageName
-    content: Literal["iso", "vztmpl", "import"] = Field(description="Content type.")
-    filename: str = Field(
-        max_length=255, description="The name of the file to create. Special characters are replaced."
+    content: Literal["iso", "vztmpl", "import"] = Field(
+        description=(
+            "What the file is: an ISO image (iso), a container template (vztmpl), or an appliance or disk "
+            "image to import (import). The storage must allow this content."
+        )
     )
-    checksum: str | None = Field(None, description="The expected checksum of the file.")
+    filename: str = Field(
+        max_length=255,
+        description=(
+            "The file's name on the storage, with an extension that fits 'content', such as .iso. "
+            "Directories are dropped, and special characters become '_'."
+        ),
+    )
+    checksum: str | None = Field(
+        None,
+        description="Keep the file only if it has this checksum, in hexadecimal. Needs 'checksum-algorithm'.",
+    )
     checksum_algorithm: Literal["md5", "sha1", "sha224", "sha256", "sha384", "sha512"] | None = Field(
-        None, alias="checksum-algorithm", description="The algorithm of the checksum."
+        None,
+        alias="checksum-algorithm",
+        description="The hash function that 'checksum' was calculated with. Needs 'checksum'.",
     )
 
     def check_checksum_pair(self) -> None:
@@ -65,18 +79,25 @@ class UploadParameters(_NewFile):
 
 
 class DownloadParameters(_NewFile):
-    url: str = Field(pattern=r"^https?://.*", description="The URL to download the file from.")
+    url: str = Field(
+        pattern=r"^https?://.*",
+        description="The http:// or https:// address that the node fetches the file from.",
+    )
     compression: str | None = Field(None, description="Not supported: use the URL of the uncompressed file.")
     verify_certificates: Boolean = Field(
-        True, alias="verify-certificates", description="Verify the server's TLS certificate."
+        True,
+        alias="verify-certificates",
+        description="Refuse an HTTPS server whose certificate the node can't verify.",
     )
 
 
 class UrlMetadataParameters(Parameters):
     node: NodeName
-    url: str = Field(pattern=r"^https?://.*", description="The URL to query the metadata from.")
+    url: str = Field(pattern=r"^https?://.*", description="The http:// or https:// address of the file.")
     verify_certificates: Boolean = Field(
-        True, alias="verify-certificates", description="Verify the server's TLS certificate."
+        True,
+        alias="verify-certificates",
+        description="Refuse an HTTPS server whose certificate the node can't verify.",
     )
 
 
@@ -98,7 +119,9 @@ class UrlMetadata(TypedDict):
     upload=True,
 )
 async def upload(ctx: Context, p: UploadParameters) -> Work:
-    """Upload templates, ISO images, OVAs and VM images."""
+    """Upload an ISO image, a container template or a file to import to a storage.
+    An existing file is not overwritten.
+    """
     p.check_checksum_pair()
     if p.tmpfilename is not None:
         raise ParameterError({"tmpfilename": "can't be set; send the file in the body"})
@@ -129,7 +152,9 @@ async def upload(ctx: Context, p: UploadParameters) -> Work:
     task=True,
 )
 async def download(ctx: Context, p: DownloadParameters) -> Work:
-    """Download templates, ISO images, OVAs and VM images by using an URL."""
+    """Make a node download a file, such as an ISO image, from a URL to a storage.
+    An existing file is not overwritten.
+    """
     p.check_checksum_pair()
     if p.compression:
         raise ParameterError(
@@ -159,7 +184,7 @@ async def download(ctx: Context, p: DownloadParameters) -> Work:
 
 @method("GET", "/nodes/{node}/query-url-metadata", permission=_NETWORK, where=Where.NODE)
 async def metadata(ctx: Context, p: UrlMetadataParameters) -> UrlMetadata:
-    """Query metadata of an URL: file size, file name and mime type."""
+    """Get the name, MIME type and size in bytes of the file at a URL, without downloading it."""
     info = await query_file_info(p.url, p.verify_certificates, _proxy(ctx), _address_filter(ctx))
     result = UrlMetadata(mimetype=info.type)
     if info.name:

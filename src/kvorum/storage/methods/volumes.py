@@ -50,15 +50,23 @@ _SIZE = re.compile(r"(\d+)([MG]?)")
 
 
 class ContentParameters(NodeStoragePath):
-    content: ContentTypes | None = Field(None, description="Only list this type of content.")
-    vmid: Vmid | None = Field(None, description="Only list volumes of this VM.")
+    content: ContentTypes | None = Field(
+        None, description="List only volumes with one of these types of content, such as iso,backup."
+    )
+    vmid: Vmid | None = Field(None, description="List only the volumes of the guest with this VMID.")
 
 
 class AllocateParameters(NodeStoragePath):
     filename: str
     vmid: Vmid
     size: Annotated[str, SchemaPattern("[0-9]+[MG]?")]
-    format: DiskFormat | None = Field(None, description="The format of the disk.")
+    format: DiskFormat | None = Field(
+        None,
+        description=(
+            "The format of the disk: raw or qcow2; subvol and vmdk are refused. Default: the extension of "
+            "'filename', or else the storage's default format."
+        ),
+    )
 
 
 class PathParameters(Parameters):
@@ -68,7 +76,9 @@ class PathParameters(Parameters):
 
 class VolumePath(Parameters):
     node: NodeName
-    volume: str = Field(description="Volume identifier.")
+    volume: str = Field(
+        description="The volume's ID, as STORAGE:NAME. With 'storage', the name alone is enough."
+    )
     storage: StorageName | None = Field(None, description="The storage, if 'volume' does not include it.")
 
     def volume_id(self) -> VolumeId:
@@ -82,15 +92,24 @@ class FreeParameters(VolumePath):
 
 class AttributeParameters(VolumePath):
     notes: str | None = Field(
-        None, max_length=64 << 10, description="The new notes. An empty value removes them."
+        None,
+        max_length=64 << 10,
+        description="The text that replaces the backup's notes. An empty value removes them.",
     )
-    protected: Boolean | None = Field(None, description="Protect a backup against removal.")
+    protected: Boolean | None = Field(
+        None, description="Whether the backup is protected. A protected backup can't be removed or pruned."
+    )
 
 
 class CopyParameters(VolumePath):
-    target: str = Field(description="Target volume identifier.")
+    target: str = Field(
+        description=(
+            "The ID of the new disk, as STORAGE:VMID/vm-VMID-NAME.FORMAT. Without STORAGE:, the copy is on "
+            "the same storage."
+        )
+    )
     target_node: NodeName | None = Field(
-        None, description="The target node, which must be the same as 'node'."
+        None, description="Refused unless it is the same as 'node': a copy can't go to another node."
     )
 
 
@@ -103,7 +122,7 @@ class CopyParameters(VolumePath):
     commands=(Command("pvesm list", "storage", output="storage_content"),),
 )
 async def content(ctx: Context, p: ContentParameters) -> list[Volume]:
-    """List storage content. Images and backups are listed only for VMs that the caller may see."""
+    """List the volumes on a storage. Disks and backups are listed only for VMs that the caller may see."""
     volumes = await ctx.service(Storages).content(p.storage, p.vmid, split_list(p.content or ""))
     return [volume for volume in volumes if may_access_volume(ctx, p.storage, volume.vmid, "VM.Audit")]
 
@@ -117,7 +136,10 @@ async def content(ctx: Context, p: ContentParameters) -> list[Volume]:
     commands=(Command("pvesm alloc", "storage", "vmid", "filename", "size"),),
 )
 async def allocate(ctx: Context, p: AllocateParameters) -> str:
-    """Allocate disk images."""
+    """Create an empty disk for a VM on a storage, and return its volume ID.
+    'size' is in KiB, unless it ends with M or G. 'filename' must start with vm-VMID-, or be empty for the
+    next free name.
+    """
     if not may_access_volume(ctx, p.storage, p.vmid, "VM.Config.Disk"):
         raise PermissionDenied(f"Permission check failed (/vms/{p.vmid}, VM.Config.Disk)")
     match = _SIZE.fullmatch(p.size)
@@ -147,7 +169,7 @@ async def allocate(ctx: Context, p: AllocateParameters) -> str:
     protected=True,
 )
 async def volume_attributes(ctx: Context, p: VolumePath) -> Row:
-    """Get volume attributes."""
+    """Get a volume's path, format and size, and a backup's notes, protection and test result."""
     volume = p.volume_id()
     if not is_visible(ctx, volume.storage):
         raise PermissionDenied(f"Permission check failed (/storage/{volume.storage}, Datastore.Audit)")
@@ -169,7 +191,7 @@ async def volume_attributes(ctx: Context, p: VolumePath) -> Row:
 
 @method("PUT", _VOLUME, permission=LoggedIn(), where=Where.NODE, protected=True)
 async def update(ctx: Context, p: AttributeParameters) -> None:
-    """Update volume attributes."""
+    """Change the notes or the protection of a backup. Other volumes have neither."""
     volume = p.volume_id()
     ctx.require(f"/storage/{volume.storage}", "Datastore.Allocate")
     kind = ctx.service(Storages).of(volume)
@@ -178,7 +200,7 @@ async def update(ctx: Context, p: AttributeParameters) -> None:
 
 @method("POST", _VOLUME, permission=RootOnly(), where=Where.NODE, protected=True, task=True)
 async def copy(ctx: Context, p: CopyParameters) -> Work:
-    """Copy a volume to another one on this node. This is experimental code - do not use."""
+    """Copy a volume to a new disk on the same node. This method is experimental; avoid it."""
     if p.target_node not in (None, p.node):
         raise ParameterError({"target_node": f"a copy stays on node '{p.node}'; migrate the guest instead"})
     source = p.volume_id()
@@ -229,7 +251,10 @@ async def copy(ctx: Context, p: CopyParameters) -> Work:
     commands=(Command("pvesm free", "volume"),),
 )
 async def free(ctx: Context, p: FreeParameters) -> Work:
-    """Delete volume."""
+    """Remove a volume and its snapshots from a storage.
+    Kvorum refuses this for a protected backup, a disk that has linked clones, and a disk that a VM on the
+    node has open. 'delay' is ignored.
+    """
     volume = p.volume_id()
     ctx.require(f"/storage/{volume.storage}", "Datastore.Allocate")
     kind = ctx.service(Storages).of(volume)
@@ -252,7 +277,7 @@ async def free(ctx: Context, p: FreeParameters) -> Work:
     commands=(Command("pvesm path", "volume", output="text"),),
 )
 async def volume_path(ctx: Context, p: PathParameters) -> str:
-    """Get the filesystem path of a volume, which doesn't have to exist."""
+    """Get the path of a volume on a node. The volume doesn't have to exist."""
     volume = volume_id(p.volume, None)
     storages = ctx.service(Storages)
     return storages.of(volume).location(volume)
