@@ -50,12 +50,12 @@ _SWITCHES = {
 }
 _COMMON = ("output-format", *_SWITCHES)
 COMMON = {
-    f"--output-format <{' | '.join(FORMATS)}>": "The format of the result.",
+    f"--output-format <{' | '.join(FORMATS)}>": "Print the result in this format.",
     "--noborder <1|0>": "Print tables without borders.",
     "--noheader <1|0>": "Print tables without the names of the columns.",
     "--human-readable <1|0>": "With 0, tables show sizes and times as plain numbers.",
     "--quiet <1|0>": "Print only errors.",
-    "--verbose <1|0>": "Print more, where the command has more.",
+    "--verbose <1|0>": "Print more details, if the command has any.",
 }
 """The options that every command accepts, with their descriptions."""
 _LISTS = frozenset((

@@ -51,7 +51,7 @@ def build(methods: Iterable[Method]) -> dict[str, Any]:
     aliases: dict[str, dict[str, str]] = {}
     public = [method for method in methods if not isinstance(method.permission, NodeOnly)]
     for path in directories(public):
-        entries[f"GET {path}"] = {"summary": "Directory index.", "columns": ["name"]}
+        entries[f"GET {path}"] = {"summary": "List the paths below this one.", "columns": ["name"]}
     for method in public:
         key = f"{method.verb} {method.path}"
         entries[key] = _method(method)

@@ -26,40 +26,56 @@ class LocalCommand(NamedTuple):
 
 
 LOCAL: tuple[LocalCommand, ...] = (
-    LocalCommand("pvecm nodes", "Displays the local view of the cluster nodes.", "kvorum.cluster:nodes_text"),
     LocalCommand(
-        "pvecm status", "Displays the local view of the cluster status.", "kvorum.cluster:status_text"
+        "pvecm nodes",
+        "List the nodes that this node's Corosync sees, with their ids and votes.",
+        "kvorum.cluster:nodes_text",
+    ),
+    LocalCommand(
+        "pvecm status",
+        "Show the quorum, votes and links as this node sees them, and explain the quorum.",
+        "kvorum.cluster:status_text",
     ),
     LocalCommand(
         "pveum user tfa delete",
-        "Delete TFA entries from a user.",
+        "Remove one of a user's second factors, or all of them.",
         "kvorum.cli.tfa_delete:delete",
         ("userid", "id"),
         {
-            "userid": {"required": True, "description": "The user, as in anna@pve."},
-            "id": {"description": "The id of the factor. Without it, all factors are deleted."},
+            "userid": {"required": True, "description": "The user, such as anna@pve."},
+            "id": {
+                "description": (
+                    "The second factor's id from 'pveum user tfa list'. Without it, all of the user's "
+                    "second factors are removed."
+                )
+            },
         },
     ),
     LocalCommand(
         "qm monitor",
-        "Enter QEMU's human monitor, or run one command of it.",
+        "Send commands to the QEMU monitor of a running VM, and print the answers.",
         "kvorum.cli.monitor:talk",
         ("vmid", "command..."),
         {
-            "vmid": {"type": "integer", "required": True, "description": "The virtual machine's id."},
-            "command": {"description": "Without a command, each line of standard input is one."},
+            "vmid": {"type": "integer", "required": True, "description": "The VMID of a VM on this node."},
+            "command": {
+                "description": (
+                    "The monitor command, such as 'info block'. Without it, each line of standard input is "
+                    "a command, until 'quit'."
+                )
+            },
         },
     ),
     LocalCommand(
         "qm wait",
-        "Waits until the virtual machine is stopped.",
+        "Wait until a VM no longer runs on this node. This does not stop the VM.",
         "kvorum.cli.wait:until_stopped",
         ("vmid",),
         {
-            "vmid": {"type": "integer", "required": True, "description": "The virtual machine's id."},
+            "vmid": {"type": "integer", "required": True, "description": "The VMID of a VM on this node."},
             "timeout": {
                 "type": "integer",
-                "description": "How long to wait, in seconds. Default: no limit.",
+                "description": "Fail if the VM still runs after this many seconds. Default: no limit.",
             },
         },
     ),

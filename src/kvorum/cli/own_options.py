@@ -13,7 +13,14 @@ from kvorum.cli.arguments import ParsedArguments
 from kvorum.cli.table import Entry, Table
 
 _FLAGS = frozenset(("mail", "use_ssh"))
-_KEEP = ("hourly", "daily", "weekly", "monthly", "yearly", "last")
+_KEEP = {
+    "hourly": "Keep each guest's newest backup in each of this many hours that have backups.",
+    "daily": "Keep each guest's newest backup in each of this many days that have backups.",
+    "weekly": "Keep each guest's newest backup in each of this many weeks that have backups.",
+    "monthly": "Keep each guest's newest backup in each of this many months that have backups.",
+    "yearly": "Keep each guest's newest backup in each of this many years that have backups.",
+    "last": "Keep this many of each guest's newest backups.",
+}
 _WITHOUT_EFFECT: Mapping[str, Mapping[str, str]] = {
     "pvecm add": {"use_ssh": "nodes join over the API"},
     "pvecm qdevice setup": {"network": "the node's routes lead to the server"},
@@ -35,23 +42,38 @@ OPTIONS: Mapping[str, Mapping[str, Mapping[str, object]]] = {
         for name, options in _WITHOUT_EFFECT.items()
     },
     "pvesm prune-backups": {
-        "dry-run": {"type": "boolean", "description": "Only show what would be removed."},
-        "keep-all": {"type": "boolean", "description": "Remove nothing."},
+        "dry-run": {
+            "type": "boolean",
+            "description": "List which backups would be kept or removed, and remove none.",
+        },
+        "keep-all": {
+            "type": "boolean",
+            "description": "Keep all backups. Refused together with another keep option.",
+        },
         **{
-            f"keep-{period}": {"type": "integer", "description": "Keep this many backups."}
-            for period in _KEEP
+            f"keep-{period}": {"type": "integer", "description": description}
+            for period, description in _KEEP.items()
         },
     },
-    "pveum user tfa list": {"userid": {"description": "Without a user, all users are listed."}},
+    "pveum user tfa list": {
+        "userid": {
+            "description": "The user, such as anna@pve. Without it, all users' second factors are listed."
+        }
+    },
     "qm guest exec": {
-        "pass-stdin": {"type": "boolean", "description": "Pass the command's standard input to the program."}
+        "pass-stdin": {
+            "type": "boolean",
+            "description": "Read standard input to its end, and pass it to the program in the guest.",
+        }
     },
     "qm terminal": {
         "iface": {
             "enum": ["serial0", "serial1", "serial2", "serial3"],
-            "description": "The serial port. By default, the first one is used.",
+            "description": "The VM's serial port to connect to. Default: its first one.",
         },
-        "escape": {"description": "The character that ends the terminal, as in ^O, or 'none'."},
+        "escape": {
+            "description": "The control character that ends the session, or 'none'. Default: ^O (Ctrl+O)."
+        },
     },
 }
 

@@ -45,7 +45,10 @@ def request_of(p: AddNode, source_address: str) -> Admission:
 
 @method("POST", "/cluster/config/nodes/{node}", permission=RootOnly(), protected=True)
 async def add_node(ctx: Context, p: AddNode) -> Added:
-    """Adds a node to the cluster configuration. This call is for internal use."""
+    """Admit a joining node to the cluster, and get Corosync's key and configuration for it.
+
+    The joining node makes this call itself during 'pvecm add'.
+    """
     return await admit_node(ctx, request_of(p, ctx.identity.address), ctx.identity.name)
 
 

@@ -33,8 +33,8 @@ class Adopt(Parameters):
     yes: Boolean = Field(
         False,
         description=(
-            "Confirm that the missing nodes are permanently lost. Changes that are stored only on "
-            "those nodes are lost too."
+            "Confirm that the offline nodes that this node waits for are lost for good. Changes to /etc/pve "
+            "that only they have are lost too."
         ),
         json_schema_extra={
             "confirm": {
@@ -51,10 +51,11 @@ class Adopt(Parameters):
 
 @method("GET", "/kvorum/cluster/adopt", permission=RootOnly(), protected=True)
 async def waiting_for(ctx: Context, p: NoParameters) -> str:
-    """Get the names of the missing nodes that keep this node read-only although it has a majority.
+    """Get the offline nodes that this node waits for because they may have newer changes.
 
-    The answer also says since when this node has been waiting for them. The call fails if this node is not
-    waiting for any node.
+    They keep this node read-only although it has a majority. The answer is a sentence. If the online nodes
+    have met them before, it names them and says when they were last seen together. The call fails if /etc/pve
+    is writable, or is read-only for another reason.
     """
     return _read_only_reason(ctx.store.membership)
 
@@ -62,7 +63,10 @@ async def waiting_for(ctx: Context, p: NoParameters) -> str:
 @method("POST", "/kvorum/cluster/adopt", permission=RootOnly(), protected=True, task=True,
         commands=(Command("pvecm adopt"),))  # fmt: skip
 async def adopt(ctx: Context, p: Adopt) -> Work:
-    """Continue without the missing nodes. Changes that are stored only on those nodes are lost."""
+    """Make /etc/pve writable again without the offline nodes that may have newer changes. Until then, the
+    online nodes stay read-only and wait for them, despite having a majority. Changes that
+    only the offline nodes have are lost, even if these nodes come back.
+    """
     reason, who, store = _read_only_reason(ctx.store.membership), ctx.identity.name, ctx.store
     if not p.yes:
         raise ParameterError(

@@ -51,7 +51,9 @@ from kvorum.store import Store
     commands=(Command("pvecm create", "clustername"),),
 )
 async def create_cluster(ctx: Context, p: Create) -> Work:
-    """Generate new cluster configuration. If no links given, default to local IP address as link0."""
+    """Create a cluster with this node as its only member. Without a link parameter, link 0 uses the address
+    that the node's name resolves to, or else the node's only address.
+    """
     cluster = ctx.service(Cluster)
     check_no_cluster_change(cluster)
     links = p.links()
@@ -78,8 +80,9 @@ async def create_cluster(ctx: Context, p: Create) -> Work:
     commands=(Command("pvecm add", "hostname"),),
 )
 async def join_cluster(ctx: Context, p: Join) -> Work:
-    """Join this node to an existing cluster. If no links are given, link 0 uses the IP address of the node's
-    host name. That default only works for a cluster with a single link.
+    """Join this node to an existing cluster. Give an address for each link of the cluster. If the cluster
+    only has link 0, the default is the address that this node's name resolves to, or else the node's only
+    address.
     """
     cluster = ctx.service(Cluster)
     check_no_cluster_change(cluster)
@@ -143,7 +146,9 @@ async def join_cluster(ctx: Context, p: Join) -> Work:
 
 @method("GET", "/kvorum/cluster/fingerprint", permission=RootOnly(), protected=True)
 async def certificate_fingerprint(ctx: Context, p: Peer) -> str:
-    """Get the SHA-256 fingerprint of a host's certificate. Compare it before a join."""
+    """Get the SHA-256 fingerprint of the certificate that another node presents. Before you join through that
+    node, compare it with the fingerprint that the node itself shows.
+    """
     return await peer_fingerprint(p.hostname)
 
 

@@ -47,7 +47,9 @@ _log = logging.getLogger(__name__)
 
 class HistoryOf(Parameters):
     node: NodeName
-    path: str = Field(min_length=1, max_length=4096, description="The path of the file below /etc/pve.")
+    path: str = Field(
+        min_length=1, max_length=4096, description="The file's path below /etc/pve, such as storage.cfg."
+    )
     limit: int = Field(
         20, ge=1, le=1000, description="The maximum number of revisions. The newest ones are listed."
     )
@@ -55,8 +57,12 @@ class HistoryOf(Parameters):
 
 class OneRevision(Parameters):
     node: NodeName
-    revision: int = Field(ge=1, description="The number of the revision in the history.")
-    path: str = Field(min_length=1, max_length=4096, description="The path of the file below /etc/pve.")
+    revision: int = Field(
+        ge=1, description="The revision's number from 'pvecm config history'. Each node has its own numbers."
+    )
+    path: str = Field(
+        min_length=1, max_length=4096, description="The file's path below /etc/pve, such as storage.cfg."
+    )
 
 
 class Restored(OneRevision):
@@ -126,7 +132,7 @@ async def history(ctx: Context, p: HistoryOf) -> list[RevisionRow]:
 @method("GET", f"{_BASE}/{{revision}}", permission=RootOnly(), where=Where.NODE, protected=True,
         commands=(Command("pvecm config show", "path", output="config_content"),))  # fmt: skip
 async def show(ctx: Context, p: OneRevision) -> Shown:
-    """Get the content of a file in /etc/pve at a revision."""
+    """Get the content that a file in /etc/pve had at an earlier revision."""
     path = store_path(p.path, ctx.store.node)
     revision = await ctx.store.revision(path, p.revision)
     if revision.before is None:
@@ -145,7 +151,7 @@ async def show(ctx: Context, p: OneRevision) -> Shown:
 @method("GET", f"{_BASE}/{{revision}}/diff", permission=RootOnly(), where=Where.NODE, protected=True,
         commands=(Command("pvecm config diff", "path", output="config_diff"),))  # fmt: skip
 async def diff(ctx: Context, p: OneRevision) -> Compared:
-    """Get what has changed in a file in /etc/pve since a revision."""
+    """Get a unified diff from an earlier revision of a file in /etc/pve to its present content."""
     path = store_path(p.path, ctx.store.node)
     revision, current = await ctx.store.revision(path, p.revision), ctx.store.read(path)
     old = _text(revision.before or b"", f"revision {p.revision} of '{path}'")
@@ -171,7 +177,9 @@ async def diff(ctx: Context, p: OneRevision) -> Compared:
 @method("POST", f"{_BASE}/{{revision}}/restore", permission=RootOnly(), where=Where.NODE, protected=True,
         commands=(Command("pvecm config restore", "path", output="text"),))  # fmt: skip
 async def restore(ctx: Context, p: Restored) -> str:
-    """Restore a file in /etc/pve to a revision. Fails if somebody changes the file at the same time."""
+    """Restore a file in /etc/pve to an earlier revision. If the file did not exist then, it is removed.
+    Refused for corosync.conf, and if somebody changes the file at the same time.
+    """
     path, who = store_path(p.path, ctx.store.node), ctx.identity.name
     if path == CONFIGURATION:
         raise Conflict(

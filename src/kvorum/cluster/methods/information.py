@@ -43,33 +43,37 @@ _COROSYNC_TIMEOUT_S = 2.0
 
 @method("GET", "/cluster/config", permission=_AUDIT)
 async def index(ctx: Context, p: NoParameters) -> list[Child]:
-    """Directory index."""
+    """List the subpaths of the cluster's Corosync configuration."""
     return [Child(name=name) for name in ("apiversion", "join", "nodes", "qdevice", "totem")]
 
 
 @method("GET", "/cluster/config/apiversion", permission=_AUDIT, commands=(Command("pvecm apiver"),))
 async def api_version(ctx: Context, p: NoParameters) -> int:
-    """Return the version of the cluster join API available on this node."""
+    """Get this node's version of the join protocol. A joining node needs the same version."""
     return JOIN_API_VERSION
 
 
 @method("GET", "/cluster/config/totem", permission=_AUDIT)
 async def totem(ctx: Context, p: NoParameters) -> dict[str, object] | None:
-    """Get corosync totem protocol settings."""
+    """Get the 'totem' section of corosync.conf, with the cluster's name and link settings. Outside a cluster,
+    the answer is null.
+    """
     configuration = configuration_of(ctx.store)
     return _totem(configuration) if configuration else None
 
 
 @method("GET", "/cluster/config/nodes", permission=_AUDIT)
 async def nodes(ctx: Context, p: NoParameters) -> list[dict[str, object]]:
-    """Corosync node list."""
+    """List the nodes in corosync.conf with their ids, votes and link addresses. Outside a cluster, the list
+    is empty.
+    """
     configuration = configuration_of(ctx.store)
     return [{"node": n.name, **_node(n)} for n in configuration.nodes] if configuration else []
 
 
 @method("GET", "/cluster/config/join", permission=_AUDIT)
 async def join_information(ctx: Context, p: JoinInfoOf) -> dict[str, object]:
-    """Get the information that a new node needs to join this cluster through this node."""
+    """Get the addresses, certificate fingerprints and Corosync settings needed for a join."""
     configuration = configuration_of(ctx.store)
     if configuration is None:
         raise NoCluster("node is not in a cluster, no join info available!")
@@ -86,7 +90,9 @@ async def join_information(ctx: Context, p: JoinInfoOf) -> dict[str, object]:
 
 @method("GET", "/cluster/status", permission=_AUDIT, protected=True)
 async def status(ctx: Context, p: NoParameters) -> list[StatusRow]:
-    """Get cluster status information."""
+    """Get whether the cluster has quorum, and each node's address and whether it is online. A node that is in
+    no cluster returns only its own row.
+    """
     membership = ctx.store.membership
     rows = []
     if membership.cluster is not None:

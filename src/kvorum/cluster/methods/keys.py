@@ -37,7 +37,8 @@ class Renewed(TypedDict):
 @method("POST", "/kvorum/cluster/keys", permission=RootOnly(), protected=True,
         commands=(Command("pvecm keys renew"),))  # fmt: skip
 async def renew(ctx: Context, p: NoParameters) -> Renewed:
-    """Renew the keys that sign login tickets, and renew the nodes' certificates. All users must log in again.
+    """Renew the cluster's CA, the nodes' certificates and the keys that sign login tickets. All users must
+    log in again.
 
     Use this if somebody else may have the old keys, because a node was given away or a disk was stolen.
     """
@@ -54,7 +55,7 @@ class CopyKey(Parameters):
 @method("POST", "/kvorum/cluster/keys/corosync", permission=RootOnly(), protected=True, task=True,
         commands=(Command("pvecm keys renew-corosync"),))  # fmt: skip
 async def renew_corosync(ctx: Context, p: NoParameters) -> Work:
-    """Renew the key that encrypts Corosync's links, without an interruption. All nodes must run."""
+    """Renew the key that encrypts Corosync's links, without an interruption. All nodes must be online."""
     configured(ctx.store)
     host, peers = ctx.service(Cluster).host, ctx.service(Peers)
 

@@ -41,7 +41,13 @@ from kvorum.store import ClusterLog, Severity, Store
 
 class Removal(Parameters):
     node: NodeName
-    force: Boolean = Field(False, description="Also remove the configurations of the node's guests.")
+    force: Boolean = Field(
+        False,
+        description=(
+            "Remove the node even if it has guests. Their configurations are deleted, and they are taken "
+            "out of HA and of replication and backup jobs."
+        ),
+    )
 
 
 class Known(Parameters):
@@ -69,7 +75,9 @@ class RemovedRow(TypedDict):
     commands=(Command("pvecm delnode", "node"),),
 )
 async def delnode(ctx: Context, p: Removal) -> None:
-    """Removes a node from the cluster configuration."""
+    """Remove an offline node from the cluster, along with its folder in /etc/pve. To remove a node that is
+    online, run 'pvecm leave' on it.
+    """
     store = ctx.store
     _, old = configured(store)
     leaver = _leaver(store, p.node)
@@ -144,7 +152,9 @@ async def leave_cluster(ctx: Context, p: NoParameters) -> Work:
 
 @method("GET", "/kvorum/cluster/removed", permission=Anyone())
 async def was_removed(ctx: Context, p: Known) -> RemovedRow | None:
-    """Get whether the node with this certificate fingerprint was removed from the cluster."""
+    """Get when and by whom the node with a given certificate was removed from the cluster. The answer is null
+    if there is no such record, or if this node has no quorum.
+    """
     file = ctx.store.read(removed.FILE)
     record = removed.find(file.text, p.fingerprint) if file is not None and _is_member(ctx.store) else None
     return RemovedRow(node=record.node, time=record.time, by=record.by) if record else None

@@ -202,7 +202,7 @@ async def connected_links(ctx: Context, p: OnNode) -> dict[str, list[int]]:
 
 @method("GET", ADDRESSES, permission=NodeOnly(), where=Where.NODE, protected=True)
 async def own_addresses(ctx: Context, p: OnNode) -> list[str]:
-    """The node's own addresses, without loopback and link-local ones."""
+    """List this node's IP addresses, except loopback and link-local ones."""
     return local_addresses()
 
 

@@ -29,14 +29,20 @@ class NoCluster(KvorumError):
 class Links(Parameters):
     """The parameters ``link0`` to ``link7``."""
 
-    link0: str | None = Field(None, description="Address and priority of link 0: ADDRESS[,priority=N].")
-    link1: str | None = Field(None, description="Address and priority of link 1.")
-    link2: str | None = Field(None, description="Address and priority of link 2.")
-    link3: str | None = Field(None, description="Address and priority of link 3.")
-    link4: str | None = Field(None, description="Address and priority of link 4.")
-    link5: str | None = Field(None, description="Address and priority of link 5.")
-    link6: str | None = Field(None, description="Address and priority of link 6.")
-    link7: str | None = Field(None, description="Address and priority of link 7.")
+    link0: str | None = Field(
+        None,
+        description=(
+            "The node's IP address on this link, as ADDRESS[,priority=N]. Corosync uses the connected link "
+            "with the highest priority (0 to 255). A join ignores the priority."
+        ),
+    )
+    link1: str | None = Field(None, description="The node's IP address on link 1, written like 'link0'.")
+    link2: str | None = Field(None, description="The node's IP address on link 2, written like 'link0'.")
+    link3: str | None = Field(None, description="The node's IP address on link 3, written like 'link0'.")
+    link4: str | None = Field(None, description="The node's IP address on link 4, written like 'link0'.")
+    link5: str | None = Field(None, description="The node's IP address on link 5, written like 'link0'.")
+    link6: str | None = Field(None, description="The node's IP address on link 6, written like 'link0'.")
+    link7: str | None = Field(None, description="The node's IP address on link 7, written like 'link0'.")
 
     def links(self) -> dict[int, Link]:
         """Returns the given links by number.
@@ -59,9 +65,11 @@ class Links(Parameters):
 
 
 class Create(Links):
-    clustername: NodeName = Field(max_length=15, description="The name of the cluster.")
-    nodeid: int = Field(1, ge=1, description="Node id for this node.")
-    votes: int = Field(1, ge=1, description="Number of votes for this node.")
+    clustername: NodeName = Field(
+        max_length=15, description="The name of the new cluster, with at most 15 characters."
+    )
+    nodeid: int = Field(1, ge=1, description="The number that identifies this node in Corosync.")
+    votes: int = Field(1, ge=1, description="How many votes this node contributes to the quorum.")
     token_coefficient: int = Field(
         125,
         ge=0,
@@ -74,7 +82,7 @@ class Create(Links):
 
 
 class Join(Links):
-    hostname: str = Field(description="Hostname (or IP) of an existing cluster member.")
+    hostname: str = Field(description="The name or IP address of the cluster's node to join through.")
     password: str | None = Field(
         None,
         max_length=128,
@@ -104,8 +112,14 @@ class Join(Links):
             "unless": ["token"],
         },
     )
-    nodeid: int | None = Field(None, ge=1, description="Node id for this node.")
-    votes: int | None = Field(None, ge=0, description="Number of votes for this node.")
+    nodeid: int | None = Field(
+        None,
+        ge=1,
+        description="The number that identifies this node in Corosync. Default: a free one.",
+    )
+    votes: int | None = Field(
+        None, ge=0, description="How many votes this node contributes to the quorum. Default: 1."
+    )
     force: Boolean = Field(
         False, description="Join even if checks of this node fail, or if the cluster already lists this node."
     )
@@ -113,30 +127,56 @@ class Join(Links):
         False,
         alias="keep-guests",
         description=(
-            "Keep the guests and storages of this node. Refused if the cluster has a guest with the same id."
+            "Bring this node's guests and storages into the cluster. The guests must be stopped. Refused if "
+            "the cluster already uses one of their VMIDs."
         ),
     )
     renumber: Boolean = Field(
         False,
-        description="Like 'keep-guests', but a guest whose id is already used in the cluster gets a free id.",
+        description="Like 'keep-guests', but a guest whose VMID the cluster already uses gets a free one.",
     )
 
 
 class Peer(Parameters):
-    hostname: str = Field(min_length=1, max_length=253, description="Hostname (or IP) of a cluster member.")
+    hostname: str = Field(
+        min_length=1,
+        max_length=253,
+        description="The name or IP address of the node whose certificate is fetched.",
+    )
 
 
 class AddNode(Links):
     node: NodeName
-    nodeid: int | None = Field(None, ge=1, description="Node id for this node.")
-    votes: int | None = Field(None, ge=0, description="Number of votes for this node.")
-    force: Boolean = Field(False, description="Accept a node that is already listed.")
-    new_node_ip: str | None = Field(
-        None, description="The node's IP address. It is used for link 0 if 'link0' is not set."
+    nodeid: int | None = Field(
+        None,
+        ge=1,
+        description="The number that identifies the joining node in Corosync. Default: a free one.",
     )
-    apiversion: int | None = Field(None, description="The JOIN_API_VERSION of the new node.")
+    votes: int | None = Field(
+        None, ge=0, description="How many votes the joining node contributes to the quorum. Default: 1."
+    )
+    force: Boolean = Field(
+        False,
+        description=(
+            "Accept a node that corosync.conf already lists with the same id, votes and addresses, so that "
+            "it can repeat an interrupted join."
+        ),
+    )
+    new_node_ip: str | None = Field(
+        None,
+        description=(
+            "The joining node's address on link 0 if no link is given. Default: the address that the "
+            "request comes from."
+        ),
+    )
+    apiversion: int | None = Field(
+        None,
+        description="The joining node's version of the join protocol. It must match the cluster's.",
+    )
     brought: str | None = Field(
-        None, max_length=MAX_BYTES, description="The guests and storages that the node keeps."
+        None,
+        max_length=MAX_BYTES,
+        description="The configurations of the guests and storages that the node brings along, as JSON.",
     )
     withdrawal: str | None = Field(
         None,
@@ -149,7 +189,10 @@ class AddNode(Links):
 
 
 class JoinInfoOf(Parameters):
-    node: NodeName | None = Field(None, description="The node that the joining node connects to.")
+    node: NodeName | None = Field(
+        None,
+        description="The node to return as 'preferred_node', the one to join through. Default: this node.",
+    )
 
 
 class OneNode(Parameters):
@@ -163,7 +206,7 @@ class Expected(Parameters):
 
 
 class Child(TypedDict):
-    """An entry of a directory."""
+    """A subpath of the requested path."""
 
     name: str
 

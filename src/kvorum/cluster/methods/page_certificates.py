@@ -56,7 +56,7 @@ class Renewed(TypedDict):
     commands=(Command("pvecm updatecerts"),),
 )
 async def update_certificates(ctx: Context, p: Renewal) -> Renewed:
-    """Renew the node's certificate if the node's name or addresses have changed. Also create any keys and
+    """Renew a node's certificate if the node's name or addresses have changed. This also creates any keys and
     default files that are missing in /etc/pve. Nothing has to be restarted.
     """
     path = f"nodes/{p.node}/{NODE}.pem"

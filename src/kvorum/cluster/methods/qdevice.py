@@ -64,7 +64,7 @@ class HostAddress(Parameters):
     address: str = Field(
         pattern=r"^[A-Za-z0-9][A-Za-z0-9.:-]*$",
         max_length=253,
-        description="The address of the machine for corosync-qnetd.",
+        description="The name or IP address of the machine outside the cluster that runs corosync-qnetd.",
     )
 
 
@@ -94,7 +94,10 @@ class Setup(SshHost):
     hostkey: str | None = Field(
         None,
         pattern="^SHA256:[A-Za-z0-9+/]{43}$",
-        description="The fingerprint of the machine's SSH host key.",
+        description=(
+            "The fingerprint that the machine's SSH host key must have, as SHA256:…. Default: the one that "
+            "the last setup saved for this machine."
+        ),
         json_schema_extra={
             "confirm": {
                 "method": "GET /kvorum/cluster/qdevice/hostkey",
@@ -109,7 +112,8 @@ class Setup(SshHost):
     algorithm: Literal["ffsplit", "lms"] | None = Field(
         None,
         description=(
-            "The algorithm of QNetd. Default: ffsplit for an even number of nodes, lms for an odd one."
+            "How the QDevice votes: with one vote (ffsplit), or with enough votes for the last remaining "
+            "node to keep quorum (lms). Default: ffsplit for an even number of nodes, lms for an odd one."
         ),
     )
     heuristics: str = Field(
@@ -155,7 +159,10 @@ class OnNode(Parameters):
 
 
 class CheckNode(OnNode):
-    address: str = Field(max_length=253, description="The address of QNetd.")
+    address: str = Field(
+        max_length=253,
+        description="The name or IP address of the QNetd machine that the node must be able to reach.",
+    )
     heuristics: str = Field(
         "", max_length=1024, description="The heuristics command that the node must be able to run."
     )
@@ -178,7 +185,9 @@ class Checked(TypedDict):
     commands=(Command("pvecm qdevice status"),),
 )
 async def device_status(ctx: Context, p: NoParameters) -> dict[str, object]:
-    """Get the status of the QDevice."""
+    """Get what corosync-qdevice on this node reports about its connection to the QDevice. The answer is empty
+    if the cluster has no QDevice.
+    """
     file = ctx.store.read("corosync.conf")
     if file is None or configured(ctx.store)[1].device is None:
         return {}

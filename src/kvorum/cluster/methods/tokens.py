@@ -36,7 +36,10 @@ class Make(Parameters):
 
 
 class Revoke(Parameters):
-    id: str = Field(pattern="^[0-9a-f]{6}$", description="The token's id.")
+    id: str = Field(
+        pattern="^[0-9a-f]{6}$",
+        description="The join token's id of six hex digits, as 'pvecm tokens' lists it.",
+    )
 
 
 class Secret(Parameters):
@@ -128,7 +131,7 @@ async def listing(ctx: Context, p: NoParameters) -> list[TokenRow]:
     commands=(Command("pvecm revoke", "id"),),
 )
 async def revoke(ctx: Context, p: Revoke) -> None:
-    """Revoke a join token."""
+    """Revoke a join token, so that no node can join with it any more."""
     for attempt in range(_ATTEMPTS):
         file, tokens = _tokens(ctx.store)
         new = tokens.revoked(p.id)
@@ -150,7 +153,7 @@ async def join_information(ctx: Context, p: Secret) -> JoinRows:
 
 @method("POST", "/kvorum/cluster/join/admit", permission=Anyone(), protected=True)
 async def admit_by_token(ctx: Context, p: Admit) -> Added:
-    """Admit a node that has a join token."""
+    """Admit a node that has a join token, and get Corosync's key and configuration for it."""
     async with ctx.service(Throttle).attempt(ctx.identity.address, _JOIN_THROTTLE_KEY):
         record = _tokens(ctx.store)[1].check(p.secret, time.time(), p.node)
     return await admit_node(ctx, request_of(p, ctx.identity.address), f"join token {record.id}", p.secret)

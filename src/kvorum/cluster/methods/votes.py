@@ -39,7 +39,11 @@ MAX_VOTES = 255
 
 class NewVotes(Parameters):
     node: NodeName = Field(description="The node whose votes are changed.")
-    votes: int = Field(ge=0, le=MAX_VOTES, description="The new number of votes.")
+    votes: int = Field(
+        ge=0,
+        le=MAX_VOTES,
+        description="How many votes the node contributes to the quorum after the change, 0 to 255.",
+    )
 
 
 class Votes(NewVotes):
@@ -85,7 +89,9 @@ async def configuration(ctx: Context, p: NoParameters) -> str:
     commands=(Command("pvecm votes", "node", "votes"),),
 )
 async def set_votes(ctx: Context, p: Votes) -> Work:
-    """Change a node's number of votes. The change takes effect on all nodes at once."""
+    """Change a node's number of votes while the cluster runs. The number changes by one vote at a time, and
+    all online nodes apply each step.
+    """
     _, old = configured(ctx.store)
     entry = listed_node(old, p.node)
     if entry.votes != p.votes:
@@ -131,7 +137,9 @@ async def change_votes(store: Store, p: Votes, who: str, log: TaskLog) -> None:
     commands=(Command("pvecm expected", "expected"),),
 )
 async def expected(ctx: Context, p: Expected) -> None:
-    """Set the number of votes that Corosync expects. A lower number can restore quorum."""
+    """Set the number of votes that Corosync expects, until it reloads its configuration. A lower number can
+    restore quorum.
+    """
     await asyncio.to_thread(expect_votes, p.expected)
 
 

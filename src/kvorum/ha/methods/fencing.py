@@ -24,12 +24,18 @@ _SETTINGS = ("node", "agent", "options", "level", "comment")
 
 
 class DevicePath(Parameters):
-    device: ConfigId = Field(description="The device's name.")
+    device: ConfigId = Field(description="The name that identifies the fence device in ha/fence.cfg.")
 
 
 class Device(DevicePath):
-    node: NodeName | None = Field(None, description="The node that the device switches off.")
-    agent: str | None = Field(None, max_length=64, description="The fence agent, such as fence_ipmilan.")
+    node: NodeName | None = Field(
+        None, description="The node that the device switches off. Required for a new device."
+    )
+    agent: str | None = Field(
+        None,
+        max_length=64,
+        description="The program that operates the device, such as fence_ipmilan. Required for a new device.",
+    )
     options: OneLine | None = Field(
         None,
         max_length=4096,
@@ -39,14 +45,26 @@ class Device(DevicePath):
         None,
         ge=1,
         le=9,
-        description="The fencing level. Devices with a lower level are tried first. Default: 1.",
+        description=(
+            "The order in which HA tries a node's devices, lowest level first. All devices of a level must "
+            "succeed. Default: 1."
+        ),
     )
-    password: str | None = Field(None, max_length=4096, description="The device's password.")
-    comment: OneLine | None = Field(None, max_length=4096, description="A note, in one line.")
+    password: str | None = Field(
+        None,
+        max_length=4096,
+        description=(
+            "The password with which the fence agent logs in to the device. It is stored where only root "
+            "can read it."
+        ),
+    )
+    comment: OneLine | None = Field(
+        None, max_length=4096, description="A note for administrators, in one line."
+    )
 
 
 class TestedNode(Parameters):
-    node: NodeName = Field(description="The node.")
+    node: NodeName = Field(description="The node whose fence devices are tested.")
 
 
 class LostNode(Parameters):
@@ -66,7 +84,7 @@ class Tested(TypedDict):
 
 @method("GET", _PATH, permission=AUDIT, commands=(Command("ha-manager fence-list", output="table"),))
 async def devices(ctx: Context, p: NoParameters) -> list[Row]:
-    """Get the devices that switch lost nodes off."""
+    """List the fence devices, with which HA switches lost nodes off."""
     return [
         row(section, device=section.id)
         for section in read_file(ctx.store, FENCING).file.sections
@@ -79,7 +97,7 @@ async def devices(ctx: Context, p: NoParameters) -> list[Row]:
     commands=(Command("ha-manager fence-set", "device"),),
 )  # fmt: skip
 async def set_device(ctx: Context, p: Device) -> None:
-    """Add a device that switches a node off, or change it."""
+    """Add or change a fence device, with which HA switches a lost node off."""
     store, options = ctx.store, settings(p, *_SETTINGS)
     emptied = [name for name, value in (("options", p.options), ("comment", p.comment)) if value == ""]
     if p.node is not None:
@@ -109,7 +127,7 @@ async def set_device(ctx: Context, p: Device) -> None:
     commands=(Command("ha-manager fence-remove", "device"),),
 )  # fmt: skip
 async def remove_device(ctx: Context, p: DevicePath) -> None:
-    """Remove a device and its password."""
+    """Remove a fence device and its stored password."""
     store = ctx.store
 
     def plan() -> tuple[list[Operation], list[Expect], None]:

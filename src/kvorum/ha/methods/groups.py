@@ -30,18 +30,23 @@ from kvorum.interface import Boolean, Command, Context, NoParameters, Parameters
 
 _PATH = "/cluster/ha/groups/{group}"
 _SETTINGS = ("nodes", "restricted", "nofailback", "comment")
-_NODES = "The nodes, with optional priorities, such as n1:2,n2. Higher priorities are preferred."
+_NODES = (
+    "The nodes that the group's guests prefer, such as n1:2,n2. A node with a higher priority after "
+    "the colon comes first; the default is 0."
+)
 _RESTRICTED = "Run the guests only on the group's nodes, even if none of these nodes is available."
 _NO_FAILBACK = "Don't move guests back when a preferred node is online again."
 
 
 class GroupPath(Parameters):
-    group: str = Field(description="The HA group's name.")
+    group: str = Field(description="The name of an existing HA group.")
 
 
 class Create(Comment):
-    group: ConfigId = Field(description="The HA group's name.")
-    type: Literal["group"] = Field("group", description="The type, always 'group'.")
+    group: ConfigId = Field(
+        description="A name for the new group: a letter, then one or more letters, digits, '-' or '_'."
+    )
+    type: Literal["group"] = Field("group", description="Has no effect: 'group' is the only type.")
     nodes: NodeList = Field(description=_NODES)
     restricted: Boolean = Field(False, description=_RESTRICTED)
     nofailback: Boolean = Field(False, description=_NO_FAILBACK)
@@ -55,13 +60,13 @@ class Change(Update, GroupPath):
 
 @method("GET", "/cluster/ha/groups", permission=AUDIT, commands=(Command("ha-manager groupconfig"),))
 async def groups(ctx: Context, p: NoParameters) -> list[Row]:
-    """Get HA groups."""
+    """List the HA groups with their nodes and settings."""
     return [_row(section) for section in read_file(ctx.store, GROUPS).file.sections if section.id]
 
 
 @method("GET", _PATH, permission=AUDIT)
 async def group(ctx: Context, p: GroupPath) -> Row:
-    """Read HA group configuration."""
+    """Get an HA group's nodes, their priorities and the group's other settings."""
     return {**_row(read_file(ctx.store, GROUPS).find(p.group)), "digest": digest(ctx.store, GROUPS)}
 
 
@@ -70,7 +75,9 @@ async def group(ctx: Context, p: GroupPath) -> Row:
     commands=(Command("ha-manager groupadd", "group"),),
 )  # fmt: skip
 async def create(ctx: Context, p: Create) -> None:
-    """Create a new HA group."""
+    """Create an HA group, a set of nodes that its guests prefer. A guest joins the group through its HA
+    setting 'group'.
+    """
     options = settings(p, *_SETTINGS)
     check_nodes(ctx.store, options)
 
@@ -84,7 +91,7 @@ async def create(ctx: Context, p: Create) -> None:
     "PUT", _PATH, permission=CHANGE, protected=True, commands=(Command("ha-manager groupset", "group"),)
 )  # fmt: skip
 async def update(ctx: Context, p: Change) -> None:
-    """Update HA group configuration."""
+    """Change an HA group's nodes or other settings. Refused if the group would then contradict an HA rule."""
     options, delete = edits(p, *_SETTINGS)
     check_nodes(ctx.store, options)
 
@@ -100,7 +107,7 @@ async def update(ctx: Context, p: Change) -> None:
     "DELETE", _PATH, permission=CHANGE, protected=True, commands=(Command("ha-manager groupremove", "group"),)
 )  # fmt: skip
 async def delete(ctx: Context, p: GroupPath) -> None:
-    """Delete HA group configuration; refused while a resource is in the group."""
+    """Remove an HA group. Refused while a guest is still in the group."""
 
     def edit(files: Draft) -> None:
         users = [

@@ -19,7 +19,7 @@ Row = dict[str, object]
 AUDIT = Privilege("/", "Sys.Audit")
 CHANGE = Privilege("/", "Sys.Console")
 
-SID = "The HA resource id, such as vm:100, or just the VM's id."
+SID = "The guest's HA resource id, such as vm:100, or just its VMID."
 _NUMBERS = frozenset({"max_restart", "max_relocate"})
 _FLAGS = frozenset({"failback", "restricted", "nofailback", "strict", "disable"})
 
@@ -65,11 +65,13 @@ class ResourcePath(Parameters):
 
 
 class Comment(Parameters):
-    comment: OneLine | None = Field(None, max_length=4096, description="A note, in one line.")
+    comment: OneLine | None = Field(
+        None, max_length=4096, description="A note for administrators, in one line."
+    )
 
 
 class Update(Comment):
-    delete: TextList = Field((), description="Settings to remove.")
+    delete: TextList = Field((), description="The names of the settings to remove, separated by commas.")
     digest: str | None = Field(
         None,
         max_length=64,

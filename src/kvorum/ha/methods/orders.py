@@ -23,7 +23,7 @@ _PATH = "/cluster/ha/resources/{sid}"
 
 
 class Target(ResourcePath):
-    node: NodeName = Field(description="The target node.")
+    node: NodeName = Field(description="The node that the guest moves to.")
 
 
 class StopParameters(ResourcePath):
@@ -36,7 +36,7 @@ class StopParameters(ResourcePath):
 
 
 class Maintenance(Parameters):
-    node: NodeName = Field(description="The node.")
+    node: NodeName = Field(description="The node that enters or leaves maintenance mode.")
     enable: Boolean = Field(
         description=(
             "Enable maintenance mode, which moves all resources off the node (1), or disable it, which lets "
@@ -81,7 +81,10 @@ Moving = TypedDict(
     ),
 )  # fmt: skip
 async def migrate(ctx: Context, p: Target) -> Moving:
-    """Request resource migration (online) to another node."""
+    """Ask HA to migrate a guest to another node without stopping it. Guests that a rule keeps together with
+    it move too. If a rule keeps it apart from a guest on that node, nothing moves, and the answer names that
+    guest.
+    """
     return await _move(ctx, p, State.MIGRATE)
 
 
@@ -93,7 +96,10 @@ async def migrate(ctx: Context, p: Target) -> Moving:
     ),
 )  # fmt: skip
 async def relocate(ctx: Context, p: Target) -> Moving:
-    """Request resource relocation to another node: the guest is stopped, moved and started there."""
+    """Ask HA to stop a guest, move it to another node and start it there. Guests that a rule keeps together
+    with it move too. If a rule keeps it apart from a guest on that node, nothing moves, and the answer names
+    that guest.
+    """
     return await _move(ctx, p, State.RELOCATE)
 
 
@@ -102,7 +108,7 @@ async def relocate(ctx: Context, p: Target) -> Moving:
     commands=(Command("ha-manager crm-command stop", "sid", "timeout"),),
 )  # fmt: skip
 async def stop(ctx: Context, p: StopParameters) -> None:
-    """Request the stop of a resource; its requested state becomes 'stopped'."""
+    """Ask HA to shut a guest down and keep it off. Its requested state becomes 'stopped'."""
     read(ctx.store).resources.find(p.sid)
     require_daemons(ctx.store)
     require_armed(ctx.store, f"stop {p.sid}")
@@ -140,7 +146,9 @@ async def disarm(ctx: Context, p: DisarmParameters) -> None:
     commands=(Command("ha-manager crm-command arm-ha"),),
 )  # fmt: skip
 async def arm(ctx: Context, p: NoParameters) -> None:
-    """Arm HA again after it was disarmed."""
+    """Arm HA again after it was disarmed, so that it recovers the guests of failed nodes. Refused while a
+    node is being renamed.
+    """
     require_daemons(ctx.store)
     if (rename := running_rename(ctx.store)) is not None:
         raise Conflict(

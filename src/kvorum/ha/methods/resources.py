@@ -45,7 +45,9 @@ _State = Literal["started", "stopped", "enabled", "disabled", "ignored"]
 
 
 class Resources(Parameters):
-    type: Literal["ct", "vm"] | None = Field(None, description="Only resources of this type.")
+    type: Literal["ct", "vm"] | None = Field(
+        None, description="List only the resources of this type. HA can only manage 'vm'."
+    )
 
 
 class Added(TypedDict):
@@ -57,11 +59,13 @@ class Added(TypedDict):
 class Create(Comment):
     sid: ResourceId = Field(description=SID)
     type: Literal["ct", "vm"] | None = Field(
-        None, description="The resource's type. It must match the type in the resource id."
+        None,
+        description="The resource's type, which must match the one in 'sid'. Containers (ct) are refused.",
     )
     state: _State = Field("started", description=_STATES)
     group: ConfigId | None = Field(
-        None, description="The resource's HA group. HA rules are a more flexible alternative."
+        None,
+        description="An existing HA group, whose nodes the guest prefers. HA rules are more flexible.",
     )
     max_restart: int = Field(
         1, ge=0, description="How many times a failed start is retried on the same node."
@@ -77,7 +81,8 @@ class Create(Comment):
 class Change(Update, ResourcePath):
     state: _State | None = Field(None, description=_STATES)
     group: ConfigId | None = Field(
-        None, description="The resource's HA group. HA rules are a more flexible alternative."
+        None,
+        description="An existing HA group, whose nodes the guest prefers. HA rules are more flexible.",
     )
     max_restart: int | None = Field(
         None, ge=0, description="How many times a failed start is retried on the same node."
@@ -98,20 +103,20 @@ class Remove(ResourcePath):
 
 @method("GET", "/cluster/ha", permission=AUDIT)
 async def index(ctx: Context, p: NoParameters) -> list[Row]:
-    """Directory index."""
+    """List the subpaths of high availability (HA)."""
     return [{"id": name} for name in ("status", "resources", "groups", "rules")]
 
 
 @method("GET", "/cluster/ha/resources", permission=AUDIT, commands=(Command("ha-manager config"),))
 async def resources(ctx: Context, p: Resources) -> list[Row]:
-    """List HA resources."""
+    """List the guests that HA manages, with their requested states and other settings."""
     sections = read_file(ctx.store, RESOURCES).file.sections
     return [_row(section) for section in sections if section.id and p.type in (None, section.type)]
 
 
 @method("GET", _PATH, permission=AUDIT)
 async def resource(ctx: Context, p: ResourcePath) -> Row:
-    """Read resource configuration."""
+    """Get a guest's HA settings, such as its requested state and its group."""
     return {**_row(read_file(ctx.store, RESOURCES).find(p.sid)), "digest": digest(ctx.store, RESOURCES)}
 
 
@@ -120,7 +125,9 @@ async def resource(ctx: Context, p: ResourcePath) -> Row:
     commands=(Command("ha-manager add", "sid"),),
 )  # fmt: skip
 async def create(ctx: Context, p: Create) -> Added | None:
-    """Create a new HA resource."""
+    """Put a VM under HA, which starts it on another node if its node fails. Refused for a template, and for a
+    VM whose disks other nodes can't use.
+    """
     store, (type, _, id) = ctx.store, p.sid.partition(":")
     if p.type not in (None, type):
         raise ParameterError({"type": f"'{p.sid}' is not a resource of type '{p.type}'"})
@@ -144,7 +151,7 @@ async def create(ctx: Context, p: Create) -> Added | None:
     "PUT", _PATH, permission=CHANGE, protected=True, commands=(Command("ha-manager set", "sid"),)
 )  # fmt: skip
 async def update(ctx: Context, p: Change) -> None:
-    """Update resource configuration."""
+    """Change a guest's HA settings, such as its requested state or its group."""
     options, delete = edits(p, *_SETTINGS)
 
     def edit(files: Draft) -> None:
@@ -160,7 +167,7 @@ async def update(ctx: Context, p: Change) -> None:
     "DELETE", _PATH, permission=CHANGE, protected=True, commands=(Command("ha-manager remove", "sid"),)
 )  # fmt: skip
 async def delete(ctx: Context, p: Remove) -> None:
-    """Delete resource configuration; the guest stays as it is."""
+    """Take a guest out of HA. The guest itself is neither stopped nor deleted."""
     await change(ctx.store, lambda files: forget(files, p.sid, purge=p.purge), who=ctx.identity.name)
 
 

@@ -39,7 +39,7 @@ _SETTINGS_BY_TYPE = {"node-affinity": ("nodes", "strict"), "resource-affinity": 
 _REQUIRED = {"node-affinity": {"nodes": "n1:2,n2"}, "resource-affinity": {"affinity": "positive"}}
 """The required settings of each rule type, with example values for error messages."""
 _SETTINGS = ("resources", "nodes", "strict", "affinity", "disable", "comment")
-_RESOURCES = "The HA resources, such as vm:100,vm:101."
+_RESOURCES = "The guests that the rule applies to, such as vm:100,vm:101 or 100,101."
 _NODES = (
     "For node-affinity rules: the nodes, with optional priorities, such as n1:2,n2. Higher priorities are "
     "preferred."
@@ -58,17 +58,26 @@ _Affinity = Literal["positive", "negative"]
 
 
 class Rules(Parameters):
-    resource: str | None = Field(None, description="Only rules that include this resource.")
-    type: _Type | None = Field(None, description="Only rules of this type.")
+    resource: str | None = Field(
+        None, description="List only the rules that apply to this guest, such as vm:100 or 100."
+    )
+    type: _Type | None = Field(None, description="List only the rules of this type.")
 
 
 class RulePath(Parameters):
-    rule: str = Field(description="The HA rule's name.")
+    rule: str = Field(description="The name of an existing HA rule.")
 
 
 class Create(Comment):
-    rule: ConfigId = Field(description="The HA rule's name.")
-    type: _Type = Field(description="The HA rule's type.")
+    rule: ConfigId = Field(
+        description="A name for the new rule: a letter, then one or more letters, digits, '-' or '_'."
+    )
+    type: _Type = Field(
+        description=(
+            "Whether the rule ties guests to nodes (node-affinity), or keeps guests together or apart "
+            "(resource-affinity)."
+        )
+    )
     resources: ResourceList = Field(description=_RESOURCES)
     nodes: NodeList | None = Field(None, description=_NODES)
     strict: Boolean = Field(False, description=_STRICT)
@@ -77,7 +86,7 @@ class Create(Comment):
 
 
 class Change(Update, RulePath):
-    type: _Type = Field(description="The HA rule's type, which can't be changed.")
+    type: _Type = Field(description="The type that the rule already has. It can't be changed.")
     resources: ResourceList | None = Field(None, description=_RESOURCES)
     nodes: NodeList | None = Field(None, description=_NODES)
     strict: Boolean | None = Field(None, description=_STRICT)
@@ -88,7 +97,8 @@ class Change(Update, RulePath):
 @method("GET", "/cluster/ha/rules", permission=AUDIT,
         commands=(Command("ha-manager rules config"), Command("ha-manager rules list")))  # fmt: skip
 async def rules(ctx: Context, p: Rules) -> list[Row]:
-    """Get HA rules. If HA ignores a rule because of a conflict, 'kvorum-trouble' gives the reason.
+    """List the HA rules, which say where guests run and which run together or apart. If HA ignores a rule
+    because of a conflict, 'kvorum-trouble' gives the reason.
 
     An HA group with resources is listed as the equivalent node rule, with the group's name in 'kvorum-group'.
     """
@@ -104,7 +114,7 @@ async def rules(ctx: Context, p: Rules) -> list[Row]:
 
 @method("GET", _PATH, permission=AUDIT)
 async def rule(ctx: Context, p: RulePath) -> Row:
-    """Read HA rule."""
+    """Get an HA rule's type, its guests and its other settings."""
     files = read(ctx.store)
     section = _of_groups(files).get(p.rule) or files.rules.find(p.rule)
     return {**_row(section), "digest": digest(ctx.store, RULES)}
@@ -115,7 +125,9 @@ async def rule(ctx: Context, p: RulePath) -> Row:
     commands=(Command("ha-manager rules add", "type", "rule"),),
 )  # fmt: skip
 async def create(ctx: Context, p: Create) -> None:
-    """Create HA rule."""
+    """Create an HA rule that ties guests to nodes, or keeps guests together or apart. Refused if it
+    contradicts another rule.
+    """
     options = settings(p, *_SETTINGS)
     for name, example in _REQUIRED[p.type].items():
         if name not in options:
@@ -136,7 +148,7 @@ async def create(ctx: Context, p: Create) -> None:
     commands=(Command("ha-manager rules set", "type", "rule"),),
 )  # fmt: skip
 async def update(ctx: Context, p: Change) -> None:
-    """Update HA rule."""
+    """Change an HA rule's guests or other settings. Refused if the rule would then contradict another one."""
     options, delete = edits(p, *_SETTINGS)
     _check(ctx, p.type, options)
 
@@ -155,7 +167,7 @@ async def update(ctx: Context, p: Change) -> None:
     "DELETE", _PATH, permission=CHANGE, protected=True, commands=(Command("ha-manager rules remove", "rule"),)
 )  # fmt: skip
 async def delete(ctx: Context, p: RulePath) -> None:
-    """Delete HA rule."""
+    """Remove an HA rule. Its guests stay under HA."""
 
     def edit(files: Draft) -> None:
         _refuse_group(files, p.rule, "Take the guests out of it with 'ha-manager set ID --delete group'")

@@ -34,7 +34,7 @@ class StatusQuestion(Parameters):
 
 @method("GET", "/cluster/ha/status/current", permission=AUDIT, commands=(Command("ha-manager status"),))
 async def current(ctx: Context, p: StatusQuestion) -> list[Row]:
-    """Get HA manager status."""
+    """Get the state of the quorum, the HA manager, each node's HA daemon and each HA guest."""
     store = ctx.store
     file, record = read_file(store, RESOURCES), _record(store)
     nodes = owners(store.guests())
@@ -151,7 +151,7 @@ def _prospects(ctx: Context) -> Prospects:
 
 @method("GET", "/cluster/ha/status/manager_status", permission=AUDIT)
 async def manager_status(ctx: Context, p: NoParameters) -> Row:
-    """Get full HA manager status, including LRM status."""
+    """Get the HA manager's raw record, the reports of the nodes' HA daemons, and the quorum."""
     return _full(ctx.store)
 
 

@@ -42,11 +42,19 @@ def ha() -> None:
     default=3,
     show_default=True,
     type=click.IntRange(1, 32),
-    help="The number of nodes with --faults.",
+    help="How many nodes to simulate with --faults.",
 )
-@click.option("--qdevice", is_flag=True, help="Give the cluster a quorum device.")
-@click.option("--replicas", is_flag=True, help="Give the guests local disks with replicas on other nodes.")
-@click.option("--fence-agents", is_flag=True, help="Give the nodes fence agents, which fail now and then.")
+@click.option("--qdevice", is_flag=True, help="With --faults, give the cluster a QDevice.")
+@click.option(
+    "--replicas",
+    is_flag=True,
+    help="With --faults, give the guests local disks with replicas on other nodes.",
+)
+@click.option(
+    "--fence-agents",
+    is_flag=True,
+    help="With --faults, give the nodes fence agents, which fail now and then.",
+)
 def simulate(
     file: Path | None,
     faults: str | None,
