@@ -59,12 +59,19 @@ _POWER_EVENTS = ("SUSPEND", "SUSPEND_DISK", "SHUTDOWN")
 
 
 class CommandParameters(GuestPath):
-    command: str
+    command: str = Field(description="The name of the agent's command, such as 'ping'.")
 
 
 class ExecParameters(GuestPath):
-    command: list[str] = Field(min_length=1)
-    input_data: str | None = Field(default=None, alias="input-data", max_length=65536)
+    command: list[str] = Field(
+        min_length=1, description="The program to run in the guest, followed by its arguments."
+    )
+    input_data: str | None = Field(
+        default=None,
+        alias="input-data",
+        max_length=65536,
+        description="The text that the program gets on its standard input.",
+    )
 
 
 class RunParameters(GuestPath):
@@ -87,24 +94,26 @@ class RunParameters(GuestPath):
 
 
 class PidParameters(GuestPath):
-    pid: int
+    pid: int = Field(description="The process id that 'exec' returned.")
 
 
 class ReadParameters(GuestPath):
-    file: str
-    count: int = Field(default=_READ_BYTES, ge=1, le=_READ_BYTES)
-    offset: int = Field(default=0, ge=0)
-    decode: Boolean = True
+    file: str = Field(description="The file's path in the guest.")
+    count: int = Field(
+        default=_READ_BYTES, ge=1, le=_READ_BYTES, description="The maximum number of bytes to read."
+    )
+    offset: int = Field(default=0, ge=0, description="The number of bytes to skip at the start of the file.")
+    decode: Boolean = Field(True, description="Return the content as text. With 0, return it in base64.")
 
 
 class WriteParameters(GuestPath):
-    file: str
-    content: str = Field(max_length=61440)
-    encode: Boolean = True
+    file: str = Field(description="The file's path in the guest.")
+    content: str = Field(max_length=61440, description="The new content of the file.")
+    encode: Boolean = Field(True, description="Take 'content' as text. Pass 0 if it is in base64.")
 
 
 class PasswordParameters(GuestPath):
-    username: str
+    username: str = Field(description="The name of the user in the guest.")
     password: str = Field(
         min_length=5,
         max_length=1024,

@@ -36,7 +36,7 @@ _CA = "pve-root-ca.pem"
 
 
 class KeyParameters(GuestPath):
-    key: str
+    key: str = Field(description="The key or key combination, such as ctrl-alt-delete.")
     skiplock: SkipLock = False
 
 

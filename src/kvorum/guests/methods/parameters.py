@@ -51,8 +51,8 @@ SkipLock = Annotated[RootBoolean, Field(description="Proceed even if the VM is l
 class GuestPath(Parameters):
     """The path parameters that identify a guest: its node and its id."""
 
-    node: NodeName
-    vmid: Vmid
+    node: NodeName = Field(description="The node that the VM is on.")
+    vmid: Vmid = Field(description="The VM's id.")
 
 
 def with_settings(base: type[P]) -> type[P]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Annotated
 
-from pydantic import AfterValidator
+from pydantic import AfterValidator, Field
 
 from kvorum.core.errors import ParameterError
 from kvorum.core.ids import VolumeId
@@ -38,8 +38,8 @@ ContentTypes = Annotated[str, AfterValidator(_content_types), SchemaPattern(list
 
 
 class NodeStoragePath(Parameters):
-    node: NodeName
-    storage: StorageName
+    node: NodeName = Field(description="The node that accesses the storage.")
+    storage: StorageName = Field(description="The storage's name.")
 
 
 def volume_id(text: str, storage: str | None) -> VolumeId:

@@ -57,9 +57,13 @@ class ContentParameters(NodeStoragePath):
 
 
 class AllocateParameters(NodeStoragePath):
-    filename: str
-    vmid: Vmid
-    size: Annotated[str, SchemaPattern("[0-9]+[MG]?")]
+    filename: str = Field(
+        description="The disk's name, which starts with vm-VMID-. Empty: the next free name."
+    )
+    vmid: Vmid = Field(description="The VM that owns the disk.")
+    size: Annotated[str, SchemaPattern("[0-9]+[MG]?")] = Field(
+        description="The disk's size in KiB, or with the suffix M or G, such as 32G."
+    )
     format: DiskFormat | None = Field(
         None,
         description=(
@@ -87,7 +91,7 @@ class VolumePath(Parameters):
 
 
 class FreeParameters(VolumePath):
-    delay: int | None = Field(default=None, ge=1, le=30)
+    delay: int | None = Field(default=None, ge=1, le=30, description="Kvorum ignores this parameter.")
 
 
 class AttributeParameters(VolumePath):
@@ -136,10 +140,7 @@ async def content(ctx: Context, p: ContentParameters) -> list[Volume]:
     commands=(Command("pvesm alloc", "storage", "vmid", "filename", "size"),),
 )
 async def allocate(ctx: Context, p: AllocateParameters) -> str:
-    """Create an empty disk for a VM on a storage, and return its volume ID.
-    'size' is in KiB, unless it ends with M or G. 'filename' must start with vm-VMID-, or be empty for the
-    next free name.
-    """
+    """Create an empty disk for a VM on a storage, and return its volume ID."""
     if not may_access_volume(ctx, p.storage, p.vmid, "VM.Config.Disk"):
         raise PermissionDenied(f"Permission check failed (/vms/{p.vmid}, VM.Config.Disk)")
     match = _SIZE.fullmatch(p.size)
@@ -253,7 +254,7 @@ async def copy(ctx: Context, p: CopyParameters) -> Work:
 async def free(ctx: Context, p: FreeParameters) -> Work:
     """Remove a volume and its snapshots from a storage.
     Kvorum refuses this for a protected backup, a disk that has linked clones, and a disk that a VM on the
-    node has open. 'delay' is ignored.
+    node has open.
     """
     volume = p.volume_id()
     ctx.require(f"/storage/{volume.storage}", "Datastore.Allocate")
