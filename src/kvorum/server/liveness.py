@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from kvorum.core.errors import KvorumError, Unreachable
 
 PROBE_INTERVAL_S = 1.0
-"""Seconds before the first test connection, and between two of them."""
+"""Seconds before each test connection."""
 PROBE_TIMEOUT_S = 1.4
 """The timeout of a test connection, in seconds.
 

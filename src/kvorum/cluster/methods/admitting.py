@@ -45,7 +45,7 @@ def request_of(p: AddNode, source_address: str) -> Admission:
 
 @method("POST", "/cluster/config/nodes/{node}", permission=RootOnly(), protected=True)
 async def add_node(ctx: Context, p: AddNode) -> Added:
-    """Admit a joining node to the cluster, and get Corosync's key and configuration for it.
+    """Admit a joining node to the cluster. Returns Corosync's key and configuration.
 
     The joining node makes this call itself during 'pvecm add'.
     """

@@ -1,4 +1,4 @@
-"""Defines the parameters and results of the cluster's API methods, and reads corosync.conf for them."""
+"""Defines what the cluster's API methods share: parameters, results, and access to corosync.conf."""
 
 from __future__ import annotations
 

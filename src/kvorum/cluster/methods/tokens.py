@@ -153,7 +153,7 @@ async def join_information(ctx: Context, p: Secret) -> JoinRows:
 
 @method("POST", "/kvorum/cluster/join/admit", permission=Anyone(), protected=True)
 async def admit_by_token(ctx: Context, p: Admit) -> Added:
-    """Admit a node that has a join token, and get Corosync's key and configuration for it."""
+    """Admit a node that has a join token. Returns Corosync's key and configuration."""
     async with ctx.service(Throttle).attempt(ctx.identity.address, _JOIN_THROTTLE_KEY):
         record = _tokens(ctx.store)[1].check(p.secret, time.time(), p.node)
     return await admit_node(ctx, request_of(p, ctx.identity.address), f"join token {record.id}", p.secret)

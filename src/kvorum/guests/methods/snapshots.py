@@ -1,4 +1,4 @@
-"""Lists, takes and deletes snapshots of guests, and rolls back to them."""
+"""Lists, takes and deletes snapshots, and rolls a guest back to a snapshot."""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""Creates snapshots of guests' disks, optionally with the memory, and rolls back to them."""
+"""Takes snapshots of a guest's disks and optionally its memory, and rolls the guest back to a snapshot."""

@@ -115,7 +115,7 @@ class StorageSettings(Parameters):
 
 
 class CreateParameters(StorageSettings):
-    type: str
+    type: str = Field(description=f"The kind of storage: {', '.join(sorted(KINDS))}.")
     path: str | None = Field(
         None,
         description="The absolute path of the storage's directory or mount point. It can't be changed later.",
@@ -168,7 +168,7 @@ async def index(ctx: Context, p: IndexParameters) -> list[Row]:
     commands=(Command("pvesm add", "type", "storage"),),
 )
 async def create(ctx: Context, p: CreateParameters) -> Row:
-    """Add a storage to the cluster. The type is btrfs, cifs, dir, nfs, restic or zfspool."""
+    """Add a storage to the cluster."""
     storages = ctx.service(Storages)
     if p.type not in storages.kinds():
         raise ParameterError({"type": f"'{p.type}' is not supported; allowed: {', '.join(storages.kinds())}"})
