@@ -166,7 +166,7 @@ async def test_the_guest_is_trimmed_after_a_move_if_it_asks_for_that(
     commands: list[str] = []
 
     class Agent:
-        async def ask(self, command: str, *, deadline_s: float) -> object:
+        async def execute(self, command: str, *, deadline_s: float) -> object:
             commands.append(command)
             return {"paths": []}
 

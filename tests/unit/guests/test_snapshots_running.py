@@ -38,7 +38,7 @@ class Agent:
         self.absent = absent
         self.agent_commands: list[str] = []
 
-    async def ask(self, command: str, arguments: object = None, *, deadline_s: float = 10.0) -> object:
+    async def execute(self, command: str, arguments: object = None, *, deadline_s: float = 10.0) -> object:
         if self.absent:
             raise AgentAbsent("QEMU guest agent is not running")
         self.agent_commands.append(command)

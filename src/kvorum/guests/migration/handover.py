@@ -11,15 +11,19 @@ import asyncio
 import contextlib
 from collections.abc import Coroutine, Mapping
 
+import msgspec
+
 from kvorum.core.errors import Conflict, KvorumError, NoQuorum, OutcomeUnknown
 from kvorum.core.waiting import until_first
 from kvorum.guests.errors import MigrationFailed
 from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.migration.request import Answer, Request
 from kvorum.guests.registry import config_path
 from kvorum.interface import Peers
 from kvorum.store import Expect, MakeDirectory, Operation, Rename, Store, Write
 
-CALL_DEADLINE_S = 60.0
+PREPARE_DEADLINE_S = 60.0
+ABORT_DEADLINE_S = 30.0
 COMMIT_TIMEOUT_S = 20.0
 SETTLE_PAUSE_S = 1.0
 
@@ -34,16 +38,22 @@ class TargetNode:
         self._node = node
         self._token = token
 
-    async def call(
-        self, name: str, parameters: Mapping[str, object], deadline_s: float = CALL_DEADLINE_S
-    ) -> object:
-        """Call the API method ``name`` on the target node.
+    async def prepare(self, request: Request) -> Answer:
+        """Have the target create disks and start a QEMU that waits (``incoming_prepare``)."""
+        parameters = {"request": msgspec.json.encode(request).decode()}
+        return msgspec.convert(await self._call("prepare", parameters, PREPARE_DEADLINE_S), Answer)
 
-        If ``parameters`` is empty, the migration's token is sent as the only parameter.
-        """
+    async def resume(self, deadline_s: float) -> None:
+        """Wait until the target has resumed the guest after the commit (``incoming_resume``)."""
+        await self._call("resume", {"token": self._token}, deadline_s)
+
+    async def abort(self) -> None:
+        """Have the target remove what it has created for the migration (``incoming_abort``)."""
+        await self._call("abort", {"token": self._token}, ABORT_DEADLINE_S)
+
+    async def _call(self, name: str, parameters: Mapping[str, object], deadline_s: float) -> object:
         path = f"/kvorum/nodes/{self._node}/incoming/{self._vmid}/{name}"
-        values = parameters or {"token": self._token}
-        return await self._peers.call(self._node, "POST", path, values, timeout=deadline_s)
+        return await self._peers.call(self._node, "POST", path, parameters, timeout=deadline_s)
 
     async def while_online(self, work: Coroutine[object, object, None]) -> None:
         """Run ``work``, but cancel it if the target goes offline, even if ``work`` is waiting for QEMU.

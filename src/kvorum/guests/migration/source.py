@@ -221,64 +221,7 @@ class Migration:
             case _:
                 await self._undo(action)
 
-    async def _mirror(self) -> None:
-        guest, answer = self._need_guest_and_answer()
-        await self._copy_unused()
-        await open_copies(guest.monitor, nbd_targets(answer, list(self._request.copies)))
-        targets = nbd_targets(answer, copied_attached(self._request))
-        await self._target.while_online(
-            mirror_disks(
-                guest.monitor, targets, self._target.check_online, self._log, self._options.rate_kib_s
-            )
-        )
-
-    async def _finish_disks(self) -> None:
-        guest, _ = self._need_guest_and_answer()
-        await finish_disks(guest.monitor, copied_attached(self._request))
-        if self._replica is not None:
-            await send_changes(guest.monitor, self._request.copies, self._replica.record)
-
-    async def _prepare(self) -> None:
-        """Have the target check the request and prepare for the guest. Set up the local QEMU meanwhile."""
-        setup = asyncio.create_task(self._set_up())
-        try:
-            raw = await self._target.call("prepare", {"request": msgspec.json.encode(self._request).decode()})
-        finally:
-            await asyncio.wait({setup})
-        setup.result()
-        self._answer = msgspec.convert(raw, Answer)
-        for key, volume in self._request.copies.items():
-            if self._answer.volumes.get(key) != volume:
-                raise MigrationFailed(f"node '{self._options.target}' did not accept its replica of {key}")
-        if self._operation is not None and self._operation.needs_cleanup:
-            await durable.in_thread(self._operation.record_commit, self._target_write().data)
-        if network := self._request.network:
-            self._log.line(f"memory and disks are sent to {self._answer.address}, in the network {network}")
-
-    async def _resume_target(self) -> None:
-        await self._target.call("resume", {}, RESUME_DEADLINE_S)
-        if self._memory is not None:
-            self._memory.resumed()
-
-    async def _undo(self, action: Do) -> None:
-        guest = self._guest
-        match action:
-            case Do.CANCEL_MEMORY if guest is not None and self._memory is not None:
-                await disconnect_target(guest.monitor, self._sent_keys(), memory=not self._target.is_online)
-                await self._memory.cancel()
-            case Do.CANCEL_DISKS if guest is not None:
-                await cancel_disk_jobs(guest.monitor, self._sent_keys())
-            case Do.ABORT_TARGET:
-                await self._target.call("abort", {}, 30.0)
-            case Do.RESUME_SOURCE if guest is not None and self._request.running:
-                await resume_or_retry(self._manager, guest, self._log)
-            case Do.UNLOCK:
-                await self._manager.registry.edit(
-                    self._options.vmid, {}, frozenset({"lock"}), who=self._options.who
-                )
-                if guest is not None:
-                    await secret.forget(guest.monitor)
-                self._forget_key()
+    # The actions, in the order of the steps
 
     async def check(self) -> None:
         """Check the migration's preconditions on this node. Changes nothing. Raises ``GuestError``."""
@@ -306,6 +249,23 @@ class Migration:
         locked = self._manager.registry.file(self._options.vmid)
         self._version, self._config_text = locked.version, locked.text
 
+    async def _prepare(self) -> None:
+        """Have the target check the request and prepare for the guest. Set up the local QEMU meanwhile."""
+        setup = asyncio.create_task(self._set_up())
+        try:
+            answer = await self._target.prepare(self._request)
+        finally:
+            await asyncio.wait({setup})
+        setup.result()
+        self._answer = answer
+        for key, volume in self._request.copies.items():
+            if self._answer.volumes.get(key) != volume:
+                raise MigrationFailed(f"node '{self._options.target}' did not accept its replica of {key}")
+        if self._operation is not None and self._operation.needs_cleanup:
+            await durable.in_thread(self._operation.record_commit, self._target_write().data)
+        if network := self._request.network:
+            self._log.line(f"memory and disks are sent to {self._answer.address}, in the network {network}")
+
     async def _set_up(self) -> None:
         """Give this node's QEMU the TLS key, and set the parameters of the transfer."""
         if (guest := self._guest) is None:
@@ -327,13 +287,22 @@ class Migration:
             hold_back=has_local_disks,
         )
 
-    def _forget_key(self) -> None:
-        secret.remove(secret.folder(self._manager.starter.files.directory, self._options.vmid))
+    async def _mirror(self) -> None:
+        guest, answer = self._need_guest_and_answer()
+        await self._copy_unused()
+        await open_copies(guest.monitor, nbd_targets(answer, list(self._request.copies)))
+        targets = nbd_targets(answer, copied_attached(self._request))
+        await self._target.while_online(
+            mirror_disks(
+                guest.monitor, targets, self._target.check_online, self._log, self._options.rate_kib_s
+            )
+        )
 
-    async def _send(self) -> None:
-        _, answer = self._need_guest_and_answer()
-        assert self._memory is not None
-        await self._memory.send(answer.address, answer.memory_port)
+    async def _copy_unused(self) -> None:
+        """Copy a running guest's unused volumes with qemu-img, because its QEMU does not have them open."""
+        if keys := copied_unused(self._request):
+            folder = secret.folder(self._manager.starter.files.directory, self._options.vmid)
+            await self._copy_disks(keys, folder)
 
     async def _copy(self) -> None:
         assert self._answer is not None
@@ -347,12 +316,6 @@ class Migration:
         finally:
             secret.remove(folder)
 
-    async def _copy_unused(self) -> None:
-        """Copy a running guest's unused volumes with qemu-img, because its QEMU does not have them open."""
-        if keys := copied_unused(self._request):
-            folder = secret.folder(self._manager.starter.files.directory, self._options.vmid)
-            await self._copy_disks(keys, folder)
-
     async def _copy_disks(self, keys: Sequence[str], folder: Path) -> None:
         assert self._answer is not None
         await copy_disks(
@@ -364,6 +327,17 @@ class Migration:
             self._log,
             self._options.rate_kib_s,
         )
+
+    async def _send(self) -> None:
+        _, answer = self._need_guest_and_answer()
+        assert self._memory is not None
+        await self._memory.send(answer.address, answer.memory_port)
+
+    async def _finish_disks(self) -> None:
+        guest, _ = self._need_guest_and_answer()
+        await finish_disks(guest.monitor, copied_attached(self._request))
+        if self._replica is not None:
+            await send_changes(guest.monitor, self._request.copies, self._replica.record)
 
     async def _commit(self) -> None:
         await move_configuration(
@@ -380,6 +354,11 @@ class Migration:
         """Find out whether the commit has succeeded."""
         await settle(self._manager, self._options.vmid, self._version, self._options.target)
 
+    async def _resume_target(self) -> None:
+        await self._target.resume(RESUME_DEADLINE_S)
+        if self._memory is not None:
+            self._memory.resumed()
+
     async def _free_disks(self) -> None:
         if self._guest is not None and not self._guest.process.ended.is_set():
             raise GuestError("its QEMU is still running; its disks are removed when QEMU has ended")
@@ -391,6 +370,31 @@ class Migration:
                 self._log.warn(f"no copy of the disks is kept on this node: {error}")
         for volume in self._outgoing.volumes_to_remove(self._request):
             await self._services.storages.of(volume).free(volume)
+
+    async def _undo(self, action: Do) -> None:
+        guest = self._guest
+        match action:
+            case Do.CANCEL_MEMORY if guest is not None and self._memory is not None:
+                await disconnect_target(guest.monitor, self._sent_keys(), memory=not self._target.is_online)
+                await self._memory.cancel()
+            case Do.CANCEL_DISKS if guest is not None:
+                await cancel_disk_jobs(guest.monitor, self._sent_keys())
+            case Do.ABORT_TARGET:
+                await self._target.abort()
+            case Do.RESUME_SOURCE if guest is not None and self._request.running:
+                await resume_or_retry(self._manager, guest, self._log)
+            case Do.UNLOCK:
+                await self._manager.registry.edit(
+                    self._options.vmid, {}, frozenset({"lock"}), who=self._options.who
+                )
+                if guest is not None:
+                    await secret.forget(guest.monitor)
+                self._forget_key()
+
+    # Helpers
+
+    def _forget_key(self) -> None:
+        secret.remove(secret.folder(self._manager.starter.files.directory, self._options.vmid))
 
     def _sent_keys(self) -> list[str]:
         """Returns the keys of the disks whose data or changes the guest's QEMU sends to the target."""
