@@ -164,8 +164,8 @@ def verify_assertion(
 ) -> SecurityKey | None:
     """Verify a security key's answer to a login challenge, and return that key.
 
-    The returned key has the new signature counter, and lists the challenge as answered. ``challenge`` is in
-    base64, as in ``request_options``.
+    The returned key is updated: it has the new signature counter, and its field ``answered`` includes
+    the challenge. Pass ``challenge`` in base64, as in ``request_options``.
 
     Returns ``None`` if the answer is wrong or was used before. The answer is also refused if the key's
     counter has not increased, because the key may have been cloned. Keys that always send 0 as their counter

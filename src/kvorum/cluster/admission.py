@@ -1,7 +1,8 @@
 """Checks whether a node may create or join a cluster. Does no I/O.
 
 The joining node calls ``join_refusals`` and ``clock_refusals``, and the admitting node calls ``admit``. Each
-check returns all reasons for a refusal at once, as sentences. An empty list means that the check has passed.
+of these functions returns a list with all reasons for a refusal, as sentences. An empty list means that the
+check has passed. ``admit`` also returns the new corosync.conf.
 """
 
 from __future__ import annotations

@@ -4,8 +4,10 @@ All certificates use ECDSA P-256, which every TLS 1.2 client supports. Generatin
 millisecond, whereas an RSA key takes up to a second on a small machine. A handshake also costs the server
 only a tenth as much as with RSA.
 
-The key that signs login tickets is an RSA key, because the ticket format requires RSA. The module is pure,
-except that it uses random numbers.
+The module also makes the key that signs login tickets. This is an RSA key, because the ticket format requires
+RSA.
+
+All functions are pure, except that they use random numbers.
 """
 
 from __future__ import annotations

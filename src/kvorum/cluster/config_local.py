@@ -1,7 +1,7 @@
-"""Reads this node's own corosync.conf, and records whether its version is confirmed.
+"""Reads this node's own corosync.conf, and records whether a new version of the file is on trial.
 
-A new version is "on trial" until it is confirmed or rolled back (``config_rollback``). A journal file records
-the trial, so that the trial continues after a restart of pvedaemon.
+A new version is "on trial" until the node decides to keep it or to roll it back (see ``config_rollback``). A
+journal file records the trial, so that the trial continues after a restart of pvedaemon.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 1. The store gets a new key, and each node copies it to ``authkey.next``.
 2. A new version of corosync.conf names that file as ``keyfile``, so all nodes switch to the key at once.
-   Like any new version, this one is rolled back if the cluster loses quorum with it.
+   If the cluster then loses quorum, corosync.conf is rolled back, as after any other change.
 3. Each node copies the key to ``authkey``, and a further version of corosync.conf drops ``keyfile``.
 
 Each step needs all nodes. If a node is missing, the renewal fails, but the cluster keeps running. If a

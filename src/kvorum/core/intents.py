@@ -11,9 +11,10 @@ Typical use, with ``Recovery`` for interrupted operations::
         await make_volume(name)
         await durable.in_thread(intent.remove)  # the volume is complete
 
-If the block ends before ``remove``, the record stays, and recovery later passes it to ``remove_copy``. That
-function must be idempotent, because it may be interrupted too. Later versions of Kvorum must be able to read
-old records, so change a record's type only by adding fields with defaults.
+If the ``with`` block ends before it has called ``intent.remove``, the record stays on disk. ``Recovery``
+later passes the record to ``remove_copy``. That function must be idempotent, because it may be interrupted
+too. Later versions of Kvorum must be able to read old records, so change a record's type only by adding
+fields with defaults.
 """
 
 from __future__ import annotations

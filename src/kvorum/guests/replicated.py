@@ -1,4 +1,7 @@
-"""Defines the service that checks operations on replicated guests. ``kvorum.replication`` registers it."""
+"""Defines a service that checks whether replication allows a change to a guest, such as a new drive.
+
+The package ``kvorum.replication`` registers the implementation.
+"""
 
 from __future__ import annotations
 

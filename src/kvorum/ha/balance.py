@@ -1,4 +1,4 @@
-"""Balances the nodes' load by moving a resource if the load stays uneven.
+"""Moves an HA resource (a guest) to another node if the nodes' load stays uneven.
 
 Resources that must share a node move together.
 """

@@ -79,9 +79,9 @@ class Liveness:
     ) -> None:
         """Set up the heartbeats and the lease of ``node``.
 
-        ``ballots`` defines what counts as a majority. It contains the current ballot, plus any older ones
-        that the daemon saved before it restarted. ``records`` maps nodes to the versions of their fencing
-        records.
+        A ballot lists each node's votes, and so defines what counts as a majority. ``ballots`` contains the
+        current ballot, plus any older ones that the daemon saved before it restarted. ``records`` maps nodes
+        to the versions of their fencing records.
 
         A lease survives a restart of the daemon, but not a reboot. To continue a lease, pass its end as
         ``until`` and its watchdog timeout as ``watchdog``.
@@ -175,7 +175,7 @@ class Liveness:
         self.lease.confirm_by_device(question.beat)
 
     def may_act(self, now: float, version: int) -> bool:
-        """Returns whether the LRM may act on the data that it has read from the store at ``version``.
+        """Returns whether pve-ha-lrm may act on the data that it has read from the store at ``version``.
 
         Three conditions must hold:
 
@@ -183,7 +183,8 @@ class Liveness:
         - The store has acknowledged a transaction at ``version`` or later, so the data is final.
         - The store has acknowledged a transaction since the daemon was last paused or without a lease.
 
-        If an acknowledgement is missing, the property ``question`` asks for an empty transaction.
+        If an acknowledgement is missing, the daemon gets one by sending an empty transaction to the store.
+        The property ``question`` tells the daemon when to do so.
         """
         if version > self._proven_version:
             self._version = version

@@ -9,11 +9,12 @@
     async def status(ctx: Context, p: GuestPath) -> GuestStatus:
         '''Get a VM's current state.'''
 
-The REST API, ``pvesh``, the commands, OpenAPI and the documentation are derived from these declarations.
+The REST API, ``pvesh``, commands such as ``qm start``, OpenAPI and the documentation are derived from these
+declarations.
 
-A long-running method is declared with ``task=True`` and returns ``Work``. The method does all its checks
-before it returns, so that errors reach the caller directly. The work then runs as a task, and the caller gets
-the task's id (UPID).
+A long-running method is declared with ``task=True`` and has two parts. First it does all its checks, so that
+errors reach the caller directly. Then it returns the remaining work as a value of type ``Work``. That work
+runs as a task, and the caller gets the task's id (UPID).
 """
 
 from __future__ import annotations
@@ -40,8 +41,10 @@ class Parameters(BaseModel):
     """The parameters of a method, including those in its path. Unknown parameters are an error.
 
     Each field is named after its parameter. For names with dashes, use an alias:
-    ``Field(alias="target-node")``. The validators are not built until a method is first called. This saves 7
-    MB in pveproxy, which loads all methods but calls few of them.
+    ``Field(alias="target-node")``.
+
+    Pydantic builds the validator for these fields only when the method is first called. This saves 7 MB
+    of memory in pveproxy, which loads all methods but calls few of them.
     """
 
     model_config = ConfigDict(

@@ -1,10 +1,9 @@
-"""Stores the synced state of a ``LossyDisk`` in a directory on the host.
+"""Stores the data of a ``LossyDisk`` that would survive a power cut, in a directory on the host.
 
 The file ``names`` holds all inodes and directory entries. The content of each regular file is stored
 separately, under its inode number.
 
-These files are never synced to the host's disk, because a simulated power cut only kills a process while the
-host keeps running.
+A simulated power cut only kills a process, and the host keeps running. So these files need no fsync(2).
 """
 
 from __future__ import annotations

@@ -25,11 +25,11 @@ def pool_rows(pools: Mapping[str, Pool], is_visible: Callable[[str], bool]) -> l
 def members(
     pool: Pool, guests: Iterable[Row], storages: Iterable[Row], node: str, kind: str | None = None
 ) -> list[Row]:
-    """Returns the rows of a pool's members: first its guests, then its storages.
+    """Lists a pool's members for the API, one row each: first the guests, then the storages.
 
-    ``guests`` and ``storages`` are the rows that the caller may see. ``kind`` limits the result to ``qemu``
-    or ``storage``. A storage is listed only once, even if several nodes have it. In that case, the row from
-    ``node`` is preferred.
+    ``guests`` and ``storages`` have a row for each guest and storage that the caller may see. ``kind`` limits
+    the result to ``qemu`` or ``storage``. A storage is listed only once, even if several nodes have it. In
+    that case, the row from ``node`` is preferred.
     """
     rows: list[Row] = []
     if kind in (None, "qemu"):

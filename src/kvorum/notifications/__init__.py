@@ -3,11 +3,13 @@
     notifier = services.get(Notifier)
     await notifier.notify(Event("fencing", "error", {"hostname": "n3"}, {"node": "n3"}))
 
-A target is a configured destination, such as a mail server with recipients. A matcher is a set of rules that
-chooses which notifications go to which targets.
+Notifications go to *targets*, such as a mail server with recipients. Sets of rules, called *matchers*, choose
+the targets for each notification.
 
-``notify`` only writes to this node's queue, so it never waits for a server. Some events, such as a lost node,
-concern the whole cluster. ``Conditions`` makes sure that only one node reports them.
+``notify`` only writes to this node's queue, so it never waits for a server.
+
+Some events, such as a lost node, concern the whole cluster. The class ``Conditions`` makes sure that only one
+node reports such an event.
 """
 
 from kvorum.notifications.model import Event, Notification, Severity

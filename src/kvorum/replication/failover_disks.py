@@ -1,4 +1,7 @@
-"""Completes failovers by switching guests to their replicas' disks, and publishes this node's replicas."""
+"""Completes a guest's failover to this node, by making the guest use the disks of its local replica.
+
+The module also tells the other nodes which replicas this node has.
+"""
 
 from __future__ import annotations
 

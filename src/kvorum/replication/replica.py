@@ -152,9 +152,9 @@ def find_point(replica: Replica, id: str) -> Point | None:
 def space(replica: Replica) -> dict[str, int]:
     """Estimate how many bytes the removal of each restore point would free. Returns the sizes by point id.
 
-    A restore point's snapshot preserves the data that the following run overwrote. So the estimate is the
-    number of bytes that the following run sent. The estimate for the newest point is 0, because it shares all
-    data with the volumes.
+    Each run of the replication job overwrites some data, and the previous restore point keeps the old data.
+    So the estimate for a point is the number of bytes that the job sent in its next run. The estimate for the
+    newest point is 0, because it shares all data with the volumes.
     """
     next_sent = [point.sent_bytes for point in replica.points[1:]]
     return {point.id: size for point, size in zip(replica.points, [*next_sent, 0], strict=False)}

@@ -152,7 +152,7 @@ class Replicas:
         return {key: size for key, (_, size) in stored.volumes.items()} == _sizes(disks)
 
     async def begin(self, blank: Replica, disks: Mapping[str, Disk]) -> tuple[Replica, set[str]]:
-        """Prepare a job's volumes for writing.
+        """Prepare a replica's volumes on this node, so that a replication job can write to them.
 
         ``blank`` is an empty replica record, which only identifies the job and its guest. It is used as the
         initial record if there is no replica yet.
@@ -287,8 +287,8 @@ class Replicas:
         """Make a new replica from a guest's old disks, which stayed on this node when the guest moved away.
 
         ``volumes`` maps each disk's key to its volume id and size. ``on_renamed`` is called with each
-        volume's old and new name, and may block. The next run compares the volumes with the guest's current
-        disks. Raises ``KvorumError``.
+        volume's old and new name, and may block. The next run of the replication job compares the volumes
+        with the guest's current disks. Raises ``KvorumError``.
         """
         if await self.current(job) is not None:
             raise ReplicationError(f"replication job {job} already has a replica on this node")

@@ -1,12 +1,13 @@
 """Decides when replication jobs run.
 
 This module is pure: ``step(state, event, now)`` returns the next state and the jobs to start. A job never
-runs twice at the same time. A job that becomes due during its own run starts again when that run has ended.
-At most ``MAX_AT_ONCE`` jobs run at once, and the job that has waited longest starts first.
+runs twice at the same time. If a job becomes due while it is still running, its next run waits until the
+current one has ended. At most ``MAX_AT_ONCE`` jobs run at once, and the job that has waited longest starts
+first.
 
-If another operation is using the guest, the job waits 5 s. A failed job is retried after 5 s, and the pause
-doubles after each failure, up to five minutes. When the job's target comes back online, a failed job is
-retried at once, and the pauses start at 5 s again.
+If another operation is using the guest, the job tries again after 5 s. A failed job is retried after 5 s, and
+the pause doubles after each failure, up to five minutes. When the job's target comes back online, a failed
+job is retried at once, and the pauses start at 5 s again.
 """
 
 from __future__ import annotations

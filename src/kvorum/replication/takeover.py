@@ -123,7 +123,9 @@ async def raw_tpm_state(
 def taken_over(
     config: GuestConfig, replica: Replica, point: Point, is_local: Callable[[Disk], bool]
 ) -> tuple[GuestConfig, list[str]]:
-    """Returns the configuration with the restore point's volumes, and a list of warnings. Does no I/O.
+    """Adapts the configuration of a guest from a lost node, so that it uses the restore point's volumes.
+
+    Returns the new configuration and a list of warnings. Does no I/O.
 
     The guest's snapshots, and its local disks that were not replicated, are removed from the configuration
     with a warning. ``is_local`` is a function that returns whether a disk is on a local storage of the lost

@@ -1,4 +1,4 @@
-"""Forwards requests to pvedaemon over its socket, and to other nodes over TLS, as streams."""
+"""Streams API requests to pvedaemon over a Unix socket, or to another node over TLS."""
 
 from __future__ import annotations
 

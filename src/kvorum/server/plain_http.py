@@ -1,8 +1,8 @@
 """Redirects plain HTTP requests to HTTPS, on the same port.
 
-OpenSSL reads only the first five bytes to recognise an HTTP request (``SSL_R_HTTP_REQUEST``). This module
-reads the rest of the request, and takes the path and the host for the redirect from it. The answer to such a
-request is the only data that is ever sent without TLS.
+If a client sends plain HTTP, OpenSSL stops the TLS handshake after five bytes with the error
+``SSL_R_HTTP_REQUEST``. This module then reads the rest of the request, and builds the redirect from the
+request's host and path. This redirect is the only data that is ever sent without TLS.
 """
 
 from __future__ import annotations

@@ -1,6 +1,7 @@
-"""pvedaemon: runs methods and tasks as root, and serves its socket.
+"""pvedaemon: accepts API calls on a Unix socket, and runs the methods and their tasks as root.
 
-It is started as ``python -m kvorum.server.pvedaemon``. Other programs can embed it with ``running``.
+It is started as ``python -m kvorum.server.pvedaemon``. Other programs can embed it through the context
+manager ``running``.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""Runs a single node in one process: the store, pvedaemon and pveproxy. It does not need root."""
+"""Runs a single node in one process: the configuration store, pvedaemon and pveproxy.
+
+The process does not need root.
+"""
 
 from __future__ import annotations
 

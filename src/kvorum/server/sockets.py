@@ -2,8 +2,9 @@
 
 Only the current message is buffered, so a slow receiver also slows down the sender.
 
-A client's websocket must not be closed while a task is receiving on it. aiohttp would then drop the TCP
-connection without waiting for the client's close frame, and a browser may get a reset instead of the reason.
+A client's websocket must not be closed while an asyncio task is receiving on it. aiohttp would then drop the
+TCP connection without waiting for the client's close frame. A browser might then see only a TCP reset, and
+never learn why the websocket was closed.
 """
 
 from __future__ import annotations

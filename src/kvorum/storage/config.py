@@ -1,7 +1,7 @@
 """Parses and edits storage.cfg, the file that defines the storages of the cluster.
 
 Each storage is a section with the header ``type: id`` and indented ``key value`` lines. An edit changes only
-the affected lines. It preserves comments, unknown kinds, unknown keys and the order of the lines.
+the affected lines. It preserves comments, sections of unknown types, unknown keys and the order of the lines.
 
 An error in a section is recorded in ``StorageEntry.error``, and makes only that storage unusable. The whole
 file is refused only if it has errors and defines no storage at all.

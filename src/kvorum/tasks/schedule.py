@@ -2,8 +2,8 @@
 
 A run is missed if no node starts it in time, for example because the node was down. To detect missed runs,
 each job's state records the time up to which its schedule has been handled. A missed run is normally skipped.
-It is started late instead if the job has the option ``repeat-missed``, or if the job's scheduler was created
-with ``repeat_missed``.
+It is started late instead if the job has the option ``repeat-missed``, or if the caller passes
+``repeat_missed=True``, which applies to all jobs.
 """
 
 from __future__ import annotations

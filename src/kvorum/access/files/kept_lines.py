@@ -1,8 +1,8 @@
 """Writes line-based configuration files, and rewrites only the lines whose records have changed.
 
 A record is one item in a file, such as a user or an ACL entry. The file's parser keeps each line as a
-``KeptLine``, together with the records in that line. ``merged`` compares them with the current records to
-build the new text. Lines without records, such as comments, are preserved.
+``KeptLine``, together with the records in that line. To build the new text, the function ``merged`` compares
+these old records with the current ones. Lines without records, such as comments, are preserved.
 """
 
 from __future__ import annotations

@@ -1,10 +1,10 @@
 """Backs up disks from NBD exports to a restic snapshot, and reads the snapshot back to check it.
 
-The functions block.
+All functions in this module block.
 
 restic keeps a snapshot even if it could not read some files. So the snapshot alone does not count as a
-backup. After the check, the daemon adds a *record* to the repository, which marks the backup as complete
-(``storage/restic/catalog.py``).
+backup. Once the snapshot has passed the check, pvedaemon marks the backup as complete by adding a *record* to
+the repository (``storage/restic/catalog.py``).
 """
 
 from __future__ import annotations

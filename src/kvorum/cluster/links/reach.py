@@ -1,7 +1,7 @@
 """Checks whether nodes reach each other at new addresses, before Corosync uses them.
 
-Each node opens TLS connections from its own address to the other nodes' addresses. It checks that each
-certificate belongs to the expected node, because a different machine may answer at an address.
+Each node opens TLS connections to the other nodes, using the addresses under test at both ends. A different
+machine may answer at such an address, so the node checks that each certificate belongs to the expected node.
 """
 
 from __future__ import annotations

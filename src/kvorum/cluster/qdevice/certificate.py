@@ -3,7 +3,8 @@
 QNetd's host signs the certificate, and the store keeps it for all nodes. The steps follow
 corosync-qdevice-net-certutil(8), with one difference. That tool would create the certificate request (``-r``)
 in the certificate database of one node. This module creates the request itself, so that no node is special.
-Each node then imports the same two files with the tool's options ``-i`` and ``-m``.
+Each node then imports two files with the tool's options ``-i`` and ``-m``: QNetd's CA certificate, and the
+cluster's certificate with its key.
 """
 
 from __future__ import annotations

@@ -1,8 +1,9 @@
-"""Clones a guest: copies its settings to a new id, and copies its disks or creates linked ones.
+"""Clones a guest: copies its settings to a new id, and makes full or linked clones of its disks.
 
-The new guest is created with the lock ``clone``. A final write to the store removes the lock and commits the
-clone. Until then, the clone is not a valid guest. The service ``Unfinished`` keeps a record of the clone and
-its volumes. If cloning is interrupted, that service removes the clone's configuration and volumes.
+The new guest's configuration has the setting ``lock: clone`` at first. The clone becomes a valid guest only
+when a final write to the store removes this lock. Until then, a service named ``Unfinished`` keeps a record
+of the clone and its volumes. If cloning is interrupted, that service removes the clone's configuration and
+volumes.
 """
 
 from __future__ import annotations

@@ -4,7 +4,7 @@ Two formats are supported. Both are described in cloud-init's manual:
 
 - "NoCloud" has the files user-data, meta-data, network-config (version 1) and vendor-data.
 - "Config drive" (version 2) has OpenStack's meta_data.json, and describes the network in the format of
-  interfaces(5). cloudbase-init reads this format too.
+  interfaces(5). cloudbase-init reads config drives too.
 
 In the YAML files, text values are quoted as JSON strings, so a user's input can't change a file's structure.
 """

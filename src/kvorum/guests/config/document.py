@@ -8,9 +8,9 @@ the snapshot's name as its title.
 lines, and lines that can't be parsed. An edit touches only the lines of the settings that it changes. New
 keys are inserted in alphabetical order.
 
-Parsing never fails. Lines end with a newline, or with a carriage return if the file has no newline at all.
-Invisible characters around keys and values are ignored. A key with an empty value counts as not set. If a key
-occurs several times, the last value is used.
+Parsing never fails. The text is split into lines at each newline. A file without any newline is split at
+carriage returns instead. Invisible characters around keys and values are ignored. A key with an empty value
+counts as not set. If a key occurs several times, the last value is used.
 """
 
 from __future__ import annotations

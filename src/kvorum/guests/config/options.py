@@ -3,8 +3,9 @@
 The list follows the schema of the API (pve-apidoc.json). A family of numbered settings, such as ``net0``,
 ``net1``, …, has a single entry.
 
-A failed check raises ``ValueError`` with a message for the user. ``normalize`` normalizes a value that a user
-has typed. ``shown`` converts a value to the type that it has in API responses.
+A failed check raises ``ValueError`` with a message for the user. The function ``normalize`` brings a user's
+input into its standard form. The function ``shown`` converts a value to the type that it has in API
+responses.
 
 Some settings are for hardware that this version does not support (see ``unsupported``). They are kept in the
 configuration, but they prevent the guest from starting.

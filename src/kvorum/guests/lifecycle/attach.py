@@ -1,7 +1,7 @@
 """Attaches a new daemon to the QEMUs that an earlier daemon started.
 
 QEMU continues to run if the daemon dies. The next daemon finds each QEMU through the ``RunRecord`` that was
-saved for it, and registers the guest with its ``GuestManager``.
+saved for it, and adds the guest to the ``GuestManager``.
 """
 
 from __future__ import annotations

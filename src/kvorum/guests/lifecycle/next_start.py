@@ -24,11 +24,11 @@ async def applied(
 ) -> GuestConfig:
     """Apply and save a guest's pending changes. Returns the new configuration.
 
-    If a pending change destroys a disk, its volume is first listed as ``unusedN``. The volume is then
-    removed, provided that no snapshot or guest needs it.
+    A pending change may ask to destroy a disk. The disk is then saved as ``unusedN`` in the configuration,
+    and its volume is removed afterwards, unless a snapshot or another guest needs the volume.
 
-    Reports each invalid setting through ``log_line``. If one of them prevents the start, raises
-    ``GuestConfigError`` and writes nothing.
+    If an invalid setting prevents the start, this function raises ``GuestConfigError`` and writes nothing.
+    Other invalid settings are only reported through ``log_line``.
     """
     pending = config.pending
     after = config.applied() if pending else config

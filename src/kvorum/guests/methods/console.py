@@ -89,9 +89,9 @@ async def display(ctx: Context, p: DisplayParameters) -> DisplayOffer:
     """Open a console for a running VM's display, and get the ticket and port to connect with.
 
     The client connects to a websocket, which uses the RFB protocol with VNC's password authentication. By
-    default, the password is the console's ticket, of which VNC uses the first eight characters. The client
-    may then skip VNC's authentication, because the ticket was already checked when the websocket was opened.
-    With ``generate-password``, the client must send the generated password.
+    default, the password is the first eight characters of the ticket. This password is optional, because the
+    ticket is already checked when the websocket is opened. With ``generate-password``, the client must send
+    the generated password.
     """
     from kvorum.guests.console import display, rfb
 

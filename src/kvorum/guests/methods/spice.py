@@ -1,4 +1,4 @@
-"""Gives access to a guest's SPICE display: creates connection files, and connects channels."""
+"""The API methods that begin a SPICE session for a guest, and open a websocket for each SPICE channel."""
 
 from __future__ import annotations
 

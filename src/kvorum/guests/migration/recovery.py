@@ -46,9 +46,9 @@ async def recover_stopped(manager: GuestManager) -> None:
 
     Such a guest either was stopped all along, or lost its QEMU when the node went down.
 
-    Unlocking is safe even if the migration's commit is still under way, because the store accepts either the
-    commit or the unlock, never both. If the target is still waiting for the guest, it sees that the lock is
-    gone, and gives up.
+    The transaction that hands the guest over to the target may still be on its way to the store. Unlocking is
+    safe nevertheless, because the store accepts either that transaction or the unlock, never both. If the
+    target is still waiting for the guest, it sees that the lock is gone, and gives up.
     """
     store, registry = manager.store, manager.registry
     async for membership in store.watch_membership():
@@ -80,7 +80,8 @@ async def recover_source(manager: GuestManager, guest: RunningGuest) -> None:
 
     If all of the guest's memory was sent, the target may already be running the guest. So this function first
     finds out whether the migration was committed. If it was, the guest's QEMU on this node is ended. If it
-    was not, ``handover.settle`` blocks a late commit, and the guest is resumed on this node.
+    was not, ``handover.settle`` makes sure that the commit can no longer succeed. The guest then stays on
+    this node, and is resumed unless it was paused before the migration.
     """
     vmid, registry = guest.vmid, manager.registry
     owner, file = registry.owner(vmid), registry.find_file(vmid)

@@ -5,7 +5,8 @@ commits the migration.
 
 The user can cancel a migration until it reaches its final steps, during which the guest is paused
 (``_WHILE_PAUSED``). A cancelled migration is undone like a failed one. The final steps normally take only
-milliseconds, but take longer if the source has to find out whether the commit has succeeded.
+milliseconds. They take longer if the store does not confirm the commit, because the source must then find out
+whether the commit has succeeded.
 """
 
 from __future__ import annotations

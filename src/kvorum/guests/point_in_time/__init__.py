@@ -16,8 +16,8 @@ replication use it like this::
 **Incremental reads.** If you pass a name such as ``tracker="replication-0"`` to ``take``, QEMU starts a dirty
 bitmap that records the guest's writes from this instant on. Store ``point.id`` together with the finished
 copy. Next time, call ``take(…, tracker="replication-0", base=THAT_ID)``. If QEMU still has the bitmap of that
-base point, ``disk.incremental`` is true, and ``extents()`` marks only the ranges that may have changed as
-data. A bitmap is lost when QEMU ends or the disk is moved. In that case ``incremental`` is false, and the
+base point, ``disk.incremental`` is true, and ``extent.data`` is true only for the ranges that may have
+changed. A bitmap is lost when QEMU ends or the disk is moved. In that case ``incremental`` is false, and the
 whole disk must be read.
 
 **The guest does not depend on the reader.** Before the guest overwrites a block, QEMU copies the old content
@@ -26,7 +26,7 @@ becomes invalid: reading raises ``GuestError``, and the guest continues. The poi
 another operation needs the guest's disks (a snapshot, a migration, a resize) and the reader does not finish
 within 5 seconds. While the guest has the lock ``backup``, such operations are refused instead.
 
-The disks of a stopped guest are read in the same way. Starting the guest ends the point.
+The disks of a stopped guest are read in the same way. If the guest is started, the point becomes invalid.
 """
 
 from kvorum.guests.nbd import Extent, NbdClient, NbdError

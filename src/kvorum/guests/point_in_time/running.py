@@ -1,12 +1,13 @@
 """Sets up the QEMU block nodes that preserve a running guest's disks as they were at a point in time.
 
 Each disk gets a ``copy-before-write`` filter below its device. Before a block is overwritten for the first
-time, the filter copies it into a scratch file. A ``snapshot-access`` node (the view) reads overwritten blocks
-from the scratch file, and all others from the disk. Because of the filter's option ``break-snapshot``, a full
-or slow scratch file invalidates the view instead of failing the guest's write.
+time, the filter copies it into a scratch file. A ``snapshot-access`` node provides a view of the old disk: it
+reads overwritten blocks from the scratch file, and all others from the disk. If the scratch file is full or
+slow, the view becomes invalid, but the guest's write succeeds. The filter's option ``break-snapshot`` selects
+this behaviour.
 
 The scratch file has no name, so it vanishes when QEMU closes it. The names of these block nodes and their
-exports all begin with ``point-``, so that a later daemon can find and remove them.
+exports all begin with ``point-``, so that a restarted pvedaemon can find and remove them.
 """
 
 from __future__ import annotations

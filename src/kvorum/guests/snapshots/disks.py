@@ -1,8 +1,8 @@
 """Creates, rolls back and deletes the snapshots of a guest's disks.
 
-Normally, a disk's storage takes the snapshot. But some storages let QEMU take it while the guest is running
-(see ``SnapshotBy``). QEMU snapshots all such volumes in one transaction, so the snapshots are from the same
-instant.
+Normally, a disk's snapshot is taken by its storage. On some storages, QEMU takes the snapshot instead if the
+guest is running (see ``SnapshotBy``). QEMU takes all its snapshots in one transaction, so they are from the
+same instant.
 """
 
 from __future__ import annotations

@@ -1,12 +1,12 @@
 """Pauses a guest or freezes its file systems for a moment, while a snapshot or copy of its disks is taken.
 
 Afterwards, the guest is resumed and its file systems are thawed, even if the operation has failed. If QEMU or
-the guest agent does not answer, the attempt is repeated for as long as QEMU runs. If the daemon dies
-meanwhile, the flags ``RunRecord.needs_resume`` and ``RunRecord.needs_thaw`` tell the next daemon what is left
-to do.
+the guest agent does not answer, the daemon keeps trying to resume or thaw the guest for as long as QEMU runs.
+If the daemon dies meanwhile, the flags ``RunRecord.needs_resume`` and ``RunRecord.needs_thaw`` tell the next
+daemon what is left to do.
 
-The two flags are independent. Once the guest has been resumed, a pending thaw never resumes it again, because
-a user may have paused it since. The thaw waits until the guest runs.
+The two flags are independent. For example, a user may pause the guest after it was resumed, but before it is
+thawed. The daemon then leaves the guest paused, and thaws it only when it runs again.
 """
 
 from __future__ import annotations

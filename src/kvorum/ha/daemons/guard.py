@@ -1,10 +1,11 @@
-"""Arms, feeds and disarms the watchdog for pve-ha-lrm, and resets the node if it must not run guests.
+"""Arms, feeds and disarms the watchdog for pve-ha-lrm.
 
     guard = Guard("/dev/watchdog", paths.state, time.monotonic)
     guard.protect(lease, needed=True, fast=False)       # repeatedly, while the node runs HA guests
     guard.release()                                     # when the node no longer needs the watchdog
 
-The guard also checks that the system disk accepts writes (``disk_check``).
+The guard also resets the node if the system disk stops accepting writes (see ``disk_check``), or if the
+node's lease ends just as the watchdog is being fed.
 """
 
 from __future__ import annotations

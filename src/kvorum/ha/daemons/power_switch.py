@@ -1,4 +1,4 @@
-"""Switches lost nodes off through their fence agents, in the background of the HA manager."""
+"""Switches lost nodes off through their fence agents. The HA manager runs the agents in the background."""
 
 from __future__ import annotations
 

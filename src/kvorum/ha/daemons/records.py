@@ -3,8 +3,8 @@
 A fencing record marks a node as lost. While the record exists, the other nodes don't confirm that node's
 heartbeats, so its lease expires.
 
-A record's version has two uses. The transaction that takes over the node's guests fails if the version has
-changed. Also, each node reports in its heartbeats which version it has applied.
+Each record has a version number in the store. The other nodes report in their heartbeats which version they
+have seen. The transaction that takes over the lost node's guests fails if the version has changed.
 """
 
 from __future__ import annotations

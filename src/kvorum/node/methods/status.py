@@ -1,4 +1,4 @@
-"""The API methods for one node: status, version, configuration, report, and power."""
+"""The API methods for a node's status, version, configuration, system report, reboot and shutdown."""
 
 from __future__ import annotations
 

@@ -1,8 +1,10 @@
 """Keeps the latest events in a ring buffer that all clients share. Does no I/O.
 
 Each client has a cursor into the ring instead of its own queue, so a slow client uses no extra memory. If the
-events at its cursor were overwritten, the client is disconnected. The events are filtered by permission and
-concatenated only once per user. All streams of that user share the result.
+events at its cursor were overwritten, the client is disconnected.
+
+A user gets only the events that their permissions allow. These events are selected and joined into a chunk of
+bytes only once, and all clients of that user share the chunk.
 """
 
 from __future__ import annotations

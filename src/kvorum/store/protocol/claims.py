@@ -1,6 +1,6 @@
-"""Requests leases from the group on behalf of local callers.
+"""Requests leases from the cluster on behalf of callers on this node.
 
-A request for a lease is called a claim. It succeeds when every member has confirmed it with ``Held``.
+A request for a lease is called a claim. It succeeds when every member has answered with the message ``Held``.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""Collects the effects of one event: messages, records, timers and the status."""
+"""Collects the actions with which the store's protocol responds to one event.
+
+An action, called an effect, sends a message, writes a record to disk, starts a timer or reports a new status.
+"""
 
 from __future__ import annotations
 

@@ -1,5 +1,8 @@
 """Runs view changes, in which the members agree on a new view and on whether they may write.
 
+The members are the nodes that can reach each other. Together they form a partition. A view is a numbered set
+of members. Each member has a history of writes, and the tree of files that results from these writes.
+
 A view change starts whenever the membership changes. It also starts when a change of votes affects whether
 the partition may write.
 

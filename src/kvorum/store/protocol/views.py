@@ -99,8 +99,9 @@ def foreign_cluster_errors(states: Mapping[int, State], ballots: Mapping[int, Ba
     most votes counts as this cluster, and all other members are foreign. On a tie, the group with the lowest
     node id wins.
 
-    A member with an empty history is never foreign, because it may have stored an obsolete name. This happens
-    if the cluster's first view fails before it begins, and the next attempt chooses a new name.
+    Members with an empty history are ignored, because they may belong to this cluster and still have a
+    different name stored. This happens if the cluster's first view change fails, and the next one chooses a
+    new name.
     """
     groups: dict[str, list[int]] = {}
     for node, state in sorted(states.items()):

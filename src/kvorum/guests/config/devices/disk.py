@@ -1,4 +1,4 @@
-"""Parses disks, CD drives, the volumes of the firmware and the TPM, and sizes such as ``4G``."""
+"""Parses a guest's settings for disks, CD drives, and firmware and TPM volumes, and sizes such as ``4G``."""
 
 from __future__ import annotations
 
