@@ -1,6 +1,6 @@
 """Decides whether a new corosync.conf is safe to distribute to the nodes of a running cluster. Does no I/O.
 
-The text must be valid, and three further conditions must hold:
+The new file must be valid, and three further conditions must hold:
 
 1. Corosync can apply the change without a restart (see the module ``fixed``).
 2. The online nodes keep their majority.
@@ -8,7 +8,7 @@ The text must be valid, and three further conditions must hold:
 
 The third condition matters if the network splits during the change. One partition may still count the old
 votes, while the other already counts the new ones. Without this condition, both partitions could have quorum.
-Changing one node by one vote always meets the condition, so larger changes are made one vote at a time.
+Adding or removing a single vote always meets the condition, so larger changes are made one vote at a time.
 """
 
 from __future__ import annotations

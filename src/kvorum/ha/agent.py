@@ -1,12 +1,15 @@
-"""Decides which guests a node's LRM starts, stops or moves.
+"""Decides which guests a node's local resource manager (LRM) starts, stops or moves.
 
     agent, jobs = plan(agent, status, resources, running)
     for job in jobs:                                       # the jobs may run concurrently
         agent = finish(agent, job, succeeded, resources)
     report(agent.mode, agent.results)                      # the manager reads it in its next round
 
-The LRM (local resource manager) compares the manager's record with the guests that really run on its node. It
-calls ``plan`` whenever the record or a guest changes. It starts a guest only while it holds a lease
+HA's cluster-wide manager records which guests should run on each node (``status``). The LRM compares this
+record with the guests that really run on its node (``running``). It calls ``plan`` whenever the record or a
+guest changes.
+
+The LRM starts a guest only while it holds a lease, which is the time-limited right to run guests
 (``kvorum.ha.lease``).
 """
 

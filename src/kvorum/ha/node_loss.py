@@ -4,8 +4,8 @@
     for guest in loss.guests:
         print(guest.vmid, guest.target or guest.message)
 
-The module ``admission`` predicts where HA would restart the guests. This module adds the guests that HA would
-not restart.
+The module ``admission`` predicts where HA would restart the guests. This module combines that prediction with
+a list of the guests that would stay off.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Starts the parts of HA that run in pvedaemon.
+"""Runs the two parts of high availability (HA) that belong to pvedaemon.
 
-One part turns commands such as ``qm start`` into requests to HA. The other is the agent that starts, stops
-and moves this node's guests.
+- ``ManagedGuests`` passes commands such as ``qm start`` to HA, if HA manages the guest.
+- ``GuestAgent`` starts, stops and moves this node's guests on behalf of HA.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Implements the states of a resource, and the transitions between them.
+"""Implements the states of a resource (a guest that HA manages), and the transitions between them.
 
-Each state has a function, which looks at one resource and changes its state at most once. The manager calls
-these functions repeatedly, until no state changes any more.
+Each state has a function, which looks at one resource and changes its state at most once. HA's cluster
+resource manager calls these functions repeatedly, until no state changes any more.
 
 In normal operation:
 
@@ -16,7 +16,7 @@ If a start, a stop or a recovery fails, the resource stays in ``error`` until an
 
     started, request_stop or recovery ─► error ─► stopped
 
-While the LRM of the resource's node restarts:
+While the local resource manager (LRM) restarts on the resource's node:
 
     started, request_stop or stopped ─► freeze ─► started or request_stop
 """

@@ -88,11 +88,12 @@ class Caller:
     async def call(
         self, match: Match, identity: Identity | None, pairs: Pairs, upload: Upload | None = None
     ) -> object:
-        """Call the method for a caller that ``authorise`` has accepted. For a task, return its UPID.
+        """Call the method and return its result. If the method starts a task, return the task's UPID.
 
-        The permission is checked again after the parameters are decoded. Otherwise, a client could evade a
-        rule for VM ``100`` by writing ``0100``. Raises ``ParameterError``, ``PermissionDenied`` and whatever
-        the method raises.
+        ``authorise`` must have accepted the caller first. That check sees only the raw parameters, so a
+        client could evade a rule for VM ``100`` by writing ``0100``. ``call`` therefore decodes the
+        parameters and checks the permission again. Raises ``ParameterError``, ``PermissionDenied`` and
+        whatever the method raises.
         """
         try:
             result = await self._call(match, identity, pairs, upload)

@@ -72,9 +72,14 @@ class Content:
 class Change:
     """The data that one sync must make durable.
 
-    ``ranges`` are the changed parts of the file that is being synced. The durable copy of the file is
-    first truncated to ``min_length`` (see ``Content``), and ends up with the length ``length``. If any
-    metadata has changed, ``inodes`` has all inodes of the file system. Otherwise, ``inodes`` is ``None``.
+    The sync updates the file's durable copy, which is the copy that survives a power cut:
+
+    - It truncates the copy to ``min_length``, the file's shortest length since the last sync.
+    - It writes ``ranges``, the parts of the file that have changed.
+    - It sets the copy's final size to ``length``.
+
+    If any metadata has changed, ``inodes`` has all inodes of the file system. Otherwise, ``inodes`` is
+    ``None``.
     """
 
     ino: int

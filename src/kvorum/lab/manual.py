@@ -1,4 +1,4 @@
-"""Generates the entries of the man page of ``kvorum`` from the commands' Click and argparse definitions."""
+"""Describes the ``kvorum`` commands for the man page, using their Click and argparse definitions."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Checks whether this host can run a lab, and describes the first obstacle in one sentence.
+"""Checks whether this host can run a lab (a test cluster), and describes the first obstacle that it finds.
 
-``make lab`` calls ``main`` before anything is installed. So ``main`` needs nothing but Python's standard
-library, and does not report missing packages.
+``make lab`` calls ``main`` before it installs any packages. For this reason, ``main`` uses only Python's
+standard library, and does not treat a missing package as an obstacle.
 """
 
 from __future__ import annotations

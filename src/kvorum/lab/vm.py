@@ -95,11 +95,13 @@ class Vm:
     def run(
         self, *command: str, input: str = "", check: bool = True, timeout_s: float = COMMAND_S
     ) -> CompletedProcess[str]:
-        """Run a command as root and wait until it has ended. Use ``tee`` and ``cat`` to copy files.
+        """Run a command as root in the machine, and wait until it has ended.
 
-        A background process that the command starts must redirect its own output. Raises ``VmError`` if the
-        machine goes down or the command times out. With ``check``, a nonzero exit status raises ``VmError``
-        too.
+        The command's output is captured, so any background process that it starts must redirect its own
+        output. To copy a file into the machine, run ``tee`` with ``input``. To copy a file out, run ``cat``.
+
+        Raises ``VmError`` if the machine goes down or the command times out. With ``check``, a nonzero exit
+        status raises ``VmError`` too.
         """
         result = asyncio.run(self._run(command, input, timeout_s))
         if check and result.returncode:

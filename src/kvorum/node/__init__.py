@@ -1,4 +1,4 @@
-"""Reports the state of this node, and builds the API's node and guest rows from all nodes' reports."""
+"""Reports this node's state, and combines all nodes' reports into the API's lists of nodes and guests."""
 
 from kvorum.node.record import NodeRecord
 

@@ -1,4 +1,4 @@
-"""Runs the services of this package, which publish this node's record and keep its history."""
+"""Runs this package's services. Among other things, they publish the node's status and record its usage."""
 
 from __future__ import annotations
 

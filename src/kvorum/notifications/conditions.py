@@ -1,4 +1,6 @@
-"""Reports conditions of the whole cluster, such as a lost node, once and from one node only.
+"""Reports cluster-wide conditions, such as a lost node. Only one node sends each notification.
+
+A condition is registered with a name and two functions:
 
     conditions.add("backup-overdue", find_affected, make_event)
 

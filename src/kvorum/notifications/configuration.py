@@ -1,4 +1,7 @@
-"""Parses and edits the configuration of targets and matchers. Does no I/O.
+"""Parses and edits the configuration of notifications. Does no I/O.
+
+A *target* is a destination, such as a mail server. A *matcher* chooses which notifications go to which
+targets.
 
     configuration = Configuration.parse(text, private_text)
     configuration.targets["relay"].get("server")

@@ -1,4 +1,7 @@
-"""Checks that a job's storages can hold replicas, and keeps a job from outliving its guest."""
+"""Checks that a replication job's storages can hold replicas.
+
+This module also refuses to destroy a guest that has replication jobs, unless the jobs are removed with it.
+"""
 
 from __future__ import annotations
 

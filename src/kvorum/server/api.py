@@ -1,4 +1,4 @@
-"""Answers API requests: identifies the caller, finds the method, and calls it in the right place.
+"""Answers API requests: identifies the caller, finds the method, and calls it or forwards the request.
 
 Both pveproxy and pvedaemon use the class ``Api``. A request for another node is forwarded to that node.
 pveproxy passes protected methods (those that need root) to pvedaemon. All other methods are called in the

@@ -1,4 +1,7 @@
-"""Serves the web page's files, and ``index.html`` for all other paths.
+"""Serves the files of the web page.
+
+If a path matches no file, the answer is ``index.html``, because the path may be one of the page's routes.
+Under /assets/, a missing file gets a 404 instead.
 
 If a file has a content hash in its name, browsers may cache it forever.
 """

@@ -1,7 +1,8 @@
 """Converts the names of operating systems in OVF descriptors to the guest's ``ostype``. Does no I/O.
 
 VMware writes identifiers such as ``windows2019srv_64Guest``, and VirtualBox writes ones such as
-``Debian_64``. Both also write a description of the system.
+``Debian_64``. A descriptor may also describe the system in words, and this module recognizes such
+descriptions too.
 """
 
 from __future__ import annotations

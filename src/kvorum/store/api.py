@@ -45,8 +45,9 @@ class File(msgspec.Struct, frozen=True):
         The text may begin with a byte-order mark, and invalid UTF-8 bytes appear in it as surrogates (see
         ``core.plain_text``).
 
-        corosync.conf is an exception, because daemons compare it with Corosync's own copy. In this file,
-        invalid bytes become U+FFFD. A byte-order mark is removed, because Corosync would not skip it.
+        The text of corosync.conf is an exception, because daemons compare it with Corosync's own copy. Its
+        invalid bytes become U+FFFD. It also never begins with a byte-order mark, because Corosync would not
+        skip the mark.
         """
         if self.path == "corosync.conf":
             return self.data.decode("utf-8", "replace").removeprefix(plain_text.BYTE_ORDER_MARK)

@@ -1,16 +1,17 @@
 """Tracks when the cluster-wide locks expire. A lock is a directory under priv/lock.
 
 A program takes a lock by creating the directory, and releases the lock by removing it. A lock expires if it
-is not renewed for ``LOCK_SECONDS``, and anyone may then break it. Renewals reach all nodes in the same order
-and are kept in memory only, so holding a lock causes no writes to disk.
+is not renewed for ``LOCK_SECONDS``, and anyone may then remove (*break*) it. Renewals reach all nodes in the
+same order and are kept in memory only, so holding a lock causes no writes to disk.
 
 Each node measures a lock's age on its own clock, from the moment when it learns of the lock or its renewal. A
-node can miss renewals while it is stopped, read-only or out of the group. Afterwards it resets the age of all
-locks to zero, so it never breaks a lock early.
+node can miss renewals while it is stopped, read-only or disconnected from the other nodes. Afterwards it
+resets the age of all locks to zero, so it never breaks a lock early.
 
 Two nodes may try to break the same lock at once. The slower node must not delete the new lock that the faster
-node has taken since. A directory has no version that a precondition could check. So each removal of an
-expired lock also rewrites the empty file ``_MARKER``, and a break requires that this file has not changed.
+node has taken since. Directories have no version numbers, so the two locks look the same. Each removal of an
+expired lock therefore also rewrites the empty file ``_MARKER``. The slower node's transaction requires that
+this file is unchanged, and so it fails.
 """
 
 from __future__ import annotations

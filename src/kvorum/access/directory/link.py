@@ -1,8 +1,8 @@
-"""Connects to a directory server, and uses Python's ``ssl`` for TLS.
+"""Connects to an LDAP server, and uses Python's ``ssl`` for TLS.
 
 The LDAP library's own TLS code would wait forever for a server that does not answer. So this module opens the
-connection itself. The library gets one end of a local socket pair, and this module relays the data between
-the other end and the server. Closing the socket pair ends any pending library call at once.
+connection itself, and relays the data between the server and the library. The library talks to this module
+through a local socket pair. Closing the socket pair ends any pending library call at once.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""Defines a backup job's final options, which include the node's and the storage's defaults. Does no I/O."""
+"""Defines the options that a backup job runs with. Does no I/O.
+
+The defaults of the node and of the storage are already filled in.
+"""
 
 from __future__ import annotations
 

@@ -102,12 +102,12 @@ def _write_disk(number: int, client: NbdClient, extents: ExtentWriter, parts: Pa
 
 
 def _clusters(client: NbdClient) -> Iterator[bytes | None]:
-    """Yield the data of each cluster of a disk in order, or ``None`` if QEMU reports the cluster as empty.
+    """Yield a disk's data in order, one archive cluster at a time. An empty cluster yields ``None``.
 
-    During a backup, QEMU saves a block's old data to a scratch file before the guest overwrites the block. To
-    avoid needless copies, this function calls ``NbdClient.forget`` for each range that the backup no longer
-    needs. For empty ranges, the call comes before the first read. For a range with data, the call comes right
-    after the range has been read.
+    During a backup, QEMU copies a block's old data to a scratch file before the guest overwrites the block.
+    To avoid needless copies, this function tells QEMU which ranges the backup no longer needs
+    (``NbdClient.forget``). It first releases all ranges that QEMU reports as empty. It then reads the other
+    ranges, and releases each one right after reading it.
     """
     offset = 0
     for start, end in _parts_with_data(client):

@@ -4,9 +4,10 @@ Corosync can add and remove a link while it runs, but can't change the link's ad
 interface it must be deleted and recreated"). So, to change an address, Kvorum removes the link and adds it
 again.
 
-Link 0 can't be removed, because Corosync identifies nodes and counts their votes by ring0_addr. Without it,
-Corosync 3.1.7 reports "configuration error: nodelist or quorum.expected_votes must be configured". To change
-a node's address on link 0, Kvorum briefly removes the node from the configuration instead (``readdress``).
+Link 0 can't be removed, because Corosync identifies nodes and counts their votes by ring0_addr. If ring0_addr
+is missing, Corosync 3.1.7 reports "configuration error: nodelist or quorum.expected_votes must be
+configured". To change a node's address on link 0, Kvorum briefly removes the node from the configuration
+instead (``readdress``).
 
 A change therefore consists of one or two new versions of corosync.conf, and all nodes apply each one before
 the next. Invariant: no version changes an address in place. A change can be continued or undone from any

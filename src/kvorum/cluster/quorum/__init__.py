@@ -1,4 +1,4 @@
-"""Explains a cluster's quorum: whether it has one, which failures end it, and what restores it.
+"""Explains whether the cluster has quorum, which failures would end quorum, and how to regain quorum.
 
 Does no I/O.
 """

@@ -1,12 +1,12 @@
 """Renames this node, step by step, and continues a renaming that was interrupted. Guests keep running.
 
 The first step is a transaction that renames the node in the store. The node sends this transaction itself,
-while it is a member. Once the transaction has taken effect, the renaming can't be undone, and all later steps
-are retried until they succeed.
+while it is still a member of the cluster. Once the transaction has taken effect, the renaming can't be
+undone, and all later steps are retried until they succeed.
 
-If the store's answer is lost, the node has to find out whether the transaction took effect. With quorum, the
-node reads its own store. Without quorum, it asks the other nodes. The node may lack quorum at this point: for
-example, Corosync exits if its corosync.conf is outdated.
+If the store's answer is lost, the node has to find out whether the transaction took effect. If the node has
+quorum, it reads its own store. But it may have lost quorum, for example because Corosync exits when its
+corosync.conf is outdated. In that case, the node asks the other nodes.
 
 If the node loses power between two steps, its host name may differ from its name in corosync.conf. A marker
 file records both names, so that the store can start under either one (``kvorum.store.rename_marker``).

@@ -1,9 +1,11 @@
-"""Reads and writes a hibernation's state in a guest's configuration, and chooses the clean-up. Does no I/O.
+"""Reads and edits the settings that record a hibernation in a guest's configuration. Does no I/O.
 
 ``lock: suspending`` means that the memory is being saved, and nothing is committed yet. One write then
 commits the hibernation: it sets ``lock: suspended``, ``vmstate``, ``runningmachine`` and ``runningcpu``. From
 then on, the guest must continue from the saved memory, and must never run in its old QEMU again. Once these
 four settings are removed, the saved memory is invalid.
+
+``cleanup_action`` decides how to clean up after a completed or interrupted hibernation.
 """
 
 from __future__ import annotations

@@ -1,11 +1,11 @@
 """Starts and shuts down guests together with their host (``pve-guests.service``).
 
-At boot, the start task first waits for quorum, because only then does the node know which guests belong to
-it. While the task runs, a marker file exists in /run. If the daemon is restarted, the new daemon finds the
-marker and starts the remaining guests. A reboot removes the marker.
+At boot, a task starts the guests. It first waits for quorum, because only then does the node know which
+guests belong to it. While the task runs, a marker file exists in /run. If pvedaemon is restarted during that
+time, it finds the marker and starts the remaining guests. A reboot removes the marker.
 
-When the host shuts down, the shutdown task first cancels an unfinished start task. Shutting down changes no
-configuration, and needs no quorum.
+When the host shuts down, a second task shuts down the guests. If the boot task is still running, it is
+cancelled first. Shutting down changes no configuration, and needs no quorum.
 """
 
 from __future__ import annotations

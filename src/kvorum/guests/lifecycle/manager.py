@@ -283,8 +283,8 @@ class GuestManager:
     ) -> None:  # fmt: skip
         """Ask the guest to shut down, and wait until it is off.
 
-        If the guest is still running after the timeout, raises ``GuestError``. With ``force``, stops QEMU
-        instead.
+        If the guest is still running after the timeout, the result depends on ``force``. With ``force``, this
+        method stops QEMU. Without it, the method raises ``GuestError``.
 
         Set ``host_shutdown`` if the host is shutting down, which would end the guest anyway. Both
         ``host_shutdown`` and ``without_quorum`` skip the checks for quorum and for the guest's lock.

@@ -85,9 +85,9 @@ async def move_configuration(
 ) -> None:
     """Move a guest's configuration to the target in one transaction.
 
-    The transaction fails if the configuration has changed, so that it no longer has the version ``version``.
-    ``write`` is the store operation that writes the configuration's new text on the target. Raises
-    ``OutcomeUnknown`` if the transaction may or may not have succeeded.
+    The transaction fails unless the configuration still has the version number ``version``. ``write`` is the
+    store operation that writes the configuration's new text on the target. Raises ``OutcomeUnknown`` if the
+    transaction may or may not have succeeded.
     """
     source = config_path(store.node, vmid)
     operations: list[Operation] = [Rename(source, config_path(target, vmid)), write]
@@ -103,13 +103,14 @@ async def move_configuration(
 
 
 async def settle(manager: GuestManager, vmid: int, version: int, target: str) -> None:
-    """Find out whether an unconfirmed commit has succeeded. If it hasn't, make sure that it never will.
+    """Find out whether a guest's configuration has moved to ``target``. If not, ensure that it never will.
 
-    A commit succeeds only while the configuration still has the version number ``version``. To block a
-    delayed commit, this function rewrites the unchanged configuration, which gives it a new version number.
+    This is needed if the store did not confirm ``move_configuration``. The move succeeds only while the
+    configuration still has the version number ``version``. To block a delayed move, this function rewrites
+    the unchanged configuration, which gives it a new version number.
 
-    Returns normally if the commit has succeeded. Raises ``MigrationFailed`` if the commit has failed for
-    good, and ``OutcomeUnknown`` if the store can't tell yet.
+    Returns normally if the move has succeeded. Raises ``MigrationFailed`` if the move has failed for good,
+    and ``OutcomeUnknown`` if the store can't tell yet.
     """
     store = manager.store
     path = config_path(store.node, vmid)

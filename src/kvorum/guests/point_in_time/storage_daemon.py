@@ -73,11 +73,13 @@ async def serving(
     credentials: str = "",
     control: socket.socket | None = None,
 ) -> AsyncIterator[None]:
-    """Run a qemu-storage-daemon that exports ``nodes`` over NBD until the ``with`` block ends.
+    """Run a qemu-storage-daemon that exports block nodes over NBD until the ``with`` block ends.
 
-    ``server`` is the listening socket. Each block node is exported under its key in ``nodes``. ``objects``
-    are additional QEMU objects, such as TLS keys. ``credentials`` is the id of the TLS credentials that
-    clients need. ``control`` is one end of a socket pair for QMP commands.
+    - ``server`` is the listening socket.
+    - ``nodes`` maps each export's name to the options of its block node.
+    - ``objects`` are additional QEMU objects, such as TLS keys.
+    - ``credentials`` is the id of the TLS credentials that clients need.
+    - ``control`` is one end of a socket pair for QMP commands.
 
     The qemu-storage-daemon may fail, for example because it can't open an image. If the ``with`` block then
     raises ``GuestError``, the program's output is added to that error.

@@ -34,9 +34,9 @@ DEADLINE_S = 10.0
 GRACE_PERIOD_S = 30.0
 """How long QEMU gets to catch up after a command has timed out, in seconds.
 
-Suppose that command A has timed out and is still unanswered. The deadline of a later command B is then
-extended to the end of this period, because B often has to clean up after A. B gets no extra time if it runs
-out-of-band, or if its own deadline is shorter than ``DEADLINE_S``.
+The grace period begins when a command A times out. While A is still unanswered, a later command B does not
+time out before the period ends. B gets this extra time because it often has to clean up after A. B gets no
+extra time if it runs out-of-band, or if its own deadline is shorter than ``DEADLINE_S``.
 """
 MAX_UNANSWERED = 6
 """The maximum number of commands in flight, not counting out-of-band ones.

@@ -1,7 +1,8 @@
-"""Builds the status records and API rows of this node's guests, and measures their resource usage.
+"""Reports the status of this node's guests, as records and as JSON for the API, and measures their usage.
 
-A guest counts as running as long as its QEMU process exists. ``GuestRecord.problem`` describes any problem,
-such as a configuration that is invalid or is on another node.
+A guest counts as running as long as its QEMU process exists. ``GuestRecord.problem`` describes any problem.
+For example, the guest's configuration may be invalid, or the guest may run here although its configuration is
+on another node.
 """
 
 from __future__ import annotations

@@ -1,12 +1,13 @@
 """pve-ha-lrm: sends this node's heartbeats, and maintains its lease and its watchdog.
 
-Once a second, the daemon sends a heartbeat on every network link and through the store. The lease is renewed
-whenever a majority confirms a heartbeat. While this node runs resources, the daemon feeds the watchdog
-(``guard``), but only as long as the lease is valid. So a node that loses its lease is reset before its guests
-start on another node.
+The lease is the node's time-limited right to run HA guests. Once a second, this daemon sends a heartbeat on
+every network link and through the store. The lease is renewed whenever a majority confirms a heartbeat.
 
-The guests themselves are started and stopped by pvedaemon, which needs a time-limited grant from this daemon
-(``link``). If the cluster has no resources, this daemon sleeps until the store changes.
+While the node runs HA guests, this daemon feeds the watchdog, but only as long as the lease is valid (see the
+module ``guard``). So a node that loses its lease is reset before its guests start on another node.
+
+pvedaemon starts and stops the guests. To start one, it needs a time-limited permission from this daemon (see
+the module ``link``). If the cluster has no HA guests, this daemon sleeps until the store changes.
 """
 
 from __future__ import annotations

@@ -13,8 +13,9 @@ def operations(file: File, takeover: Takeover) -> list[Operation]:
     """Returns the store operations that move a guest's configuration ``file`` to the guest's new node.
 
     The guest may still be locked, because its node failed in the middle of a task. If that task leaves
-    nothing to repair, as with a backup, the lock is removed. Any other lock stays. For example, the lock of a
-    snapshot makes the new node complete or undo the snapshot before it starts the guest.
+    nothing to repair, as with a backup, the lock is removed. Any other lock stays. For example, if a snapshot
+    was interrupted, the new node sees the lock and completes or undoes the snapshot. Only then does it start
+    the guest.
     """
     target = config_path(takeover.target, vmid_of(takeover.sid))
     result: list[Operation] = [Rename(file.path, target)]

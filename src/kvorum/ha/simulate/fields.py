@@ -1,4 +1,7 @@
-"""Reads the fields of a scenario's JSON objects. An invalid value raises an error that names the field."""
+"""Reads the fields of the JSON objects in a scenario, which is the input of the HA simulator.
+
+An invalid value raises an error that names the field.
+"""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""Builds the content of the test guest's disk image, and reads what the guest leaves on its disks."""
+"""Builds the disk image of the VM that tests run as a guest, and checks the data that this VM writes."""

@@ -1,4 +1,4 @@
-"""API methods that list and change matchers."""
+"""API methods that list and change matchers, which choose where each notification is sent."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
-"""The ``cifs`` kind: a share of an SMB server, such as Windows or Samba.
+"""Implements ``cifs`` storage: a share on an SMB server, such as Windows or Samba.
 
-Files on an SMB share can't be owned by a guest's uid. Only root can access them, so the daemon opens each
-disk and passes it to QEMU. Linked clones, saved memory and TPM state need another kind of storage, because
-the guest's unprivileged processes must open those files themselves.
+Only root can access the files on the share, because they can't be owned by a guest's uid. So pvedaemon opens
+each disk and passes the open file to QEMU. This does not work for linked clones, saved memory or TPM state,
+whose files the guest's unprivileged processes must open themselves. These three need another kind of storage.
 """
 
 from __future__ import annotations

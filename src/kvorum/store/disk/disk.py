@@ -68,11 +68,10 @@ class Disk:
         written to the journal. ``_flushed`` is the last record known to be safely on disk.
         """
         self._bypass_until = self._sequence
-        """The sequence number that the database must reach before new records may go to the journal again. 0
-        means that the journal is in use.
+        """New records skip the journal until the database has reached this sequence number.
 
-        Once one record has bypassed the journal, all later records go straight to the database too, until the
-        database has caught up.
+        The value is 0 while the journal is in use. Once one record has gone straight to the database, all
+        later records do the same, until the database has caught up.
 
         At startup, the journal may still hold records from the store's previous run. They must not be
         overwritten before the database has them, so the value starts at the sequence number of that run's

@@ -1,8 +1,10 @@
-"""Deletes old revisions from the history, and limits the history's size per file and in total.
+"""Deletes old revisions from the store's history of files. Limits the history's size per file and in total.
 
-Pruning runs at every commit of the database, so it must be cheap. The numbers of rows and bytes are therefore
-kept in memory, and the rows with the lowest ids are deleted first. A file's limit is checked only after that
-file has gained new revisions.
+Pruning runs at every commit of the database, so it must be cheap. Three things keep it cheap:
+
+- The history's row count and size are kept in memory.
+- Rows are deleted in the order of their ids, lowest first.
+- A file's limit is checked only after that file has gained new revisions.
 """
 
 from __future__ import annotations

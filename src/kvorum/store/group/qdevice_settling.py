@@ -1,33 +1,34 @@
-"""Calculates the settling time: how long a partition must hold the QDevice's vote before the vote counts.
+"""Calculates the settling time: how long a partition must hold the QDevice's vote before it may use the vote.
 
-Once the settling time has passed, no other partition can still be counting the vote. In general, the settling
-time is the sum of three delays:
+When the vote moves to a new partition, the old partition does not notice at once. After the settling time,
+the old partition can no longer be using the vote. In general, the settling time is the sum of three delays:
 
 - The QDevice's ``timeout`` plus its ``sync_timeout``. After this time, a node that has lost the vote reports
   the loss.
 - Corosync's ``token`` timeout plus its ``consensus`` timeout. After this time, Corosync has noticed any
   missing members.
-- ``PAUSE_SECONDS``. A store that was frozen for longer than this leaves its group.
+- ``PAUSE_SECONDS``. If a node's store process was frozen for longer than this, it leaves the group of stores.
 
 For timeouts that are not configured, this module uses the defaults from corosync.conf(5) and
 corosync-qdevice(8).
 
 A shorter time is enough if QNetd uses the ffsplit algorithm and Corosync has confirmed the vote for the
-current ring. The settling time is then only the timeout after which QNetd drops a silent node. This is safe
-because every other partition has lost quorum at least briefly, and so can't continue alone
-(``protocol.views``). For a node B in another partition, there are three cases:
+current ring (Corosync's membership). The settling time is then only the timeout after which QNetd drops a
+silent node. By then, every other partition has lost quorum at least briefly. After such a loss, a partition
+that needs the QDevice's vote can't write until all its former members are back (``protocol.views``). A node B
+in another partition loses the vote in one of three ways:
 
-- B is connected to QNetd. QNetd grants the vote to this partition only after B has acknowledged that its
-  own ring is denied the vote.
+- B is connected to QNetd. QNetd first denies the vote to B's ring, and waits for B's acknowledgement. Only
+  then does QNetd grant the vote to this partition.
 - B is disconnected from QNetd. B drops the vote by itself before it can get the vote again.
-- B's ring changes while QNetd's denial is in transit. Within the timeout, QNetd either hears from B or
-  drops B. The settling time exists for this case.
+- B's ring changes while QNetd's denial is in transit. Within the timeout, QNetd either hears from B or drops
+  B. The settling time exists for this case.
 
 docs/design/cluster.md has an example.
 
 A restarted store need not wait again if Corosync's ring and the store's group are the same as before the
-restart. This is safe because all other partitions have been without quorum since the vote first counted in
-this ring. To continue, they would need a member of this partition.
+restart. This is safe because all other partitions have been without quorum since this ring first used the
+vote. To write again, they would need a member of this partition.
 """
 
 from __future__ import annotations

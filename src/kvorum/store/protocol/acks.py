@@ -1,7 +1,7 @@
-"""Tracks which other members are waiting for this node's acknowledgement, and how to send it to each.
+"""Tracks which members of the store's group are waiting for an acknowledgement from this node.
 
-An acknowledgement says that this node has all messages up to a given sequence number on disk. It is sent as a
-datagram to a waiting member, or by multicast to the whole group.
+An acknowledgement says that this node has all messages up to a given sequence number on disk. This module
+chooses how to send it: as a datagram to one waiting member, or by multicast to the whole group.
 
 A member that has waited too long sends an ``AckRequest``. If this node already has the messages on disk, it
 assumes that its datagram was lost, and repeats the acknowledgement by multicast. If this node is still

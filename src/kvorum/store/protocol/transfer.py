@@ -1,7 +1,7 @@
-"""Brings a member's tree up to date by sending it the differences from the leader's tree, in pieces.
+"""Brings one member's copy of the store up to date with the leader's copy.
 
-The leader sends each piece only after the group has delivered the previous piece, so a transfer never floods
-the group.
+The leader sends the differences in pieces. It waits until each piece has been delivered before it sends the
+next one, so a transfer never floods the group with messages.
 """
 
 from __future__ import annotations

@@ -1,7 +1,10 @@
-"""Takes this member out of the group while it would delay the others, and rejoins the group afterwards.
+"""Takes this node out of the store's group temporarily, so that it does not delay the other members.
 
-A member withdraws when its process was frozen, or when its disk is slow or refuses writes. It also leaves and
-rejoins when its datagram address changes, because members exchange addresses only at a membership change.
+The node withdraws if its store process was frozen, or if its disk is slow or refuses writes. It rejoins when
+its disk has caught up.
+
+The node also leaves and rejoins when it gets a new address for datagrams. The other members would not learn
+the address otherwise, because members exchange addresses only when the membership changes.
 """
 
 from __future__ import annotations

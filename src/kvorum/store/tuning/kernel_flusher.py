@@ -1,8 +1,10 @@
-"""Lets the kernel sync the journal. A single change then takes 10 % less time than when a thread syncs it.
+"""Syncs the store's journal with Linux's asynchronous I/O instead of a thread.
 
-The kernel does the work (io_submit(2) with IOCB_CMD_FDSYNC, Linux 4.18 and later) and signals an eventfd.
-This avoids waking a thread for each write: on a busy machine, the wake-up takes longer than the sync itself.
-Where the kernel does not support this, a thread is used.
+On a busy machine, waking a thread takes longer than the sync itself. Without the thread, a single change to
+the store takes 10 % less time.
+
+This module submits the sync with io_submit(2) and IOCB_CMD_FDSYNC (Linux 4.18 and later). The kernel signals
+an eventfd when the sync is done. If the kernel does not support this, the store falls back to a thread.
 """
 
 from __future__ import annotations
