@@ -16,9 +16,10 @@ use the tickets that pass through it for other calls. The call's parameters have
 also covers the ticket and a nonce. So the parameters can't be replaced or replayed.
 
 A SPICE client sends its ticket in place of a host name. Clients convert host names to lower case, and GLib
-limits them to 1,021 characters. The signature is therefore encoded in base32, which is case-insensitive. The
-ticket only lets the client through the proxies. The guest's node knows the session's user and checks the
-session's password.
+limits them to 1,021 characters. The signature is therefore encoded in base32, which is case-insensitive.
+
+A SPICE ticket only lets the client pass the proxies on the way to the guest's node. That node then checks the
+session's password. It also knows which user the session belongs to.
 
 To allow for clock skew, every ticket is accepted up to ``CLOCK_TOLERANCE_S`` seconds before its issue time.
 SPICE and node tickets are also accepted for the same number of seconds after they expire.

@@ -1,7 +1,7 @@
 """Defines options that exist only on the command line, and translates them for the API method.
 
-``OPTIONS`` has the format of ``commands.json``. An option in it overrides the method's parameter of the same
-name.
+``OPTIONS`` has the format of ``commands.json``. If an option has the same name as a parameter of the API
+method, the command line uses the option's definition.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Implements the programs that are not in the table of commands: ``pveversion``, ``pvereport`` and ``pct``.
+"""Implements ``pveversion``, ``pvereport`` and ``pct``, which are not defined in ``commands.json``.
 
-Existing scripts need them. Such scripts often begin by calling ``pveversion`` or ``pvereport``. Many also
-call ``pct list`` along with ``qm list``.
+Existing scripts need these programs. Such scripts often begin by calling ``pveversion`` or ``pvereport``.
+Many also call ``pct list`` along with ``qm list``.
 """
 
 from __future__ import annotations

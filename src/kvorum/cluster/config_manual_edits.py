@@ -1,10 +1,10 @@
 """Handles a corosync.conf that an admin has edited on the nodes and activated by restarting Corosync.
 
-If all online nodes run the edited version, it is written to the store. The module ``config_adoption`` decides
-what to write.
+If Corosync uses the edited file on all online nodes, this module writes the file to the cluster's store. The
+module ``config_adoption`` decides what to write.
 
-An edited file can also have the same version number as the store's file, but different content. If all other
-online nodes run the store's file, this node then switches to that file too.
+An edit on this node alone is discarded if the edited file has the same version number as the store's file,
+and all other online nodes use the store's file. This node then loads the store's file too.
 """
 
 from __future__ import annotations

@@ -70,12 +70,14 @@ class CorosyncConfiguration:
         is_changing: Callable[[], bool] = lambda: False,
         corosync: LocalCorosync | None = None,
     ) -> None:
-        """Set up the object, and resume any earlier wait for the confirmation of a new corosync.conf.
+        """Resume the trial of a new corosync.conf, if a restart has interrupted one.
 
-        The file ``journal`` records such a wait. ``peers`` is used to fetch versions that this node has
-        missed. ``log`` writes a sentence to the cluster's log. ``is_changing`` returns whether this node is
-        creating, joining or leaving a cluster. During such a change, the helper ``CatchingUp`` must not stop
-        or start Corosync.
+        During a trial, the new corosync.conf can still be rolled back. The file ``journal`` records the
+        trial.
+
+        ``peers`` fetches the versions of corosync.conf that this node has missed. ``log`` writes a sentence
+        to the cluster's log. ``is_changing`` returns whether this node is creating, joining or leaving a
+        cluster. While it returns true, ``CatchingUp`` must not stop or start Corosync.
         """
         self._store = store
         self._host = host
@@ -107,9 +109,9 @@ class CorosyncConfiguration:
     async def follow(self) -> None:
         """Apply the store's corosync.conf now and after each change, until cancelled.
 
-        At regular intervals, the loop also tells the other nodes which version this node's Corosync runs. It
-        publishes the version in the store, where the value expires unless it is renewed. So the value also
-        serves as a heartbeat.
+        At regular intervals, this method also publishes which version of corosync.conf this node's Corosync
+        uses. The published number expires unless it is renewed, so it also shows the other nodes that this
+        node is alive.
         """
         changes = self._store.watch(CONFIGURATION)
         pending = asyncio.ensure_future(anext(changes))
@@ -182,11 +184,11 @@ class CorosyncConfiguration:
         return self._local.reload_if_behind() or staged is not None
 
     def stage(self) -> int | None:
-        """Write a newer corosync.conf from the store to disk, and record it as unconfirmed (on trial).
+        """Write the store's corosync.conf to disk if it is newer than this node's, and mark it as on trial.
 
         Returns the new config_version, or ``None`` if nothing was written. Does nothing on a node that is not
         in a cluster yet, because creating or joining a cluster writes the first configuration. Raises
-        ``KvorumError`` if the new configuration is refused; Corosync then keeps the old one.
+        ``KvorumError`` if the new configuration fails this node's checks. Corosync then keeps the old one.
         """
         file = self._store.read(CONFIGURATION)
         if file is None or not self._host.configuration.exists() or file.data == self._refused_text:

@@ -1,10 +1,12 @@
-"""Measures how long a majority takes to echo this node's heartbeats, to decide if a short lease is safe.
+"""Decides whether short HA timeouts are safe, by measuring how late this node's heartbeats are echoed.
 
     jitter.record_delay(clock(), lease.confirmed_beat_age(clock()) - interval)      # before each heartbeat
     if reason := jitter.obstacle():
         ...     # keep the default timeouts
 
-If the echoes arrive too late, a short lease would expire and the watchdog would reset a healthy node.
+A node may run HA guests only while it has a lease. The lease is renewed whenever a majority echoes a
+heartbeat. With short timeouts, late echoes would let the lease expire, and the watchdog would reset a healthy
+node.
 """
 
 from __future__ import annotations

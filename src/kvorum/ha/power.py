@@ -5,8 +5,9 @@
         power.ended(node, version, switched_off=await run_the_fence_agents(node))
     observe_node(node, stored, ..., powered_off=power.off.get(node, 0))
 
-Before it runs a fence agent, the caller sends an empty transaction to confirm that the node's fencing record
-exists. Only the quorate partition can complete a transaction, so two nodes never switch each other off.
+A *fencing record* is an entry in the cluster's store which says that a node is being fenced. Before the
+caller runs a fence agent, it confirms that this record exists. It does so with a transaction that changes
+nothing. Only the quorate partition can complete a transaction, so two nodes never switch each other off.
 
 A power-off counts only for the fencing record that caused it. If the node comes back and is lost again, it
 gets a new record and must be switched off again.

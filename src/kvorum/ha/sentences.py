@@ -1,4 +1,4 @@
-"""Turns the manager's events into log messages.
+"""Turns the HA manager's events into log messages.
 
 All events go to the journal, and the important ones also go to the cluster's log.
 """

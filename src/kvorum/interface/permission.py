@@ -1,4 +1,4 @@
-"""Checks whether a caller meets a method's requirement. Whatever is not granted is denied."""
+"""Checks whether a caller has the permissions that an API method requires. Access is denied by default."""
 
 from __future__ import annotations
 

@@ -1,9 +1,9 @@
-"""Runs a command from the host inside a lab machine. A pidfd of the machine's init identifies the machine.
+"""Lets the host run a command inside a lab machine. The machine is identified by a pidfd of its init.
 
-The command ends when the machine does, and must never block the machine's shutdown. But the kernel destroys a
-PID namespace only after all its processes have been reaped. So the command gets a parent process outside the
-machine's PID namespace. This parent reaps the command and passes on the exit status. The program timeout(1)
-serves as the parent, with its time limit turned off.
+The command ends when the machine does, and must never block the machine's shutdown. An unreaped command would
+block it, because the kernel destroys a PID namespace only after all its processes have been reaped. So the
+command gets a parent process outside the machine's PID namespace. This parent reaps the command at once and
+passes on the exit status. The program timeout(1) serves as the parent, with its time limit turned off.
 
 nsenter(1) can't be the parent, because it would hang at a shutdown. systemd-shutdown sends SIGSTOP and then
 SIGCONT to every process in the machine. When the command stops, nsenter stops itself too. But nsenter is

@@ -77,10 +77,11 @@ def cached_root(
     cache: Path | None = None,
     on_progress: Callable[[str], None] | None = None,
 ) -> Path:
-    """Returns a read-only Debian 13 root with ``packages`` and ``deb`` installed, and builds it if needed.
+    """Returns a read-only Debian 13 root file system with ``packages`` and ``deb``. Builds it if needed.
 
-    ``offered`` packages are not installed. They are stored with their dependencies in a repository inside the
-    root (``REPOSITORY``). Machines can't reach a Debian mirror, but their apt can install these packages.
+    ``packages`` and ``deb`` are installed. The packages in ``offered`` are only stored, with their
+    dependencies, in a repository inside the root (``REPOSITORY``). So a lab machine can install them with apt
+    later, although it can't reach a Debian mirror.
 
     ``variant`` names the kind of root (``node``, ``plain``, ``build``). The returned root stays in the cache
     at least until this process ends. For each variant, the cache keeps the ``MAX_CACHED`` most recently used

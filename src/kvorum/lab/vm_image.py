@@ -60,13 +60,13 @@ class VmImage:
 
 
 def build(root: Path, log: Log = lambda line: None, *, zfs: bool = False) -> VmImage:
-    """Returns the image for a node's root file system, from the cache or newly built.
+    """Returns a VM image that boots the root file system ``root``. Builds the image unless it is cached.
 
     The very first build downloads packages and takes a minute. Later builds for other root file systems take
     ten seconds each. The directory name of ``root`` is the cache key, so roots with different content must
     have different names. The roots from ``cached_root`` meet this condition.
 
-    With ``zfs``, the machine also has ZFS and udev. The first build of ZFS's modules takes ten minutes of
+    With ``zfs``, the image also has ZFS and udev. The first build of ZFS's modules takes ten minutes of
     processor time.
 
     Raises ``RootError``, ``FetchFailed`` or ``OSError``.

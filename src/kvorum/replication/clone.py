@@ -1,4 +1,4 @@
-"""Makes a new guest from a restore point, on the job's target node. Replication continues meanwhile.
+"""Makes a new guest from a restore point, on the replication target. Replication continues meanwhile.
 
 The guest gets copies of the restore point's disks. So it does not depend on the replica, and can be removed
 like any other guest. It has no network.

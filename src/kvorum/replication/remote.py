@@ -1,4 +1,4 @@
-"""Connects to the disks that another node serves, through a separate process that handles TLS."""
+"""Connects to another node's NBD server. A separate process holds the connection and handles TLS."""
 
 from __future__ import annotations
 

@@ -1,10 +1,10 @@
-"""Defines what a job's target keeps: a volume for each disk, with a snapshot for each restore point.
+"""Defines what a replication target keeps: a volume for each disk, with a snapshot for each restore point.
 
 This module does no I/O.
 
-The target stores a record (``Replica``) for each job, and this record is authoritative. A restore point
-exists only if the record lists it. The record is written after all snapshots of the restore point have been
-taken. Snapshots and volumes that no restore point needs are removed.
+The target stores a record (``Replica``) for each replication job, and this record is authoritative. A restore
+point exists only if the record lists it. The record is written after all snapshots of the restore point have
+been taken. Snapshots and volumes that no restore point needs are removed.
 
 An interrupted run leaves partly written volumes. They need not be rolled back, because the next run writes
 the same ranges again. The source's dirty bitmap still marks these ranges, since it tracks all writes after

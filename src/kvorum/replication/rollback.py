@@ -1,4 +1,4 @@
-"""Rolls a stopped guest back to a restore point on its replication target.
+"""Rolls a stopped guest back to a restore point. The restore points are kept on the replication target.
 
 First, a replication run saves the current disks as a new restore point. Then the blocks that differ from the
 chosen restore point are fetched from the target. The guest keeps its configuration and snapshots.

@@ -163,11 +163,12 @@ class Receiver:
         return served
 
     async def serve_point(self, job: str, point: str) -> Endpoint:
-        """Serve a restore point for reading, until ``end`` is called or the next run begins.
+        """Export a restore point for reading, until ``end`` is called or the next replication run begins.
 
-        The guest must be off, because this method may roll the replica's volumes back to the restore point. A
-        running guest's dirty bitmap would miss that rollback. A stopped guest has no bitmap, so the next run
-        compares all blocks and brings the volumes up to date again. Raises ``KvorumError``.
+        The guest must be off, because this method may roll the replica's volumes back to the restore point.
+        For a running guest, the next run would send only the blocks in the dirty bitmap, and the replica
+        would stay partly outdated. A stopped guest has no bitmap, so the next run compares all blocks and
+        brings the volumes up to date again. Raises ``KvorumError``.
         """
         async with self.exclusive(job):
             await self._check_replica(job)

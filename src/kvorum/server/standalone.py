@@ -1,4 +1,7 @@
-"""Runs the store inside ``kvorum serve``: a single-node store on SQLite, served on the usual socket."""
+"""Runs the configuration store inside ``kvorum serve``, for a single node without Corosync.
+
+The store keeps its data in SQLite, and listens on the same socket as a separate store daemon would.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Provides the task services of pvedaemon."""
+"""Sets up the parts of pvedaemon that run tasks, archive them and publish them to the cluster."""
 
 from __future__ import annotations
 

@@ -1,7 +1,8 @@
 """Provides random access to the disks in an archive.
 
-This works only for archives that Kvorum has written. Kvorum writes the clusters of all disks in order, 59 per
-extent, so a reader can calculate which extent holds a given cluster. The disk data of one extent is called a
+This works only for archives that Kvorum has written. An archive divides each disk into blocks, called
+*clusters*, and stores them in groups, called *extents*. Kvorum writes all clusters in order, 59 per extent.
+So a reader can calculate which extent holds a given cluster. The disk data of one extent is called a
 *window*.
 """
 

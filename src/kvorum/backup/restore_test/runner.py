@@ -1,4 +1,4 @@
-"""Runs restore tests, one at a time on each node."""
+"""Tests backups by restoring each as a temporary VM. A node runs only one test at a time."""
 
 from __future__ import annotations
 

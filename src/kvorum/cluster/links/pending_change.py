@@ -1,7 +1,8 @@
-"""Defines the record of a link change in progress, from which an interrupted change is recovered.
+"""Defines the record of an unfinished change to Corosync's links. It allows recovery after an interruption.
 
-The record is kept in the store rather than in a local journal, so that another node can finish the change if
-this one is off. Don't change its fields, because later versions of Kvorum must be able to read it.
+The record is kept in the cluster's store, not on the node that began the change. So if that node is off,
+another node can finish the change. Don't alter the record's fields, because later versions of Kvorum must be
+able to read the record.
 
 Does no I/O.
 """

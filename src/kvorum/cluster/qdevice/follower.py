@@ -1,8 +1,8 @@
 """Applies the store's QDevice settings on this node after every change, and retries after errors.
 
 Each node imports the certificates and starts corosync-qdevice by itself, even if the node was off during the
-setup or joins later. A failed setup needs no undo step on the nodes, because each node removes whatever the
-store no longer contains.
+setup or joins later. To undo a failed setup, it is enough to remove its settings and certificates from the
+store. Each node then removes its own copies.
 
 If an admin has set up a QDevice with other tools, the store has no certificates for it, and this module
 leaves it alone. The admin can replace that QDevice with ``pvecm qdevice setup --force``. If that setup fails,

@@ -1,6 +1,9 @@
-"""Warns about vote and link setups that are less safe than they look, and says how to fix them.
+"""Warns about risky settings for a cluster's votes and links, and says how to fix them.
 
-Does no I/O.
+For example, a QDevice may run as a guest on one of the cluster's nodes. If that node fails, the cluster loses
+the votes of both the node and the QDevice.
+
+This module does no I/O.
 """
 
 from __future__ import annotations

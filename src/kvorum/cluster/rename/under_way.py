@@ -1,4 +1,4 @@
-"""Finds a rename that is running on any node, by searching the task lists that the nodes publish."""
+"""Finds out whether any node is being renamed, by searching the task lists that the nodes publish."""
 
 from __future__ import annotations
 

@@ -137,8 +137,8 @@ def kept_volumes(
     """Returns new ``unused`` settings for the volumes of drives that are removed or replaced.
 
     ``settings`` are the current settings, ``delete`` contains the keys to remove, and ``changes`` contains
-    the new values. ``taken`` lists further keys that are not free, such as ``unused0`` if the file has an
-    invalid line with that key.
+    the new values. ``taken`` lists keys that the result must not use, although they are not in ``settings``.
+    An example is ``unused0``, if the configuration file has an invalid line with that key.
     """
     unused: dict[str, str] = {}
     used = {*settings, *changes, *taken}

@@ -3,10 +3,10 @@
 In this handshake, the client names a channel, receives the server's public key, and sends its password
 encrypted with that key (see "Spice Protocol", link messages, at spice-space.org).
 
-The daemon checks the password in place of QEMU. To be able to decrypt the password, the daemon replaces the
-public key in QEMU's reply with its own key. If the password is correct, the daemon sends QEMU an empty
-password. QEMU requires no password, because only the daemon can connect to it. Everything after the handshake
-is relayed unchanged.
+pvedaemon sits between the client and QEMU, and checks the password itself. To be able to decrypt the
+password, pvedaemon replaces the public key in QEMU's reply with its own key. If the password is correct,
+pvedaemon sends QEMU an empty password. QEMU requires no password, because only pvedaemon can connect to it.
+Everything after the handshake is relayed unchanged.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Reassigns a disk to another guest of this node, and renames its volume for that guest.
 
 One write to the store changes both configurations, and then the volume is renamed. The planned rename is
-recorded on disk beforehand. So if the daemon dies between the write and the rename, the next daemon renames
-the volume.
+recorded on disk beforehand. So if pvedaemon dies between the write and the rename, it renames the volume
+after its restart.
 """
 
 from __future__ import annotations

@@ -5,8 +5,8 @@ The manager uses ``qemu.starter`` to start a guest's QEMU, and ``status.records`
 Only one operation at a time may hold a guest's mutex (``exclusive``). A second operation waits for up to ten
 seconds, and is then refused with an error that names the first.
 
-QEMU continues to run if the daemon dies. The module ``attach`` hands each running QEMU to the next daemon's
-manager.
+QEMU continues to run if pvedaemon dies. When pvedaemon restarts, the module ``attach`` hands each running
+QEMU to the new manager.
 
 A guest is running as long as its QEMU process exists. The manager can show and stop a running guest even if
 its configuration is missing or QEMU does not answer.

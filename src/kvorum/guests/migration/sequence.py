@@ -83,8 +83,8 @@ def begin(*, online: bool, local_disks: bool) -> State:
     """Returns the initial state, with the steps of one migration.
 
     A running guest with local disks needs additional steps. The source's QEMU holds back the last part of the
-    memory until it has sent the last disk changes. After the commit, the migration waits for that QEMU to
-    exit, and then removes the local disks.
+    memory until it has sent the last disk changes. After the guest's configuration has moved to the target,
+    the migration waits for that QEMU to exit, and then removes the local disks.
 
     If the guest has no local disks, the migration does not wait, and the source's QEMU is ended in the
     background (see ``departure``).

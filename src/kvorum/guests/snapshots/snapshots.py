@@ -7,8 +7,8 @@ as follows:
 - If a snapshot was being taken, the partial snapshot is removed.
 - A rollback or a deletion is completed, because it can't be undone.
 
-The clean-up runs at once if possible, and otherwise when the daemon restarts or the storage is available
-again.
+If possible, an interruption is handled at once. Otherwise, it is handled when pvedaemon restarts or when the
+storage is available again.
 """
 
 from __future__ import annotations

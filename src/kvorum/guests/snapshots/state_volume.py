@@ -1,4 +1,4 @@
-"""Creates the volume for a guest's memory, and starts a QEMU that resumes from it."""
+"""Creates the volume to which a guest's memory is saved, and starts a QEMU that resumes from that volume."""
 
 from __future__ import annotations
 

@@ -1,7 +1,8 @@
-"""Encodes and decodes the records that each node publishes about its guests, under the key ``guests``.
+"""Encodes and decodes the records that each node publishes about its guests.
 
-The value is a MessagePack list of ``GuestRecord``. ``read_records`` decodes the values of all nodes. Resource
-usage is read from /proc, so it needs no QMP commands.
+Each node publishes a MessagePack list of ``GuestRecord`` in the cluster's store, under the key ``guests``.
+``read_records`` decodes the lists of all nodes. A node reads its guests' resource usage from /proc, without
+QMP commands.
 """
 
 from __future__ import annotations

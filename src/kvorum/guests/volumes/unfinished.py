@@ -154,10 +154,10 @@ class Unfinished(Recoverer):
         commit: str = "",
         log: TaskLog | None = None,
     ) -> AsyncIterator[VolumeOperation]:
-        """Keep a record of an operation while the ``with`` block runs, and clean up when the block ends.
+        """Record an operation on a guest's volumes while the ``with`` block runs, and clean up afterwards.
 
-        The clean-up removes each recorded volume that appears in no configuration. ``log`` gets a line for
-        each removed volume, and a warning for each one that can't be removed now.
+        The clean-up removes each recorded volume that no guest's configuration refers to. ``log`` gets a line
+        for each removed volume, and a warning for each one that can't be removed now.
 
         ``volumes`` are the volumes that the operation creates or removes. ``reassigned`` contains the old and
         new id of each volume that is reassigned to the guest. For a migration, ``commit`` is the path of the

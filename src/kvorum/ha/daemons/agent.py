@@ -1,7 +1,8 @@
-"""Carries out the HA manager's decisions about this node's guests, in pvedaemon.
+"""Defines the HA agent, the part of pvedaemon that carries out the HA manager's decisions on this node.
 
-The agent starts a guest only with a *grant* from pve-ha-lrm, which confirms that the node has a lease and
-that the watchdog is armed. Each action is an ordinary task, so it has a log and can be stopped.
+The agent starts a guest only after pve-ha-lrm has given it a *grant*. The grant confirms that the watchdog is
+armed and that the node has a lease (a time-limited right to run HA guests). Each action of the agent is an
+ordinary task, so it has a log and can be stopped.
 """
 
 from __future__ import annotations

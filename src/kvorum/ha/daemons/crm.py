@@ -1,9 +1,9 @@
-"""pve-ha-crm: decides for the whole cluster what happens to its resources.
+"""pve-ha-crm: the HA manager, which decides what happens to the HA resources of the whole cluster.
 
 The daemon runs on every node, but only the instance on the online node with the lowest id makes decisions.
 While the cluster has HA resources, that instance runs a round of decisions once a second. Each round is
 written in one transaction, which fails if the store's HA state has changed since the round read it. So it
-does no harm if two managers decide at the same time.
+does no harm if two instances decide at the same time.
 """
 
 from __future__ import annotations

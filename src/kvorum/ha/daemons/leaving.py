@@ -1,4 +1,7 @@
-"""Finds out why an HA daemon is being stopped, and defines how long it may delay its exit."""
+"""Finds out why an HA daemon is being stopped: for its own restart, for a reboot or for a power-off.
+
+The reason determines how long pve-ha-lrm may delay its exit (``LEAVE_S``).
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,8 @@
-"""Saves the state that the LRM needs after a restart.
+"""Saves the state that pve-ha-lrm needs after a restart.
 
-The state consists of the lease, the ballots, a counter of node boots and a counter of daemon starts. A ballot
-is the distribution of votes in one version of corosync.conf.
+The state includes the end of the node's lease, which is the time until which the node may run HA guests. It
+also includes the number of node boots, the number of daemon starts, and the *ballots*. A ballot lists each
+node's votes in one version of corosync.conf.
 """
 
 from __future__ import annotations

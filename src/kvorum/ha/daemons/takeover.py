@@ -1,4 +1,4 @@
-"""Moves a guest's configuration to another node, as part of the manager's transaction."""
+"""Builds the store operations with which the HA manager moves a guest's configuration to another node."""
 
 from __future__ import annotations
 

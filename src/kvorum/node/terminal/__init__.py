@@ -1,4 +1,4 @@
-"""Provides a shell on this node to terminals in browsers and other clients."""
+"""Lets a browser or another client open a shell on this node."""
 
 from kvorum.node.terminal.session import shell
 

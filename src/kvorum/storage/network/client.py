@@ -1,4 +1,8 @@
-"""Sends calls to worker processes, and handles their ``Progress`` and ``Reserving`` messages."""
+"""Runs a method of an NFS or SMB storage in a worker process.
+
+While the method runs, the worker reports its progress and announces each volume that it is about to create.
+This module passes both kinds of message to the caller's callbacks.
+"""
 
 from __future__ import annotations
 

@@ -63,13 +63,14 @@ class Checkpointer:
         on_failed: Callable[[str], None],
         on_refused: Callable[[str], None],
     ) -> None:
-        """Open the database and start the thread.
+        """Open the database, and start the thread that commits the journal's records to it.
 
         The thread first commits any records that the store's previous run left in the journal. The thread
         reports through three callbacks:
 
-        - ``on_committed(sequence, serial)`` is called after each commit, and identifies the last record that
-          the database has on disk. For the commit of the previous run's records, ``serial`` is 0.
+        - ``on_committed(sequence, serial)`` is called after each commit. Both numbers belong to the last
+          committed record. ``sequence`` is its number in the journal. ``serial`` restarts at 1 in each run of
+          the store, and is reported as 0 for a record of the previous run.
         - ``on_failed(message)`` reports that the thread has stopped with an error.
         - ``on_refused(message)`` reports that the disk temporarily refuses writes.
         """

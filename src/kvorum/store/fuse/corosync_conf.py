@@ -122,8 +122,8 @@ class CorosyncConfValidator:
     def _current_configuration(self) -> Configuration | None:
         """Returns the current corosync.conf, or ``None`` if no usable copy exists.
 
-        There are two copies: one in the store, and a local one in /etc/corosync. The local copy matters
-        because an editor may rename the store's file while saving.
+        There are two copies: one in the store, and a local one in /etc/corosync. The store's copy can be
+        missing for a moment, because some text editors rename a file while they save it.
 
         - If the store has no corosync.conf, the local copy is used.
         - If Corosync is known to run a different version than the local copy, the store's copy is used.

@@ -1,6 +1,6 @@
-"""Holds one member's copy of the replicated state: the tree, its version and the applied requests.
+"""Holds one node's copy of the store: the file tree, its version, and a table of the requests applied so far.
 
-Members that apply the same changes in the same order have the same state. They verify this by comparing the
+Nodes that apply the same changes in the same order have the same state. They verify this by comparing the
 tree's checksum (``root``). This module does no I/O.
 """
 

@@ -1,4 +1,4 @@
-"""Parses network cards."""
+"""Parses the settings of a guest's network cards, such as ``net0``."""
 
 from __future__ import annotations
 
