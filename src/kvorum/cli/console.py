@@ -24,8 +24,8 @@ def attach_console(daemon: Path, path: str, offer: object, escape: str = "") -> 
     """Connect a guest's console to standard input and output, and return the exit status.
 
     ``offer`` is the API's answer with the console's port and ticket. ``escape`` is the character that ends a
-    terminal session, such as ``^O``, or ``none``. If the server closes the connection with an error,
-    ``CommandFailure`` is raised with the server's reason.
+    terminal session, by default ``^O``. The value ``none`` disables this character. If the server closes the
+    connection with an error, ``CommandFailure`` is raised with the server's reason.
     """
     if not isinstance(offer, dict):
         raise CommandFailure("pvedaemon returned no console")

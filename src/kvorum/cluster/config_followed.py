@@ -1,4 +1,4 @@
-"""Waits until the nodes run a new version of corosync.conf. ``config_sync`` applies the version."""
+"""Waits until Corosync has loaded a new version of corosync.conf on every online node."""
 
 from __future__ import annotations
 

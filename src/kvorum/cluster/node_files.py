@@ -42,8 +42,9 @@ async def ensure_node_files(
     Also renew this node's certificate if necessary. Returns whether anything changed.
 
     The call is idempotent, except that ``new_certificate`` forces a renewal. If two nodes call this at the
-    same time, only one CA is created, because the second transaction fails. Raises ``NoQuorum`` if the store
-    is read-only, and ``Conflict`` if every attempt collided with another change.
+    same time, only one CA is created, because the second transaction fails. A transaction that collides with
+    another change is retried. Raises ``Conflict`` if all attempts collide, and ``NoQuorum`` if the store is
+    read-only.
     """
     ips = list(addresses) if addresses is not None else local_addresses()
     name = fqdn if fqdn is not None else _fqdn(store.node)

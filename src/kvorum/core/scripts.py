@@ -1,4 +1,4 @@
-"""Runs an administrator's script, and passes on what it prints."""
+"""Runs an administrator's script, and passes the script's output to the caller."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Defines the errors of operations on guests.
+"""Defines the errors of operations on guests. The tree shows each error with its HTTP status.
 
 KvorumError
 └── GuestError            500, an operation on a guest failed

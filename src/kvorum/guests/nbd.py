@@ -193,11 +193,13 @@ class NbdClient:
             self._connections[0].request(_WRITE_ZEROES, position, min(max_length, offset + length - position))
 
     def forget(self, offset: int, length: int) -> None:
-        """Trim a range of a point-in-time export, to tell the server that the range will not be read again.
+        """Tell QEMU that a range of the export will not be read again, by sending a trim request.
 
-        From then on, QEMU no longer saves the old content when the guest overwrites this range. Does nothing
-        if the server does not support trim. Partial blocks at either end are not trimmed, because QEMU 7.2
-        crashes on a range that is not aligned to the blocks of its copy-before-write filter.
+        A point-in-time export shows a disk as it was at one moment, so QEMU saves the old data before the
+        guest overwrites it. After the trim, QEMU stops doing so for this range.
+
+        Does nothing if the export does not support trim. Partial blocks at either end are not trimmed,
+        because QEMU 7.2 crashes on a range that is not aligned to the blocks of its copy-before-write filter.
         """
         if not self._connections[0].can_trim:
             return

@@ -66,15 +66,16 @@ class Judge:
     def restarted(self, node: str, record_version: int, members: Collection[str]) -> bool:
         """Returns whether ``node`` has rebooted since it last had a lease, and so runs no HA guest.
 
-        Each echo includes the boot number of the echoed heartbeat. Suppose that ``node`` now sends the boot
-        number 8, while the latest echoes of a majority all say 7. Then no majority has echoed ``node`` since
-        its reboot, so it can't have a lease.
+        A node may run HA guests only while it has a lease. It gets the lease when a majority confirms
+        ("echoes") one of its heartbeats. Each echo includes the boot number of that heartbeat. Suppose that
+        ``node`` now sends the boot number 8, while the latest echoes of a majority all say 7. Then no
+        majority has echoed ``node`` since its reboot, so it can't have a lease.
 
         Another node counts towards this majority only if it meets both conditions:
 
-        - It has seen the fencing record with the version ``record_version``. Only then has it stopped
-          echoing new heartbeats of ``node``.
-        - It still has an echo for ``node``. Otherwise, it may have sent an echo and forgotten it.
+        - It has seen version ``record_version`` of the fencing record, which tells it to stop echoing new
+          heartbeats of ``node``.
+        - It still remembers its last echo to ``node``. Otherwise, it may have sent an echo and forgotten it.
         """
         beats = [self._latest[member][1] for member in members if member in self._latest and member != node]
         echoing = {
@@ -88,15 +89,17 @@ class Judge:
         return latest[1].incarnation.boot > max(echoing.values())
 
     def silent(self, node: str, members: Collection[str], now: float) -> bool:
-        """Returns whether ``node`` counts as lost, according to the reports of a majority.
+        """Returns whether ``node`` counts as lost.
 
-        Each report must say one of two things about the last ``timing.silence`` seconds:
+        The nodes in ``members`` report on the heartbeats of ``node``. The reports must come from a majority,
+        and each must say one of two things about the last ``timing.silence`` seconds:
 
         - No heartbeat has arrived from ``node``.
         - All heartbeats from ``node`` have said that it runs no HA guest.
 
-        Call this only for a node outside the quorate partition. Such a node can't start guests. So even in
-        the second case, it is safe to assign its guests to other nodes.
+        Call this only for a node outside the quorate partition. In the second case, that node is still alive,
+        but its HA guests are stopped, and it can't start them without quorum. So its guests can safely be
+        assigned to other nodes.
         """
         reports = self._reports(node, members, now)
         has_majority = self._ballots.majority(reports, device=True)
@@ -128,12 +131,13 @@ class Judge:
     ) -> float | None:
         """Returns how many seconds remain until a lost node has certainly been reset by its watchdog.
 
-        The countdown begins when a majority has seen the node's fencing record and has stopped echoing the
-        node's heartbeats. Before that, the result is ``None``. The record must have ``record_version``.
+        A node's watchdog fires unless a majority keeps confirming the node's heartbeats. A fencing record in
+        the store tells the other nodes to stop confirming them. So the countdown begins when a majority has
+        seen version ``record_version`` of that record. Before that, the result is ``None``.
 
         If that majority depends on the quorum device's vote, ``vote_since`` must be the time when this
-        partition got the vote. Until then, the lost node may have used the vote to renew its lease, so the
-        countdown can't begin earlier.
+        partition got the vote. Until then, the lost node may have used the vote to keep its watchdog from
+        firing, so the countdown can't begin earlier.
         """
         reports = [
             pair for pair in self._reports(node, members, now).items() if pair[1].record == record_version

@@ -100,11 +100,12 @@ class ManagedGuests(HighAvailability):
     async def starting_at_boot(self, vmids: Collection[int]) -> frozenset[int]:
         """Returns the guests in ``vmids`` that this node must not start at boot, because HA manages them.
 
-        These are the guests that appear both in ha/resources.cfg and in the manager's record. HA may be about
-        to start them on another node.
+        These are the guests that appear both in ha/resources.cfg and in the HA manager's status. HA may be
+        about to start them on another node.
 
-        The result is empty if no HA daemon runs in the cluster. After a boot, the daemons' reports take a
-        while to arrive, so this method waits up to ``TTL_S`` seconds for the first report.
+        The result is empty if no HA daemon runs in the cluster. This node learns that the daemons run from
+        the reports that they publish. After a boot, the reports take a while to arrive, so this method waits
+        up to ``TTL_S`` seconds for the first one.
         """
         try:
             statuses = read_status(self._store).resources

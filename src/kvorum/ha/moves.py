@@ -1,4 +1,4 @@
-"""Orders the move of a resource, and finds the other resources that block the move or must move too."""
+"""Asks the HA manager to move a resource, and finds the resources that block the move or must move too."""
 
 from __future__ import annotations
 

@@ -1,9 +1,9 @@
-"""Implements affinity rules, which say on which nodes resources may run and which of them share a node.
+"""Implements affinity rules, which tie HA resources (guests) to nodes, or keep them together or apart.
 
     constraints = compile_rules([*rules, *group_rules(groups, resources)], nodes)
 
 Rules that contradict each other are ignored, and ``Constraints.conflicts`` gives the reason for each. The
-remaining rules are compiled into the form that placement needs.
+remaining rules are compiled into ``Constraints``, which HA uses to choose a node for each resource.
 
 Keep-together rules that share a resource are merged into one. Resources that are kept together also share
 their other rules. For example, if A and B are kept together and A must avoid C, then B must avoid C too. In

@@ -1,4 +1,4 @@
-"""Reads the parameter model and the result type from the annotations of a method's function."""
+"""Reads the types of an API method's parameters and result from the method's type annotations."""
 
 from __future__ import annotations
 

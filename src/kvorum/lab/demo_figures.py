@@ -1,9 +1,9 @@
 """Computes the results of ``kvorum lab demo`` from the recorded observations. Does no I/O.
 
-As the guest migrates, its serial output appears on one node after another. Each node records the chunks that
-it reads, with a timestamp. Sorting all chunks by time restores the complete output, even if a line began on
-one node and ended on another. The timestamps are comparable, because all nodes share one kernel and therefore
-one monotonic clock.
+The demo migrates a guest through all nodes, so the guest's serial output appears on one node after another.
+Each node records the chunks that it reads, with a timestamp. Sorting all chunks by time restores the complete
+output, even if a line began on one node and ended on another. The timestamps are comparable, because all
+nodes share one kernel and therefore one monotonic clock.
 """
 
 from __future__ import annotations

@@ -257,11 +257,11 @@ def hosts(machines: tuple[Machine, ...]) -> str:
 
 
 def switch_setup() -> list[str]:
-    """Returns lines of ``ip -batch`` that create the switch's three bridges in the lab's network namespace.
+    """Returns lines of ``ip -batch`` that create three bridges, which act as the lab's network switch.
 
-    The bridges get fixed MAC addresses. By default, a bridge may change its MAC address when a port is
-    removed. The machines would then keep using the old address for a while, so their packets to the host
-    would be lost.
+    The bridges are in the lab's network namespace, and get fixed MAC addresses. By default, a bridge may
+    change its MAC address when a port is removed. The machines would then keep using the old address for a
+    while, so their packets to the host would be lost.
     """
     lines = ["link set lo up"]
     for network in NETWORKS:

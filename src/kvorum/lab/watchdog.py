@@ -1,9 +1,9 @@
-"""Simulates a machine's hardware watchdog.
+"""Simulates the hardware watchdog of a machine in the test lab.
 
-The simulation runs in the supervisor, so it can reset even a frozen machine. The machine uses a unix socket
-instead of /dev/watchdog (``kvorum.ha.daemons.watchdog``). Over this socket, the machine regularly sends the
-line ``feed SECONDS``, which restarts the timer. The line ``close`` disarms the watchdog. If the connection
-ends without ``close``, the watchdog stays armed.
+The watchdog runs outside the machine, in the lab's supervisor process. So it can reset even a frozen machine.
+The machine uses a unix socket instead of /dev/watchdog (``kvorum.ha.daemons.watchdog``). Over this socket,
+the machine regularly sends the line ``feed SECONDS``, which restarts the timer. The line ``close`` disarms
+the watchdog. If the connection ends without ``close``, the watchdog stays armed.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Builds the rows of ``/nodes`` and ``/cluster/resources`` from a ``Snapshot`` of the cluster. Does no I/O.
+"""Builds the rows that the API returns for ``/nodes`` and ``/cluster/resources``. Does no I/O.
 
-The snapshot holds the membership and the records that the nodes have published. The module ``resource_rows``
-caches the rows between requests.
+The input is a ``Snapshot``. It lists the cluster's members, and holds the status that each node has published
+for itself, its guests and its storages. The module ``resource_rows`` caches the rows between requests.
 
 Resources stay listed when their node stops reporting. If a node has published nothing recently, its guests
 and storages have the status ``unknown``. A node that is not currently a cluster member has the status

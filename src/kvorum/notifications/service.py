@@ -1,4 +1,4 @@
-"""Runs the daemon's background tasks for notifications: the delivery, and the checks of the cluster."""
+"""Runs the background tasks that watch the cluster for problems and deliver notifications."""
 
 from __future__ import annotations
 

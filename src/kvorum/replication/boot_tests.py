@@ -1,6 +1,7 @@
-"""Tests whether replicas boot: starts the newest restore point as a VM without a network, and removes the VM.
+"""Tests whether the replicas of guests can boot.
 
-The tests run on the job's target node, at the times that the job's option ``boot-test`` specifies. A node
+A test starts a VM without a network from the replica's newest restore point, and removes the VM afterwards.
+The replication job's option ``boot-test`` says when the tests run. They run on the job's target node. A node
 runs one test at a time, and only if it has enough free memory.
 """
 

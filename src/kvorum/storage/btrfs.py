@@ -1,8 +1,9 @@
-"""The ``btrfs`` kind: a directory on btrfs in which each raw disk is a subvolume.
+"""The storage type ``btrfs``: a directory on btrfs in which each raw disk is a subvolume.
 
 The volume ``100/vm-100-disk-0.raw`` is the file ``images/100/vm-100-disk-0/disk.raw``. Its snapshots are the
 read-only subvolumes ``images/100/vm-100-disk-0@NAME``. A clone of a raw disk shares blocks with the original
-but does not depend on it, so either can be removed first. Everything else works as in the ``dir`` kind.
+but does not depend on it, so either can be removed first. Everything else works as in the storage type
+``dir``.
 """
 
 from __future__ import annotations

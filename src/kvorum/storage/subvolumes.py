@@ -1,8 +1,8 @@
 """Manages btrfs subvolumes with ioctl calls, so that btrfs-progs need not be installed.
 
 The calls and their arguments are defined in linux/btrfs.h. The two argument structures,
-``btrfs_ioctl_vol_args`` and ``btrfs_ioctl_vol_args_v2``, are 4096 bytes each. All functions block and raise
-``OSError``.
+``btrfs_ioctl_vol_args`` and ``btrfs_ioctl_vol_args_v2``, are 4096 bytes each. All functions are blocking, and
+raise ``OSError`` if they fail.
 """
 
 from __future__ import annotations

@@ -3,8 +3,9 @@
 Each node publishes its newest entries to the other nodes, which keep them in memory. The entries have the
 format of ``/etc/pve/.clusterlog`` and ``GET /cluster/log``.
 
-When a daemon stops, it saves its entries to a file of the same format (``save``), and reads them back at its
-next start. The file is needed because an upgrade also restarts pve-cluster, which loses all published values.
+The store daemon (pve-cluster) loses the published entries when it restarts, for example during an upgrade. So
+the daemon that writes the log also saves this node's entries to a file when it stops (``save``). It reads the
+file at its next start.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Runs the store as the daemon pve-cluster (``python -m kvorum.store.daemon``), or inside ``kvorum serve``.
 
-Without corosync.conf, the node forms a group of one and is always quorate. With corosync.conf, the node joins
-Corosync's group. The daemon reports READY to systemd when the socket answers and /etc/pve is mounted (unless
-``--no-fuse`` is given).
+Without corosync.conf, the store works alone and always has quorum. With corosync.conf, it connects to the
+stores of the other nodes through Corosync. The daemon reports READY to systemd when the socket answers and
+/etc/pve is mounted (unless ``--no-fuse`` is given).
 """
 
 from __future__ import annotations

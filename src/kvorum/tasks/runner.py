@@ -1,4 +1,4 @@
-"""Runs tasks as asyncio tasks of pvedaemon, each with a UPID, a log file and a recorded result."""
+"""Runs long operations (tasks) in pvedaemon. Each task gets an id (UPID), a log file and a saved result."""
 
 from __future__ import annotations
 

@@ -4,7 +4,8 @@ priv/shadow.cfg has a line ``user:hash:`` for each password. Passwords are hashe
 because people choose them and they may be guessable.
 
 priv/token.cfg has a line ``id hash`` for each API token. A token's secret has 122 random bits, so SHA-256 is
-enough. Imported files contain the secret itself (a UUID) instead of a hash. Such lines work too.
+enough. A line may also contain the secret itself (a UUID) instead of its hash, so that imported tokens keep
+working.
 
 An edit rewrites only the lines that it affects, and preserves lines that the parser does not understand.
 """

@@ -58,8 +58,8 @@ def leave_refusals(
     """Returns the reasons why a node can't leave its cluster. An empty list means that it may leave.
 
     ``online`` names the online nodes, including this one. ``removed`` means that the cluster has already
-    removed the node. Such a node may always leave, even if it has guests, because its copies of the guests'
-    configurations are outdated.
+    removed the node. Such a node may always leave. It may still list guests, but they don't count, because
+    its copy of the cluster's configuration is outdated.
     """
     node = leaver.node
     if configuration is None or (configuration.node(node) is None and not removed):

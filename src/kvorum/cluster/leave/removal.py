@@ -184,7 +184,8 @@ def _drop_tokens(store: Store, node: str, expect: list[Expect]) -> list[Operatio
     A token also lets its holder withdraw the node's join. If the old tokens were kept, their holder could
     withdraw the join of a later node with the same name.
 
-    The tokens are kept only if the node never finished its join, so that the node can try again.
+    There is one exception. If the node never finished its join, the result is empty, so that the node can try
+    again with its token.
     """
     file = store.read(join_token.FILE)
     if file is None or not own_fingerprint(store, node):

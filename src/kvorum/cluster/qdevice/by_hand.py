@@ -1,8 +1,8 @@
-"""Sets up QNetd's host without SSH.
+"""Lets an admin set up QNetd, the QDevice's server, by hand instead of over SSH.
 
 This node prints commands. An admin runs them on QNetd's host, and passes their output to ``pvecm qdevice
-setup --answer``. The output contains the cluster's signed certificate. In the meantime, this node keeps the
-certificate request in a file.
+setup --answer``. The output contains the cluster's signed certificate. This node keeps the certificate
+request in a file until the admin passes that output.
 """
 
 from __future__ import annotations

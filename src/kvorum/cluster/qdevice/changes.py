@@ -1,7 +1,8 @@
 """Sets up and removes the QDevice, step by step, and undoes a setup that failed.
 
 A setup is complete if corosync.conf has the quorum device and the store has the certificates for QNetd. Each
-node applies the store's state by itself (``follower.py``), so undoing a setup only changes the store.
+node watches the store and configures itself to match (``follower.py``). So to undo a setup, this module only
+has to change the store.
 """
 
 from __future__ import annotations

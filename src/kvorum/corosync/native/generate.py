@@ -1,4 +1,4 @@
-"""Generates ``_abi.py`` from the declarations, so that commands don't have to parse C when they start.
+"""Generates ``_abi.py`` from the C code in ``declarations.py``, so that commands need not parse C at startup.
 
 Run it as ``python -m kvorum.corosync.native.generate``. It needs no compiler, because it uses cffi's ABI
 mode.

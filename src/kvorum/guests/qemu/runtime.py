@@ -3,7 +3,7 @@
 For example, VM 100 has these files:
 
     100.pid       the pid of QEMU, for other programs
-    100.json      what the daemon needs to attach to the guest after a restart (``RunRecord``)
+    100.json      what pvedaemon needs to attach to the guest after a restart (``RunRecord``)
     100.qmp       the QMP socket for pvedaemon
     100.mon       the QMP socket for ``qm monitor`` and emergencies
     100.serial0   the socket of a serial port
@@ -11,7 +11,7 @@ For example, VM 100 has these files:
     100.log       QEMU's output
     100.tpm.log   the output of the guest's swtpm
 
-The daemon creates the sockets before QEMU starts, and passes them to QEMU. So the sockets belong to root, and
+pvedaemon creates the sockets before QEMU starts, and passes them to QEMU. So the sockets belong to root, and
 QEMU needs no permission to create them. A client that connects early simply waits until QEMU is ready.
 """
 

@@ -1,4 +1,7 @@
-"""Finds the nodes that can start a guest from a replica, and builds the transaction for such a takeover."""
+"""Finds the nodes that have a replica of a guest.
+
+Also builds the transaction that assigns the guest to one of these nodes when its own node is lost.
+"""
 
 from __future__ import annotations
 

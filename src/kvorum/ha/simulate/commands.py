@@ -1,4 +1,4 @@
-"""Checks the commands of a scenario before it runs."""
+"""Checks the commands in a scenario for the HA simulator, before the simulation starts."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Simulates one node of a scenario, with its daemons, watchdog and guests."""
+"""Models one node in the HA simulator, with its daemons, watchdog and guests."""
 
 from __future__ import annotations
 

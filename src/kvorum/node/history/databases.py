@@ -1,7 +1,9 @@
-"""Manages the round-robin database files. All calls block, so use them only in the recorder's thread.
+"""Manages the round-robin databases that hold the usage history of this node, its guests and its storages.
 
 Samples are written to files in /run. These files are copied to /var/lib, so that the history survives a
 reboot. A database with outdated columns is recreated with the current columns, and keeps its values.
+
+All calls are blocking, so make them only in the thread of the ``Recorder``.
 """
 
 from __future__ import annotations

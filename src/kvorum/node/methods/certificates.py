@@ -1,4 +1,4 @@
-"""The API methods for the certificates of a node and its web page."""
+"""The API methods that list a node's TLS certificates, and install or remove a custom certificate."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The ``nfs`` kind: a directory that an NFS server exports."""
+"""The storage type ``nfs``: a directory that an NFS server exports."""
 
 from __future__ import annotations
 

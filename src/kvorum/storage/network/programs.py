@@ -1,4 +1,4 @@
-"""Runs programs that may hang on a file server, and kills them at their deadline."""
+"""Runs programs that may hang if a file server does not answer, and kills them at their deadline."""
 
 from __future__ import annotations
 

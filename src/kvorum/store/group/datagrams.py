@@ -1,12 +1,12 @@
-"""Sends encrypted UDP datagrams between the stores of a cluster, bypassing Corosync.
+"""Sends encrypted UDP datagrams between the store daemons of a cluster's nodes, bypassing Corosync.
 
 The store prefers datagrams because each Corosync message costs processor time on every node. A datagram may
 be reordered, repeated or lost. The modules ``protocol.datagram_sequencer`` and ``protocol.acks`` handle these
 cases.
 
-Each node listens at the address of its first link, and encrypts its datagrams with a key of its own. It
-announces the address and the key through Corosync, whose messages are encrypted. The node generates a new key
-at each membership change, and receivers accept only the current key. So a former member's datagrams are
+Each node listens at the address of its first Corosync link, and encrypts its datagrams with a key of its own.
+It announces the address and the key through Corosync, whose messages are encrypted. The node generates a new
+key at each membership change, and receivers accept only the current key. So a former member's datagrams are
 rejected. A datagram does not name its receiver, so it is encrypted only once for all receivers.
 
 A datagram consists of the sender's node id (4 bytes), a counter (8 bytes), and the message encrypted with

@@ -1,9 +1,9 @@
 """Keeps a checksum of each file and directory, and one of the whole tree.
 
-The tree's checksum (``root``) is the sum of all the other checksums, so the cost of an update does not grow
-with the tree. The checksums detect bugs and lost writes. They do not protect against forgery, since anyone
-who can send to the group can write anyway. Each checksum is a truncated SHA-256, because processors
-accelerate SHA-256.
+The tree's checksum (``root``) is the sum of all the other checksums. So when a file changes, updating
+``root`` takes the same time however large the tree is. The checksums detect bugs and lost writes. They do not
+protect against forgery, since anyone who can send Corosync messages to the stores can change files anyway.
+Each checksum is a truncated SHA-256, because processors accelerate SHA-256.
 
 Members exchange the tree's checksum in their ``State`` messages. A new checksum algorithm would need an
 additional field in ``State``, because the existing fields must never change (``wire.HANDSHAKE_VERSION``).

@@ -1,8 +1,9 @@
 """Implements ``Sequencer`` with datagrams, which are faster than Corosync's messages.
 
-Datagrams take half the time of Corosync's multicast messages, which cost processor time on every node. But a
-datagram can arrive late, out of order, twice or never. ``SequenceBuffer`` restores the order. A lost message
-is repeated by multicast. After a loss, the sender keeps using multicast for a while (``MulticastFallback``).
+Each multicast message through Corosync costs processor time on every node, and takes twice as long as a
+datagram. However, a datagram can arrive late, out of order, twice or never. ``SequenceBuffer`` restores the
+order. If a datagram is lost, the message is sent again by multicast. Its sender then keeps using multicast
+for a while (``MulticastFallback``).
 """
 
 from __future__ import annotations

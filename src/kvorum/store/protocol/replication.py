@@ -52,9 +52,9 @@ class Replication:
         self._unsynced = deque([(0, state.outbox.serial)])
         """The messages that this member has applied, but does not have on disk yet.
 
-        Each item is a pair: the message's sequence number, and the serial number of the last record that must
-        be on disk for it. The first item has the sequence number 0, and stands for the empty history entry
-        with which each view begins.
+        Each item is a pair: the message's sequence number, and the serial number of a journal record. The
+        message counts as on disk when the journal is synced up to that record. The first item has the
+        sequence number 0, and stands for the empty history entry with which each view begins.
         """
         self._acked = dict.fromkeys(members, -1)
         """Maps each member to the highest sequence number that it has acknowledged to this node, or to -1.

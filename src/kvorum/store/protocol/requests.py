@@ -1,15 +1,16 @@
 """Tracks this node's requests until they are answered. Each request is answered exactly once.
 
-A request is first queued, then sent to the sequencer, and then applied. It is answered when all members have
-it on disk. Requests keep their order. Two numbers identify a request on its way:
+A request is first queued. Then it is sent to the sequencer, the member that puts all messages in order. Then
+it is applied. It is answered when all members have it on disk. Requests keep their order. Two numbers
+identify a request on its way:
 
-- The ``request_number`` is assigned here. It counts the requests of one origin, that is, of one daemon
-  process.
+- The ``request_number`` is assigned here. It counts the requests of one daemon process.
 - The sequence number (``seqno``) is assigned by the sequencer to the message that carries the request. It
   counts the messages of all members in one view.
 
-For each origin, the history records which request numbers it contains (``Origin``). So after a view change,
-an interrupted request is sent again only if the new history lacks it.
+A view is a numbered set of members. A change of the view can interrupt a request. The store's history records
+which requests of each daemon process have been applied (``Origin``). So an interrupted request is sent again
+only if it is missing from the new view's history.
 """
 
 from __future__ import annotations

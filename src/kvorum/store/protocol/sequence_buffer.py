@@ -1,12 +1,12 @@
-"""Restores the order of a view's messages, since datagrams can be late, reordered, duplicated or lost.
+"""Restores the order of the store's messages, since datagrams can be late, reordered, duplicated or lost.
 
-The sequencer takes each member's messages in the order in which they were sent, and gives each message the
-next sequence number. Every member applies the messages in the order of these numbers. So a member can lag
-behind the others, but its history never differs from theirs.
+One member of the cluster acts as the *sequencer*. It takes each member's messages in the order in which they
+were sent, and gives each message the next sequence number. Every member applies the messages in the order of
+these numbers. So a member can lag behind the others, but its history never differs from theirs.
 
 The sequencer keeps messages so that it can resend them. A member may have at most ``MAX_IN_FLIGHT`` messages
-that are not yet on every member's disk. So it is enough to keep the last ``MAX_IN_FLIGHT`` messages of each
-member, and memory use is bounded. This module does no I/O.
+that are not yet on every member's disk. The sequencer therefore needs to keep only that many messages per
+member. This module does no I/O.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
-"""Numbers and sends the messages of one view, so that every member applies them in the same order.
+"""Numbers and sends the store's messages, so that every member applies them in the same order.
 
-``Sequencer`` is the interface that ``replication`` uses. ``CorosyncSequencer`` is its plain implementation.
-The module ``datagram_sequencer`` has a faster one. The members of a view may use different implementations.
+The module ``replication`` uses the interface ``Sequencer``, which has two implementations.
+``CorosyncSequencer`` sends every message through Corosync. ``DatagramSequencer`` prefers datagrams, which are
+faster. Members can work together even if they use different implementations.
 """
 
 from __future__ import annotations

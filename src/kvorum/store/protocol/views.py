@@ -1,14 +1,17 @@
 """Decides whether a partition may write, and which member is the leader of a view change.
 
-Quorum alone is not enough to write. For example, in a cluster of two nodes and a QDevice, node A can continue
-alone and then die. If node B now starts alone, it gets the QDevice's vote but knows nothing of A's writes.
+A view is a numbered set of members. In a view change, the members of a partition agree on a new view.
 
-So a partition needs a majority of all votes, and must also meet one of three conditions. In these conditions,
-V is the newest view that any of the partition's members knows.
+A partition that has quorum may still have missed writes. For example, in a cluster of two nodes and a
+QDevice, node A can continue alone and then die. If node B now starts alone, it gets the QDevice's vote but
+knows nothing of A's writes.
+
+So to write, a partition needs a majority of all votes, and must also meet one of three conditions. In these
+conditions, V is the newest view that any of the partition's members knows.
 
 1. The partition has had quorum without interruption since V.
 2. The partition's members have a majority of all votes even without the QDevice.
-3. V exists, and all members of V are in the partition.
+3. The partition knows at least one view, and all members of V are in the partition.
 
 Each condition ensures that the partition has missed no writes, so two histories can't diverge. In case 1, no
 other partition has had a majority since V. In cases 2 and 3, suppose that another partition had written in a
