@@ -2,11 +2,14 @@
 
 When the store has a newer corosync.conf, each node's pvedaemon copies it to /etc/corosync and tells the other
 nodes. When all nodes have the file, Corosync reloads it on all nodes at once. The version is then "on trial":
-it is rolled back if the cluster loses quorum with it (``config_rollback``).
+if the cluster loses quorum during the trial, the version is rolled back.
 
-If an admin activates a version by hand on all nodes, that version is written to the store
-(``config_manual_edits``). A node that was off fetches the current version from its peers
-(``config_catch_up``). The module ``config_local`` reads this node's file and records the trial.
+Other modules do parts of this work:
+
+- ``config_local`` reads this node's corosync.conf and records the trial.
+- ``config_rollback`` handles the rollback.
+- ``config_manual_edits`` writes a version to the store if an admin has activated it by hand on all nodes.
+- ``config_catch_up`` fetches the current version from the other nodes after this node was off.
 """
 
 from __future__ import annotations

@@ -1,11 +1,11 @@
-"""Creates and joins a cluster, step by step, and finishes or undoes a change that was interrupted.
+"""Creates or joins a cluster, step by step. Finishes or undoes an interrupted creation or join.
 
 When a node creates a cluster, the store keeps its database and switches from local mode to cluster mode. When
 a node joins, its database is moved to a backup and replaced by a copy of the cluster's database.
 
-The steps run in pvedaemon. When they restart the store's daemon (pve-cluster), pvedaemon keeps running and
-reconnects to the store. The module ``saga`` carries out the steps, and the module ``peer`` calls the node
-that admits this one.
+The steps run in pvedaemon. The store runs in a separate daemon, pve-cluster. So when a step restarts
+pve-cluster, pvedaemon keeps running and reconnects to the store. The module ``saga`` carries out the steps,
+and the module ``peer`` calls the cluster member that admits the joining node.
 """
 
 from __future__ import annotations

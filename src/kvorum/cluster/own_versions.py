@@ -1,7 +1,9 @@
 """Writes corosync.conf to the store when Kvorum changes the file automatically, as in a rollback.
 
-The module also reports why a version of the file was refused. After ``MAX_IN_A_ROW`` automatic changes,
-Kvorum makes no more until an admin has changed the file (see ``config_adoption.AutoVersionRecord``).
+If this node refuses or rolls back a version of the file, the module writes the reason to the cluster's log.
+
+After ``MAX_IN_A_ROW`` automatic changes in a row, Kvorum makes no more until an admin has changed the file
+(see ``config_adoption.AutoVersionRecord``).
 """
 
 from __future__ import annotations

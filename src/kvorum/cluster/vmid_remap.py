@@ -1,4 +1,4 @@
-"""Gives a joining node's guests new ids if the cluster already uses their ids (``pvecm add --renumber``).
+"""Renumbers those guests of a joining node whose ids the cluster already uses (``pvecm add --renumber``).
 
 Renumbering is the first step of such a join, and is undone if the join fails. It changes a guest's
 configuration, including its snapshots, and renames the guest's volumes.
@@ -9,7 +9,8 @@ has an unused volume ``vm-100-disk-1``:
 - On a local storage, the volume is renamed, so that it does not seem to belong to the cluster's guest 100.
 - On a shared storage, the volume keeps its name, because it may really belong to the cluster's guest 100.
 
-The join's journal records all old and new names, so both the renumbering and its undo can be repeated.
+The join's journal records all old and new names. So if the renumbering or its undo is interrupted, it can be
+run again.
 """
 
 from __future__ import annotations
@@ -90,8 +91,8 @@ def free_ids(clashing: Collection[str], taken: Collection[str]) -> dict[str, str
 async def draft(storages: Storages, configs: Mapping[str, str], taken: Collection[str]) -> Renumbering:
     """Returns new ids and volume names for the node's guests whose ids are in ``taken``. Changes nothing.
 
-    ``configs`` maps the guests' ids to their configurations. An id is not chosen if a storage already has a
-    volume for it.
+    ``configs`` maps the guests' ids to their configurations. The new ids avoid every id that appears in the
+    name of an existing volume.
 
     Raises ``Conflict`` with all reasons why the guests can't be renumbered. For example, a guest is a
     template, or has a disk on a storage that does not answer or can't rename volumes.

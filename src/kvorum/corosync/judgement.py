@@ -175,9 +175,9 @@ def _two_majorities(old: Configuration, new: Configuration) -> tuple[str, str] |
     The groups have no voter in common. The first has a majority under the old votes, and the second has a
     majority under the new votes. Each group is returned as text, such as ``n1 and n2``.
 
-    A QDevice counts as a voter only if it has the same votes in ``old`` and ``new``. A QDevice that is added,
-    removed or given different votes can be ignored, because the store counts its vote only after a settling
-    time (see ``store.protocol.views``).
+    A QDevice counts as a voter, unless the change adds it, removes it or alters its votes. After such a
+    change, the store waits for some time before it counts the QDevice's votes (see ``store.protocol.views``).
+    So this function can ignore them.
     """
     old_device_votes = old.device.votes if old.device else 0
     device_votes = old_device_votes if new.device and old_device_votes == new.device.votes else 0

@@ -1,4 +1,4 @@
-"""Runs the guest services in the daemon, and cleans up what an earlier daemon left unfinished."""
+"""Runs the daemon's services that manage guests, and cleans up what an earlier daemon left unfinished."""
 
 from __future__ import annotations
 

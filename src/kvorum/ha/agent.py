@@ -200,10 +200,10 @@ def needs_lease(agent: Agent, status: ManagerStatus, running: Collection[str]) -
 def may_disarm(running: Collection[str], *, final: bool) -> bool:
     """Returns whether a node that no longer needs a lease may disarm its watchdog.
 
-    A node without running guests may disarm at once. A node with running guests must wait until the store has
-    confirmed the manager's record (``final``).
+    A node without running guests may disarm at once. A node with running guests must wait until ``final`` is
+    true, which means that the store has confirmed the HA manager's status.
 
-    The node learns from this record that it needs no lease, but an unconfirmed record can still be rolled
+    The manager's status tells the node that it needs no lease, but an unconfirmed status can still be rolled
     back. The manager would then rely on the watchdog again, and could start the running guests a second time
     on other nodes.
     """
@@ -239,7 +239,7 @@ def _should_stop_waiting(agent: Agent, status: ManagerStatus) -> bool:
 
     The LRM stops waiting in two cases:
 
-    - Only the daemon restarts, and the node stays up.
+    - The LRM restarts, but the node stays up.
     - An administrator has put the node into maintenance, the node now reboots, and no other node can take the
       remaining guests.
 
@@ -256,11 +256,11 @@ def _should_stop_waiting(agent: Agent, status: ManagerStatus) -> bool:
 
 
 def _has_no_target(status: Status) -> bool:
-    """Returns whether a resource is stuck on a node in maintenance, because no other node can take it.
+    """Returns whether a guest is stuck on a node in maintenance, because no other node can take it.
 
-    A resource is stuck if its ``maintenance_node`` is set, its state is still ``started``, and no move has
-    failed. If there were a target, the manager would have begun the move in the same round in which it set
-    ``maintenance_node``.
+    When the HA manager sets a guest's ``maintenance_node``, it also begins to move the guest if it finds a
+    target. So the guest is stuck if it is still ``started`` on its ``maintenance_node``, and no move has
+    failed.
     """
     unmoved = status.state is State.STARTED and status.maintenance_node == status.node
     return unmoved and not status.failed_moves

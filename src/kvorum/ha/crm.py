@@ -94,8 +94,8 @@ def observe_node(
     - ``vote_since`` is the time when this partition became the only holder of the quorum device's vote. It is
       ``None`` if the partition doesn't depend on that vote.
     - ``mode`` and ``results`` come from the last report of the node's LRM.
-    - ``powered_off`` is the version of the fencing record for which a fence agent has switched the node off,
-      or 0 if no agent has done so.
+    - ``powered_off`` is 0 unless a fence agent has switched the node off. In that case, it is the version of
+      the fencing record that the agent acted on.
     """
     record = stored.records.get(name)
     off = record is not None and (

@@ -7,13 +7,13 @@
 A node may run HA guests only while it holds a lease. The lease is renewed whenever a majority of the nodes
 confirms ("echoes") one of the node's heartbeats. Without a lease, the node is reset by its watchdog.
 
-Fencing uses this rule to stop a node that has become unreachable. The nodes that still have quorum are called
+Fencing stops an unreachable node by letting its lease expire. The nodes that still have quorum are called
 the *members*. They take these steps:
 
-1. The manager writes a *fencing record* for the lost node into the store.
+1. The HA manager writes a *fencing record* for the lost node into the store.
 2. Each member sees the record and stops echoing new heartbeats of the lost node. The members are a majority,
    so the lost node can't renew its lease without them.
-3. Each member reports how long ago it sent its last new echo to the lost node.
+3. Each member reports how long ago it last echoed a new heartbeat of the lost node.
 4. When all of these echoes are older than ``timing.fenced`` (12 seconds by default), the lease has expired
    and the watchdog has fired. The manager then moves the guests to other nodes. This is the *takeover*.
 

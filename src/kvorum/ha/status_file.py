@@ -1,6 +1,6 @@
-"""Reads and writes ha/manager_status, which holds the manager's record as JSON.
+"""Reads and writes ha/manager_status, the JSON file in which the HA manager keeps its state.
 
-Scripts rely on its format.
+Scripts rely on the file's format.
 """
 
 from __future__ import annotations

@@ -113,7 +113,8 @@ class Decoder:
         - If the method has a ``delete`` parameter, the empty value is validated too. If it is invalid, the
           error message tells the caller to use ``delete``.
         - If the parameter can't be empty, such as a number, it counts as omitted.
-        - If the parameter defaults to ``None`` and ``clears`` is false, it also counts as omitted.
+        - If the parameter defaults to ``None``, it also counts as omitted, except in a PUT method
+          (``clears``).
 
         Raises ``ParameterError`` with a message for each parameter that is unknown, missing, wrong, or given
         twice with different values.

@@ -1,9 +1,11 @@
-"""Parses faults of the lab's networks and generates the packet filter rules for them. Does no I/O.
+"""Parses requests for network partitions and packet loss in the lab, and builds nftables rules for them.
 
 The lab's switch consists of three Linux bridges. Each fault is a rule in the ``forward`` hook of nftables'
-bridge family (nft(8)), so a fault also affects ARP, broadcasts and guests. Only traffic from one bridge port
-to another passes that hook. So during any fault, the host can still reach Kvorum's web page, and
-``kvorum lab exec`` still works.
+bridge family (nft(8)), so a fault also affects ARP, broadcasts and guests. The host's own traffic does not
+pass that hook. During any fault, the host can still reach Kvorum's web page, and ``kvorum lab exec`` still
+works.
+
+This module does no I/O.
 """
 
 from __future__ import annotations

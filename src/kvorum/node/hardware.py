@@ -1,7 +1,8 @@
 """Lists this node's USB and PCI devices from sysfs.
 
-Reading sysfs only touches the kernel's memory. A device that is removed during the scan is left out. The
-kernel describes these files in Documentation/ABI/testing/sysfs-bus-usb and sysfs-bus-pci.
+The scan needs no disk access, because sysfs is in the kernel's memory. A device that is removed during the
+scan is left out. The sysfs files are described in the kernel's Documentation/ABI/testing/sysfs-bus-usb and
+sysfs-bus-pci.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Chooses the targets of a notification. Users' regular expressions are evaluated in a child process.
 
 Some expressions, such as ``(a+)+!``, take hours for a short text, and can't be interrupted within a process.
-So the child process is killed after a deadline. Every rule with a regular expression is then decided in
-favour of sending, so that no notification is lost.
+So the child process is killed after a deadline. The targets are then chosen without evaluating any
+expression. Where an expression would have decided whether a target gets the notification, the target gets it.
 """
 
 from __future__ import annotations

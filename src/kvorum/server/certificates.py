@@ -39,11 +39,11 @@ class Certificates:
 
         1. The administrator's custom certificate, ``pveproxy-ssl.pem``.
         2. The certificate that this node had before it joined the cluster, ``former-ssl.pem``. It exists
-           until the administrator switches to the new certificate.
-        3. The node's own certificate.
+           until the administrator switches to certificate 3.
+        3. The node's certificate that the cluster's CA has signed.
 
-        While the node joins or leaves a cluster, the store may have none of these. The previous context is
-        then reused.
+        While the node joins or leaves a cluster, the store may have none of these. The method then returns
+        the same context as last time.
         """
         for name in PAGE:
             path = f"nodes/{self._store.node}/{name}"

@@ -1,4 +1,4 @@
-"""The errors of storages and volumes.
+"""The errors of storages and volumes, each with its HTTP status code.
 
 KvorumError
 └── StorageError            500, a storage or a volume could not do what was requested

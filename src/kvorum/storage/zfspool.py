@@ -1,4 +1,4 @@
-"""The ``zfspool`` kind: each disk is a dataset in a ZFS pool.
+"""Implements ``zfspool`` storages, which keep each disk as a dataset in a ZFS pool.
 
 With the ZFS kernel module, a disk is a zvol: a block device such as ``/dev/zvol/POOL/vm-100-disk-0``. ZFS in
 user space (zfs-fuse) has no zvols, so the disk is the file ``disk.raw`` in the file system

@@ -1,7 +1,8 @@
-"""Runs a replica in an event loop: passes events to it and carries out its effects.
+"""Runs this node's replica of the store in an event loop, and does the replica's I/O.
 
-The replica itself is a state machine without I/O (``protocol.replica``). This driver writes the replica's
-records to disk (``disk``), and sends its messages to the other members (``group``).
+The replica is a pure state machine (``protocol.replica``). It takes an event and returns *effects*, such as a
+record to write or a message to send. This driver writes the records to disk (``disk``), and sends the
+messages to the other nodes (``group``).
 """
 
 from __future__ import annotations

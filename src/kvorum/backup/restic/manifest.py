@@ -1,6 +1,7 @@
-"""Describes the files in a backup's restic snapshot, and decides which pieces must be read again.
+"""Defines the manifest, which describes the files in a backup's restic snapshot. Does no I/O.
 
-This module does no I/O.
+Each disk is split into *pieces* of 4 MiB, which restic sees as files. This module also decides which pieces a
+new backup must read from the disk.
 
 **The manifest and the file paths are a stored format.** Any change to them needs a new ``VERSION``.
 """

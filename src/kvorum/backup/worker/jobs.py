@@ -1,4 +1,4 @@
-"""Defines the worker's jobs and reports."""
+"""Defines the jobs that the backup worker process receives, and the reports that it sends back."""
 
 from __future__ import annotations
 

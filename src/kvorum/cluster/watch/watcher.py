@@ -2,12 +2,12 @@
 
 The watcher polls Corosync's link statistics every 10 s, because Corosync has no event for them.
 
-Every minute, the watcher asks each peer for its time over TLS. The error of such an answer is at most half
-its round trip. The peers could publish their time in the store instead, but the delay of a published value is
-unknown.
+Every minute, the watcher asks each peer for its time over TLS. The measured clock difference is accurate to
+within half the request's round-trip time. The peers could publish their time in the store instead, but the
+delay of a published value is unknown.
 
-The request for the time carries no login ticket, because a peer whose clock is minutes off would refuse the
-ticket. The watcher would then miss the worst clocks.
+The request for the time carries no login ticket. A peer whose clock is minutes off would refuse a ticket, so
+the watcher could not measure the clocks that are furthest off.
 """
 
 from __future__ import annotations

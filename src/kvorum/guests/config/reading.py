@@ -1,11 +1,11 @@
 """Determines which settings of a configuration are in effect.
 
 An invalid setting is reported as a ``Fault``, and is normally ignored. The other settings stay in effect, so
-a file is never refused as a whole. An invalid value is refused only when a user tries to set it
-(``options.check``).
+a file is never refused as a whole. (In contrast, ``options.check`` refuses an invalid value when a user tries
+to set it.)
 
-Two kinds of invalid settings are not ignored. An invalid ``lock``, ``protection`` or ``template`` counts as
-set, because these settings protect the guest. A drive with invalid options keeps its volume, as long as the
+Two kinds of invalid settings are not ignored. ``lock``, ``protection`` and ``template`` protect the guest, so
+they take effect even if their value is invalid. A drive with invalid options keeps its volume, as long as the
 volume's name is valid.
 
 This module also decides whether a guest may start although one of its settings is invalid. The guest must not

@@ -8,7 +8,9 @@ A move has these steps:
 4. One write to the store puts the new volume into the configuration. This write commits the move.
 5. If the guest is running, QEMU switches to the new volume.
 
-If the daemon is killed, the next daemon continues with the volume that the configuration names.
+If the daemon is killed during a move, the configuration decides which volume the guest keeps: the old volume
+before step 4, and the new volume after it. If QEMU can no longer switch to the new volume, the configuration
+is changed back to the old one (see ``reconcile``).
 """
 
 from __future__ import annotations

@@ -45,11 +45,11 @@ class Copies(ABC):
 
     @abstractmethod
     async def is_current(self, vmid: int, copy: Copy) -> bool:
-        """Returns whether a replica is still usable, so that a migration can send only the changes.
+        """Returns whether the target's ``copy`` of the disks is usable, so that only changes need to be sent.
 
-        The replica is usable if the dirty bitmap covers every change to the disks since ``renew`` updated the
-        replica. It is unusable if another operation has changed the disks without QEMU recording the change.
-        The caller must hold ``GuestManager.exclusive`` for the guest.
+        The copy is usable if the dirty bitmap covers every change to the disks since the copy was last
+        updated (``renew``). The copy is unusable if another operation has changed the disks without QEMU
+        recording the change. The caller must hold ``GuestManager.exclusive`` for the guest.
         """
 
     @abstractmethod

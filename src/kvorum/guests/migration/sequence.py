@@ -6,9 +6,9 @@ succeeds only if the configuration is unchanged since the source locked it (comp
 
 1. The target resumes the guest only after the store has acknowledged the commit.
 2. The source resumes the guest only if the commit has certainly not happened and never will.
-3. If the result of the commit is unknown, the source first finds it out, however long that takes. To do so,
-   it sends a second transaction that requires the same version of the configuration. Only one of the two
-   transactions can succeed.
+3. If the source doesn't know whether the commit succeeded, it does nothing else until it knows, however long
+   that takes. To find out, it sends a second transaction that requires the same version of the configuration.
+   Only one of the two transactions can succeed.
 4. After the commit, nothing is undone, because the guest belongs to the target.
 """
 

@@ -56,11 +56,13 @@ async def begin(
     bitmap_name: str,
     tpm: Path | None,
 ) -> None:
-    """Begin a point in time: have QEMU preserve the current content of the disks in ``keys``.
+    """Have QEMU preserve the current content of the disks in ``keys``, while the guest keeps writing to them.
 
-    The new scratch files are appended to ``files``. If ``bitmap_name`` is not empty, each disk also gets a
-    dirty bitmap with that name, which records all writes from this instant on. ``tpm`` is the path of the
-    TPM's state file.
+    Before the guest overwrites a block, QEMU copies the block to a scratch file. This function creates one
+    scratch file per disk and appends it to ``files``.
+
+    If ``bitmap_name`` is not empty, each disk also gets a dirty bitmap with that name, which records all
+    writes from this instant on. ``tpm`` is the path of the TPM's state file.
 
     If this raises ``GuestError``, the caller must call ``end``.
     """
@@ -123,7 +125,7 @@ async def export(guest: RunningGuest, server: int, keys: Sequence[str], bitmaps:
 
 
 def mixes_blocks(guest: RunningGuest) -> bool:
-    """Returns whether the guest's QEMU may wrongly return new data when a point in time is read.
+    """Returns whether the guest's QEMU may mix newer data into the disk content that ``begin`` preserved.
 
     QEMU 7.2 has this bug. It occurs when one read spans several blocks, and the guest has overwritten the
     first block but not a later one. Every version before 9 is assumed to have it. Kvorum's Debian package

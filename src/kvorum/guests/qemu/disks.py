@@ -1,6 +1,6 @@
 """Builds QEMU's arguments for a guest's disks: block nodes, controllers and devices. Does no I/O.
 
-Every device has a fixed name and address, even if it is plugged while the guest runs.
+A device gets the same name and address whether it is hot-plugged or present when the guest starts.
 """
 
 from __future__ import annotations

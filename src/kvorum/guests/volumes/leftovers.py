@@ -1,9 +1,9 @@
 """Lists and removes leftovers: what interrupted operations and former guests have left on this node.
 
-An interrupted operation leaves a record on disk, so the node cleans up after it automatically. The node tries
-when the daemon starts, when it gains quorum, and every minute (``core.recovery``). The list of leftovers
-shows which clean-ups are still waiting, and why. It also shows leftovers that have no record: volumes that no
-guest uses, and locks that no task holds.
+An interrupted operation leaves a record on disk, so the node cleans up after it automatically. The clean-up
+is attempted when the daemon starts, when the node gains quorum, and every minute (``core.recovery``). The
+list of leftovers shows which clean-ups are still waiting, and why. It also shows leftovers that have no
+record: volumes that no guest uses, and locks that no task holds.
 """
 
 from __future__ import annotations

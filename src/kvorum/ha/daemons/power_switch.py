@@ -70,9 +70,9 @@ class PowerSwitch:
     async def _confirm_record(self, node: str, version: int) -> bool:
         """Returns whether the store confirms that the node's fencing record exists with this version.
 
-        This method sends an empty transaction that fails if the record has changed. It then reads the record
-        again, because the cluster's membership may have changed before the store answered. Raises
-        ``KvorumError``.
+        This method sends an empty transaction that fails if the record has changed. While the method waits
+        for the answer, the cluster's membership may change, and the record may change with it. So the method
+        reads the record again afterwards. Raises ``KvorumError``.
         """
         path = records.path(node)
         expected = Expect.as_read(path, self._store.read(path))

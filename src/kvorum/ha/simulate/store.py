@@ -1,8 +1,8 @@
 """Simulates the configuration store: the order of its transactions, its memberships, and each node's copy.
 
-A *view* is a membership as its nodes see it. A transaction is committed at once if the sender's view has
-quorum and has lost no member. Otherwise, the transaction stays pending until a node that has received it
-joins a view with quorum. This may happen much later.
+A *view* is a set of nodes that have agreed that they are in contact with each other. A transaction is
+committed at once if the sender's view has quorum and has lost no member. Otherwise, the transaction stays
+pending until a node that has received it joins a view with quorum. This may happen much later.
 
 A node may already show a pending transaction in its copy. So a node without quorum may show data that is
 never committed.

@@ -1,6 +1,6 @@
 """Builds the samples for the history databases from node, guest and storage records.
 
-Some of the node's values are read from /proc. Everything else is pure.
+The module's only I/O is to read some of the node's values from /proc.
 """
 
 from __future__ import annotations

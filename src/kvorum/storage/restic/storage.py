@@ -1,4 +1,4 @@
-"""The ``restic`` kind: a repository for backups, in a directory or on an SFTP, REST or S3 server."""
+"""Implements ``restic`` storages: backup repositories in a directory or on an SFTP, REST or S3 server."""
 
 from __future__ import annotations
 

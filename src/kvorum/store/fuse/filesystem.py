@@ -1,8 +1,8 @@
 """Answers the kernel's requests for /etc/pve, which shows the store as a file system.
 
 ``OpenFiles`` buffers what a program writes until it closes the file. Then ``Transactions`` passes the new
-content to the store as one change. All other changes take effect at once. Nothing changes without quorum.
-``KernelCache`` tracks what the kernel may have cached.
+content to the store in one transaction. Other operations, such as a rename, take effect at once. Without
+quorum, all changes are refused. ``KernelCache`` tracks what the kernel may have cached.
 
 Everything belongs to root:www-data. Only root can access ``priv`` and ``nodes/*/priv``.
 """

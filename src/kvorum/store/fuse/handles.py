@@ -4,14 +4,14 @@ A handle has uncommitted changes if it has created, written or truncated the fil
 Two FUSE requests commit these changes when the file is closed:
 
 - ``flush`` runs at every close(2), even for a duplicated descriptor. It commits only if data was written.
-  Opening with O_TRUNC is not enough, because a shell opens the file that way and closes a duplicate
-  descriptor before it writes. A commit at that point would leave the file empty on all nodes for a moment.
+  The reason is that a shell opens a file with O_TRUNC and closes a duplicate descriptor before it writes. A
+  commit at that close would leave the file empty on all nodes for a moment.
 - ``release`` runs after the last close and commits any remaining changes. It does not retry a commit that
   failed in ``flush``, because the program has received that error, and others may have written the file
   since.
 
-If a write is refused while the handle has uncommitted changes, these changes are never committed. They would
-replace the file with an empty or incomplete version.
+If a write is refused while the handle has uncommitted changes, these changes are never committed. Committing
+them would replace the file with an empty or incomplete version.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Passes the file system's changes to the replica, and turns each refusal into an errno."""
+"""Passes the file system's changes to the store, and turns each refusal into an errno."""
 
 from __future__ import annotations
 

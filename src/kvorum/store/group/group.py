@@ -1,4 +1,7 @@
-"""Defines the interface to the group of replicas, and a single-node group that needs no Corosync."""
+"""Defines ``Group``, the interface through which the store's nodes exchange messages.
+
+The module also has an implementation for a single node, which needs no Corosync.
+"""
 
 from __future__ import annotations
 

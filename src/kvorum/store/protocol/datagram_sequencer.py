@@ -81,7 +81,7 @@ class DatagramSequencer(Sequencer):
     # Lost datagrams
 
     def recover(self, requests: Requests) -> None:
-        """Recover from a lost datagram, because one of this node's requests is overdue.
+        """Recover from a lost datagram. Called when one of this node's requests is overdue.
 
         Three kinds of message may have been lost:
 

@@ -1,7 +1,8 @@
-"""Tracks one view change: which members have sent their states, who the leader is, and who is ready.
+"""Tracks one attempt at a view change, in which the store's members agree on a new membership.
 
-This module only does the bookkeeping, and no I/O. The module ``view_change`` makes the decisions, and filters
-out the messages of other attempts by their ``Tag``.
+This module records which members have sent their states, who the leader is, and who is ready. It does no I/O.
+The module ``view_change`` makes the decisions, and filters out messages whose ``Tag`` belongs to another
+attempt.
 """
 
 from __future__ import annotations
