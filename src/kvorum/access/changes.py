@@ -87,12 +87,13 @@ async def change(
     path: str = "",
     extra_operations: Callable[[], Sequence[Operation]] = tuple,
 ) -> T:
-    """Apply ``edit`` to the access control files, and write the changed ones in one transaction.
+    """Apply ``edit`` to the access control files, and save all changes in one transaction.
 
     Returns the result of ``edit``. If someone else changes the files in the meantime, ``edit`` is called
-    again with their new content. ``extra_operations`` is a function that returns further store operations for
-    the same transaction. If ``digest`` is given, the change is made only if the file at ``path`` still has
-    this SHA-1 digest.
+    again with their new content.
+
+    ``extra_operations`` is a function that returns further operations for the same transaction. If ``digest``
+    is given, the change is made only if the file at ``path`` still has this SHA-1 digest.
 
     Raises ``Conflict`` if others keep changing the files. Errors from ``edit`` and ``Store.transact`` are
     passed on.

@@ -1,13 +1,14 @@
 """Slows down password guessing by delaying logins after failed attempts.
 
 Failures are counted for each pair of client address and user. Each failure doubles the pair's delay, up to 10
-seconds. All IPv6 addresses of a /64 network count as one address. A second counter adds up each user's
-failures from all addresses. This counter slows down an attacker with many addresses, but never locks the user
-out.
+seconds. All IPv6 addresses of a /64 network count as one address.
+
+Failures are also counted for each user, across all addresses. This count slows down an attacker who has many
+addresses, but never locks the user out.
 
 The attempts of one pair are handled one after another. At most 8 attempts can wait for each pair, and at most
-256 in total. Further attempts are refused at once. The number of counters is limited too, and the least
-recently used counter is dropped first.
+256 in total. Further attempts are refused at once. If there are too many failure counters, the least recently
+used one is dropped.
 """
 
 from __future__ import annotations

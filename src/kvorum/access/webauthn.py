@@ -4,9 +4,10 @@ The browser binds each key to a domain, which WebAuthn calls the relying party i
 datacenter.cfg sets this domain (``id=…``). To answer a challenge, a key signs the challenge together with the
 address of the web page. So an answer that was given to another site is useless here.
 
-Pending challenges are not stored. Instead, each challenge is signed and the client sends it back, so any node
-can verify it. The challenge for registering a key is signed with the same secret as CSRF tokens. The
-challenge for a login is part of the signed challenge ticket.
+Kvorum does not store pending challenges. Instead, the node signs each challenge that it issues, and the
+client returns the challenge with the answer. So any node can verify the answer. When a key is registered, the
+node signs with the secret for CSRF tokens. In a login, the challenge is inside the signed ticket for the
+login's second step.
 """
 
 from __future__ import annotations

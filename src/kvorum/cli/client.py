@@ -1,7 +1,8 @@
 """Calls pvedaemon over its unix socket with HTTP/1.1, using only the standard library's socket and json.
 
-A command runs for milliseconds, so each call uses its own connection with ``Connection: close`` (RFC 9112).
-The socket identifies the caller (SO_PEERCRED), so root needs no login ticket here.
+Connections are not reused, because a command only runs for milliseconds. Each request has the header
+``Connection: close`` (RFC 9112). The socket tells pvedaemon who is calling (SO_PEERCRED), so root needs no
+login ticket.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Provides the entry point of every command. ``/usr/sbin/qm`` and the others call ``main`` with their name.
+"""Provides ``main``, the entry point of all commands. Each program, such as ``qm``, passes its own name.
 
-Most commands are one request to pvedaemon. The file ``commands.json`` says which API method each one calls
-(see ``table``).
+Most commands send a single request to pvedaemon. The file ``commands.json`` maps these commands to API
+methods (see the module ``table``).
 
 The exit status is 0 for success, 255 for errors, and 130 after Ctrl-C. ``pvesh`` exits with 1 if the path
 does not have the requested method.

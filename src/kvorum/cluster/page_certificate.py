@@ -1,7 +1,7 @@
 """Keeps the web interface's certificate when a node joins, so that browsers still trust it.
 
-A certificate that an admin has installed (``pveproxy-ssl``) keeps its file name. A node without such a
-certificate saves its own old certificate as ``former-ssl``, and the web interface uses that file until
+If an admin has installed a certificate (``pveproxy-ssl``), the web interface continues to use it. Otherwise
+the node saves its old certificate as ``former-ssl``, and the web interface uses that file until
 ``delete_former`` removes it. Connections between nodes always use ``pve-ssl``, which the cluster's CA has
 signed.
 """

@@ -86,11 +86,12 @@ class Withdrawals:
         self._write([*(other for other in self.read() if other.host != withdrawal.host), withdrawal])
 
     def forget(self, cluster: str, hosts: Collection[str] = (), fingerprints: Collection[str] = ()) -> None:
-        """Drop the pending withdrawals of failed joins to ``cluster``, because this node has now joined it.
+        """Drop the pending withdrawals from ``cluster``, because this node has now joined it.
 
-        If the admitting node never answered, a withdrawal has no cluster name. Such a withdrawal is dropped
-        if it is addressed to a node of ``cluster``. ``hosts`` and ``fingerprints`` (in upper case) identify
-        those nodes.
+        A withdrawal asks a member of the cluster to remove this node after a failed join. If that member
+        never answered, the withdrawal lacks the cluster's name. It is then recognized by the member's address
+        or fingerprint. So ``hosts`` and ``fingerprints`` must list the cluster's members. Pass the
+        fingerprints in upper case.
         """
 
         def obsolete(withdrawal: Withdrawal) -> bool:

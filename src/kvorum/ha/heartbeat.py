@@ -79,11 +79,12 @@ class Echoes:
     ) -> None:
         """Begin tracking the heartbeats of the nodes in ``others``.
 
-        ``records`` maps nodes to the versions of their fencing records. The caller must read the records from
-        the store before it sends the first heartbeat.
+        ``records`` maps each node that is being fenced to the version of its fencing record. This node does
+        not confirm the heartbeats of such a node. The caller must read the records from the store before it
+        sends its first heartbeat.
 
-        ``default_wait`` is the default time from a node's last echoed heartbeat to its reset
-        (``Timing.fenced``). It applies to nodes whose heartbeats don't announce this time.
+        If a node's heartbeats are no longer confirmed, its watchdog resets it within a certain time
+        (``Timing.fenced``). Heartbeats normally announce this time. If they don't, ``default_wait`` is used.
         """
         self._default_wait = default_wait
         self._reset_deadlines = dict.fromkeys(others, now + default_wait)
@@ -135,11 +136,11 @@ class Echoes:
 
     @property
     def unconfirmed_deletions(self) -> dict[str, int]:
-        """The fencing records that were deleted from the store, but still keep this node from echoing.
+        """The fencing records whose deletion from the store is not final yet, as {node: record version}.
 
-        The result maps each node to its record's version. The store could still roll the deletions back. To
-        rule that out, the caller sends an empty transaction, waits for the acknowledgement, and then passes
-        these records to ``confirm_deletions``.
+        The store could still roll these deletions back, so this node does not yet confirm the heartbeats of
+        those nodes. To make the deletions final, send an empty transaction and wait for its acknowledgement.
+        Then pass the records to ``confirm_deletions``.
         """
         return {node: version for node, version in self._records.items() if node not in self._stored_records}
 

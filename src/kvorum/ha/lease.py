@@ -1,4 +1,4 @@
-"""Implements the lease that a node needs to run resources. The watchdog resets the node if the lease ends.
+"""Implements the lease that a node needs to run HA guests. The watchdog resets the node if the lease ends.
 
     lease = Lease("n1", incarnation, ballots, timing)
     number = lease.send(clock())      # once a second, before the heartbeat is sent
@@ -11,10 +11,10 @@
         if not lease.holds(clock()):  # the process was paused in between
             reset_the_node()
 
-The lease is renewed when nodes with a majority of the votes have confirmed ("echoed") a heartbeat. The lease
-then lasts ``timing.lease`` seconds, counted from when the heartbeat was *sent*. The other nodes can be sure
-that the lease ends at most ``timing.lease`` seconds after their last echo, because an echo is always later
-than its heartbeat.
+The node sends heartbeats, and the other nodes confirm ("echo") them. The lease is renewed when a heartbeat's
+echoes represent a majority of the votes. The lease then lasts ``timing.lease`` seconds, counted from when the
+heartbeat was *sent*. An echo is always later than its heartbeat. So the other nodes know that the lease ends
+at most ``timing.lease`` seconds after they sent their last echo.
 
 A quorum device has a vote, but sends no echoes. If a node needs that vote, it sends an empty transaction to
 the store after the heartbeat. The acknowledgement proves that the node still had quorum, and counts as the

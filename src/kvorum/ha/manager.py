@@ -1,14 +1,14 @@
 """Makes HA's decisions for the whole cluster, one round at a time.
 
     decisions = decide(status, facts)
-    await store.transact(...)        # writes all decisions, unless the record has changed meanwhile
+    await store.transact(...)        # writes all decisions, unless the stored status has changed
     status = decisions.status
 
-A round reads the manager's record, the configuration and the nodes' reports, and returns a new record. If the
-new record equals the old one, it is not written.
+``status`` is everything that the HA manager remembers between rounds. A round computes a new status from the
+old status, the configuration and the nodes' reports. The new status is written only if it differs.
 
-Two managers that decide at the same time do no harm. The slower one's transaction fails because the record
-has changed, and that manager then decides again.
+It does no harm if two managers decide at the same time. The faster manager changes the stored status, so the
+slower manager's transaction fails. The slower manager then decides again.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Defines the terms of high availability: resources, their states, the nodes, and the manager's record.
 
-A *resource* is a guest under HA, with an id such as ``vm:100``. The *CRM* (cluster resource manager) decides
-for the whole cluster. The *LRM* (local resource manager) of each node starts, stops and moves the guests
-there. Everything here is immutable.
+A *resource* is a guest under HA, with an id such as ``vm:100``. The *manager*, also called CRM (cluster
+resource manager), decides for the whole cluster. Each node has an *LRM* (local resource manager), which
+starts, stops and moves that node's guests. All objects in this module are immutable.
 """
 
 from __future__ import annotations

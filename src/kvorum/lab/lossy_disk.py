@@ -1,10 +1,10 @@
-"""Models a file system in memory that loses all unsynced data at a power cut. Does no I/O.
+"""Models an in-memory file system in which a power cut destroys all unsynced data. Does no I/O.
 
 ``kvorum lab up --lossy`` uses it. The model follows ext4 with its defaults (data=ordered, delayed allocation;
 ext4(5)):
 
-- A file's content and length are durable as of the last ``sync`` of that file. Later writes and truncations
-  are lost, even if the file's name survives. The file then has its older content, or none.
+- A file keeps the content and length that it had at its last ``sync``. Later writes and truncations are lost,
+  even if the file's name survives. A file that was never synced loses all its content.
 - All metadata changes go through one journal, in order. These changes create, rename, link and remove files
   and directories, or set modes and owners. A ``sync`` of any file or directory makes all earlier metadata
   changes durable.

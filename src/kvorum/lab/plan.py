@@ -1,8 +1,8 @@
 """Defines a lab: its machines, their addresses, and their directories on the host. Does no I/O.
 
-Three networks connect the machines. Links 0 and 1 are for Corosync (198.18.10.0/24 and 198.18.11.0/24, from
-the range that RFC 2544 reserves for tests). The guests' network (198.18.12.0/24) is connected to each node's
-vmbr0. The lab itself has the address .254 in each network.
+Three networks connect the machines. Two are for Corosync: 198.18.10.0/24 is link 0, and 198.18.11.0/24 is
+link 1. The third, 198.18.12.0/24, is for the guests and is connected to each node's vmbr0. In each network,
+the host reaches the machines from the address .254. RFC 2544 reserves all these addresses for tests.
 """
 
 from __future__ import annotations

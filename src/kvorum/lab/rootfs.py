@@ -1,8 +1,8 @@
-"""Builds and caches Debian root file systems ("roots"), for the lab's machines and for building the package.
+"""Builds and caches Debian root file systems ("roots"), for lab machines and for building Kvorum's .deb.
 
 A root is built in two layers. The base layer has Debian's packages, including the dependencies of Kvorum's
 .deb, and takes half a minute to build. The second layer is a copy of the base with the .deb installed, and
-takes seconds. A root's cache key is a hash over its package list and Kvorum's .deb.
+takes seconds. The cache identifies a root by a hash of the package list and the .deb.
 
 A root is built under a temporary name, and renamed when it is complete. Only one process builds at a time,
 and the others wait.

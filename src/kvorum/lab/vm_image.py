@@ -2,10 +2,10 @@
 
 The machine has two read-only disks. The first is a lab node's root file system. The second has what lab nodes
 lack: Debian's kernel modules and the packages in ``PACKAGES``. The initramfs combines both disks with a
-writable layer in memory (overlayfs), so the machine starts with the same files each time. If the second disk
-has the folder ``OVERRIDES_DIR``, the files in that folder replace the node's files.
+writable layer in memory (overlayfs), so the machine starts with the same files each time. Files in the second
+disk's folder ``OVERRIDES_DIR`` replace the files of the first disk.
 
-The packages are unpacked, not installed. This needs neither a mount nor initramfs-tools.
+The packages are only unpacked, not installed. The build needs neither a mount nor initramfs-tools.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Sends notifications: by the node's sendmail, SMTP, Gotify and webhooks. Each attempt has a deadline."""
+"""Sends notifications through sendmail, SMTP, Gotify or webhooks. Each attempt has a deadline."""
 
 from __future__ import annotations
 

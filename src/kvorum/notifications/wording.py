@@ -1,7 +1,8 @@
 """Turns events into notifications by filling in templates. Does no I/O.
 
-Users can add templates with the names ``TYPE-subject.txt.hbs``, ``TYPE-body.txt.hbs`` and
-``TYPE-body.html.hbs``. If one of them fails, the built-in template is used.
+Users can add their own templates: ``TYPE-subject.txt.hbs``, ``TYPE-body.txt.hbs`` and ``TYPE-body.html.hbs``.
+``TYPE`` is the event's type, such as ``vzdump``. If a user's template has an error, the built-in template is
+used instead. There are no built-in templates for HTML.
 """
 
 from __future__ import annotations

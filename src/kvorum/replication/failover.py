@@ -1,9 +1,9 @@
 """Finds the nodes that can run a guest from a replica, and defines the record of a failover.
 
-Each node publishes the newest restore point of each of its replicas. The store keeps this data in memory.
-When a node is lost, one store transaction moves the guest to a node with a replica, and adds a ``Failover``
-record. The guest's new node then switches the guest to the replica's disks (``failover_disks``) before
-starting it.
+Each node tells the cluster the newest restore point of each replica that it holds. This information is kept
+only in memory. When a guest's node is lost, one transaction moves the guest to a node that has its replica,
+and adds a ``Failover`` record. The new node switches the guest to the replica's disks (``failover_disks``),
+and then starts the guest.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Takes over a guest from a lost node, using its newest restore point on this node.
+"""Takes over a guest from a lost node, using the newest restore point of the guest's replica on this node.
 
 The replica's volumes become the guest's disks and keep their names. One store transaction moves the guest's
 configuration to this node and points its disks at these volumes. This transaction is the commit point of the

@@ -67,9 +67,12 @@ class TooManyRedirections(KvorumError):
 class Api:
     """Handles the API requests of one daemon.
 
-    ``daemon`` forwards protected methods to pvedaemon, and is ``None`` in pvedaemon itself. ``trusted``
-    returns the identity of a client that needs no credentials, such as a local command. ``events`` serves the
-    event streams. ``follow`` returns a reader for the log of a task on this node.
+    Four arguments of the constructor are optional:
+
+    - ``daemon`` is the object that forwards protected methods to pvedaemon. pvedaemon itself passes ``None``.
+    - ``trusted`` returns the identity of a client that needs no credentials, such as a local command.
+    - ``events`` serves the event streams.
+    - ``follow`` returns a reader for the log of a task on this node.
     """
 
     def __init__(

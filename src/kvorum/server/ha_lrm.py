@@ -16,10 +16,10 @@ from kvorum.store import Store
 
 @asynccontextmanager
 async def running(store: Store, paths: Paths) -> AsyncIterator[None]:
-    """Run the LRM while the context is open. The LRM renews this node's lease and feeds its watchdog.
+    """Run the local resource manager (LRM), which renews this node's lease and feeds its watchdog.
 
-    If the LRM fails, the daemon exits and leaves the watchdog armed. systemd restarts the daemon, and the new
-    process takes over as if the old one had been killed.
+    The LRM runs until the context ends. If the LRM fails, this process exits and leaves the watchdog armed.
+    systemd then starts a new process, which takes over as if the old one had been killed.
 
     The environment variable ``WATCHDOG_DEVICE`` overrides the watchdog device.
     """

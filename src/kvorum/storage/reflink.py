@@ -18,7 +18,9 @@ _UNSUPPORTED_ERRNOS = frozenset(
 )
 """The ``errno`` values with which the kernel refuses a reflink.
 
-The caller then falls back to an ordinary copy, which reports any real problem. The possible causes are:
+After such an error, the caller makes an ordinary copy, which reports any real problem.
+
+The kernel refuses a reflink in these cases:
 
 - The file system has no reflinks, or the two files are on different file systems.
 - One of the files is a special file, or is immutable.

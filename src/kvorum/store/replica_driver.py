@@ -145,10 +145,11 @@ class ReplicaDriver:
         return lambda: self._listeners.remove(listener)
 
     def set_sync_barrier(self, barrier: Callable[[Callable[[], None]], None] | None) -> None:
-        """Set a callback that delays acknowledgements until the changes are visible in this node's /etc/pve.
+        """Make this node acknowledge a change only after the change is visible in its /etc/pve.
 
-        After each disk sync, the driver calls ``barrier(done)``. The barrier must call ``done()`` once the
-        changes are visible, or after a short timeout. The module ``fuse.kernel_cache`` provides the barrier.
+        After each disk sync, this driver calls ``barrier(done)``. ``barrier`` must call ``done()`` once the
+        synced changes are visible, or after a short timeout. The module ``fuse.kernel_cache`` provides such a
+        function.
         """
         self._sync_barrier = barrier
 
@@ -174,11 +175,11 @@ class ReplicaDriver:
             self._loop.call_soon(self.feed, Moved(reason))
 
     async def run(self) -> None:
-        """Keep the replica in the group until the task is cancelled.
+        """Keep this node in the store's process group until the task is cancelled.
 
-        On cancellation, the node leaves the group, writes the queued records and closes the database.
-        Listeners are not told that the node has left. So clients keep the last status until the store has
-        restarted, and their writes wait for the restart instead of failing.
+        On cancellation, the node leaves the group, writes the queued records and closes the database. The
+        store's clients are not told that the node has left. So they keep the last status that they received,
+        and their writes wait for the store to restart instead of failing.
         """
         ticking = self._loop.create_task(self._tick())
         try:

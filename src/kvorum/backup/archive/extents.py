@@ -1,7 +1,7 @@
 """Encodes and decodes the extents of VMA archives.
 
-An extent begins with a *head* of 512 bytes, which lists its clusters. The non-zero blocks of these clusters
-follow the head.
+The VMA format divides a disk into *clusters*, each with 16 blocks of 4 KiB. An *extent* stores several
+clusters. It begins with a 512-byte *head* that lists these clusters. Their non-zero blocks follow.
 """
 
 from __future__ import annotations

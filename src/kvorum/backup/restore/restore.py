@@ -1,8 +1,10 @@
 """Restores a guest: fills new volumes from the archive, then writes the configuration in one step.
 
 Until that last step, a guest that is being overwritten stays unchanged, and a new guest has only an empty,
-locked configuration. The new volumes are recorded in ``Unfinished``, so that they are removed if the restore
-is interrupted.
+locked configuration. If the restore is interrupted, the class ``Unfinished`` removes the new volumes.
+
+A live restore uses the opposite order: it writes the configuration first, and fills the volumes while the
+guest runs.
 """
 
 from __future__ import annotations
@@ -95,11 +97,11 @@ class Restores:
         log: TaskLog,
         ha: HighAvailability | None = None,
     ) -> None:
-        """Restore the guest, and start it if requested. If HA manages the guest, ``ha`` starts it.
+        """Restore the guest, and start it if requested. A guest under HA is started by a request to ``ha``.
 
-        If an error occurs before the new configuration is written, everything stays as it was. Three steps
-        come later: restoring the firewall rules, adding the guest to its pool, and starting the guest. If one
-        of these fails, the guest stays restored. Raises ``KvorumError``.
+        If an error occurs before the new configuration is written, everything stays as it was. The last three
+        steps restore the firewall rules, add the guest to its pool, and start the guest. If one of these
+        steps fails, the guest stays restored. Raises ``KvorumError``.
         """
         options, vmid = prepared.options, prepared.options.vmid
         for warning in prepared.plan.warnings:

@@ -1,6 +1,6 @@
-"""Carries out the worker jobs ``Inspect`` and ``Extract`` for VMA archives.
+"""Reads a VMA archive's header (the job ``Inspect``), and restores its disks (the job ``Extract``).
 
-The functions block, and raise ``BackupError``.
+All functions do blocking I/O, and raise ``BackupError`` if they fail.
 """
 
 from __future__ import annotations

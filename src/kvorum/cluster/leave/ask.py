@@ -1,8 +1,8 @@
 """Asks the other nodes whether they have removed this node. A node that is cut off has no other way to know.
 
-The request uses TLS, and checks each node's certificate and name against the cluster's CA. This node
-identifies itself by the fingerprint of its own certificate. The answer only says whether the node with that
-fingerprint was removed.
+This node connects with TLS, and verifies the other node's name and certificate with the cluster's CA. It then
+sends the fingerprint of its own certificate. The answer only says whether the node with that fingerprint was
+removed.
 """
 
 from __future__ import annotations

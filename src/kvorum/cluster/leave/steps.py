@@ -1,9 +1,8 @@
-"""Makes this node leave its cluster, step by step, and continues a leave that was interrupted.
+"""Takes this node out of its cluster, step by step, and resumes the steps after an interruption.
 
-The first step is a transaction that removes the node from corosync.conf. The node sends this transaction
-itself, while it is still a member. If the store's answer is lost, the node asks the other nodes whether the
-transaction took effect. Once it has taken effect, the leave can't be undone, and all later steps are retried
-until they succeed.
+First, while the node is still a member, it sends a transaction that removes it from corosync.conf. If the
+node gets no answer, it asks the other nodes whether the transaction took effect. Once the transaction has
+taken effect, there is no way back: the node retries each remaining step until the step succeeds.
 """
 
 from __future__ import annotations

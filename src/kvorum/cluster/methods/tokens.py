@@ -1,7 +1,7 @@
-"""API methods that create and revoke join tokens, and the three calls that a node makes with a token.
+"""API methods that create and revoke join tokens, and that let a new node join with a token.
 
-These three calls (information, admit, withdraw) need no login. No other call accepts a join token. Attempts
-with a wrong token are throttled like failed logins.
+Only three methods accept a token instead of a login. They return information about the cluster, admit the new
+node, and remove it again after a failed join. Attempts with a wrong token are throttled like failed logins.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 That machine runs the daemon QNetd, and each node runs corosync-qdevice, which asks QNetd for the vote.
 
-The store holds the desired state. It consists of the quorum device in corosync.conf, and the certificates for
-QNetd in ``priv/qdevice``. ``changes.py`` changes this state. Each node applies it by itself
-(``follower.py``), even if the node was offline during the setup or joins later.
+The desired setup is stored in /etc/pve: corosync.conf defines the quorum device, and ``priv/qdevice`` holds
+the certificates for QNetd. The module ``changes`` edits these files. On each node, the module ``follower``
+applies them. So a node also gets the setup if it was offline at the time, or if it joins later.
 """

@@ -1,8 +1,10 @@
 """Explains a cluster's quorum: needed votes, missing voters, tolerated failures, and remedies.
 
-The web interface and ``pvecm status`` show the explanation. It also points out when the store and Corosync
-disagree. The store can be read-only although Corosync has quorum (``kvorum.store.protocol.views``). The store
-can also be writable for a moment after Corosync has lost quorum.
+The web interface and ``pvecm status`` show the explanation.
+
+Normally, /etc/pve is writable exactly when Corosync has quorum. The explanation points out two exceptions:
+/etc/pve can be read-only despite quorum (see ``kvorum.store.protocol.views``), and it can stay writable for a
+moment after quorum is lost.
 
 Does no I/O.
 """

@@ -1,7 +1,7 @@
-"""Replaces a node's name in the cluster's files, and leaves the rest unchanged. Does no I/O.
+"""Replaces a node's name in the cluster's files, without changing any other text. Does no I/O.
 
-The file ``renamed-nodes.json`` lists former names. With this list, task ids, bookmarks and scripts that use
-an old name still find the node, as long as no other node has that name.
+Task ids, bookmarks and scripts may still use a node's former name. So ``renamed-nodes.json`` records the
+former names. A former name keeps working until another node takes it.
 """
 
 from __future__ import annotations

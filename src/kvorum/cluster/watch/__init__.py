@@ -1,1 +1,1 @@
-"""Watches Corosync's links (state, latency, loss) and the nodes' clocks, where faults often go unnoticed."""
+"""Detects easily missed faults in Corosync's links (state, latency, loss) and in the nodes' clocks."""

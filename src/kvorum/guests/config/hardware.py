@@ -1,6 +1,6 @@
 """Parses the settings for RNG, watchdog, sound, NUMA nodes, SMBIOS, USB and start order.
 
-Each class parses a property string, and raises ``ValueError`` with a one-sentence message if it is invalid.
+Each class parses a property string. An invalid string raises ``ValueError`` with a one-sentence message.
 """
 
 from __future__ import annotations

@@ -1,10 +1,10 @@
 """Controls QEMU's part of moving a disk while the guest runs: mirrors the disk, then switches to the copy.
 
 First QEMU copies the disk in the background. Once the copy is in sync, the mirror job changes to the mode
-``write-blocking``, in which a guest's write completes only after it has reached both volumes. From then on
-both volumes hold all of the data, so the configuration can be changed safely, even if a process dies during
-the change. QEMU before 8.2 can't change a job's mode, so older versions use ``write-blocking`` from the
-beginning.
+``write-blocking``. In this mode, each write completes only after it has reached both the old volume and the
+copy. So the guest's configuration can now safely switch to the copy, even if a process dies meanwhile.
+
+QEMU before 8.2 can't change a job's mode, so there the job uses ``write-blocking`` from the beginning.
 
 The source for this behaviour is QEMU's QMP reference (QEMU 7.2 to 10).
 """

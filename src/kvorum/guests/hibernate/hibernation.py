@@ -3,9 +3,9 @@
 Each of the two operations is committed by one write to the guest's configuration (see ``state``). Hibernating
 adds a reference to the saved memory, and resuming removes that reference.
 
-The guest is paused before the write, and stays paused until the daemon knows whether the write has succeeded.
-If the guest ran meanwhile, it would change its disks. A later start could then load saved memory that no
-longer matches the disks.
+Saved memory is only valid as long as the guest's disks don't change. So the guest is paused before the
+configuration is written, and stays paused until the result of that write is known. Otherwise a later start
+could load saved memory that no longer matches the disks.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Prevents a guest from running twice, by checking which QEMUs the other nodes report.
 
-Each node publishes two lists of guests. The list under ``statistics.KEY`` contains the guests whose
-configurations are on the node. The list under ``KEY`` contains the node's strays. A stray is a guest that
-still runs on the node although its configuration was removed, or moved away by hand.
+Each node publishes two lists: its own guests (``statistics.KEY``) and its strays (``KEY`` in this module). A
+stray is a guest that still runs on the node, although someone has removed its configuration or has moved it
+away by hand.
 """
 
 from __future__ import annotations

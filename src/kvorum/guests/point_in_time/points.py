@@ -157,9 +157,10 @@ class PointsInTime:
     async def dirty_bytes(self, vmid: int, bitmap: str, keys: Collection[str]) -> int | None:
         """Returns how many bytes have been written to the disks in ``keys``, according to a dirty bitmap.
 
-        ``bitmap`` has the form ``TRACKER.ID``, where ``ID`` identifies the point in time at which
-        the bitmap started. Returns ``None`` if the guest is stopped or one of the disks lacks the bitmap.
-        Raises ``GuestError``.
+        ``bitmap`` is a name of the form ``TRACKER.ID``. ``TRACKER`` is the ``tracker`` that was passed to
+        ``take``, and ``ID`` is the id of the point in time that ``take`` returned.
+
+        Returns ``None`` if the guest is stopped or one of the disks lacks the bitmap. Raises ``GuestError``.
         """
         guest = self._manager.running(vmid)
         if guest is None:
@@ -181,14 +182,17 @@ class PointsInTime:
         tracker: str = "",
         base: str = "",
     ) -> AsyncIterator[PointInTime]:
-        """Capture the guest's disks at this instant. They can be read until the ``with`` block ends.
+        """Provide a point in time: a frozen view of the guest's disks, readable inside the ``with`` block.
 
-        ``wanted`` selects disks; CD drives and cloud-init drives are always left out. The package's docstring
-        explains ``tracker`` and ``base``.
+        ``wanted`` selects disks; CD drives and cloud-init drives are always left out.
+
+        ``tracker`` and ``base`` are for incremental reads. With a name in ``tracker``, QEMU records the
+        guest's writes from now on. To read only what has changed, pass the same name next time, with this
+        point's ``id`` as ``base``.
 
         Raises ``GuestLocked`` while another reader uses the disks or a backup has locked the guest. Raises
-        ``GuestError`` if the disks can't be captured, or if the captured view becomes invalid. Other
-        exceptions from the block pass through.
+        ``GuestError`` if the point can't be taken or becomes invalid. Other exceptions from the block pass
+        through.
         """
         active = await self._begin(vmid, purpose, task_log, wanted, tracker, base)
         point = active.point

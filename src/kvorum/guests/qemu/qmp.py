@@ -1,11 +1,11 @@
 """Connects to a guest's QEMU by QMP, using the QEMU project's package ``qemu.qmp``.
 
-A command returns QEMU's answer, or raises a ``QmpError``: ``QmpRefused``, ``QmpLost`` or ``QmpLate``. QEMU
-may still carry out a command after the caller has received ``QmpLate``. If such a late command adds
+A command returns QEMU's answer, or raises a ``QmpError``: ``QmpRefused``, ``QmpLost`` (the connection ended)
+or ``QmpLate`` (a timeout). QEMU may still carry out a command after the timeout. If that command adds
 something, such as a device, this module removes it again.
 
 The connection ends when QEMU exits, when an error occurs, or when ``close`` is called. In all three cases,
-the event ``closed`` is set, and all waiting callers get ``QmpLost``.
+``closed`` (an ``asyncio.Event``) is set, and all waiting callers get ``QmpLost``.
 
 Each QMP event carries its arrival time, so that callers can measure durations such as a migration's downtime.
 """

@@ -1,8 +1,8 @@
 """Creates the endorsement keys and certificates of a new TPM, which identify the TPM in attestation.
 
-swtpm_setup(8) from Debian's package swtpm-tools writes them into the TPM's volume before the guest's first
-start. A small certificate authority on this node signs the certificates. If the package is not installed, the
-TPM still works, but can't be used for attestation.
+Before the guest's first start, swtpm_setup(8) writes the keys and certificates into the TPM's volume. A small
+certificate authority on this node signs the certificates. Without Debian's package swtpm-tools, which
+provides swtpm_setup, the TPM still works, but can't be used for attestation.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
 """Creates the volumes of a guest's new and imported disks.
 
-Before ``VolumeCreator`` creates a volume, it records the volume in the current ``VolumeOperation``. When that
-operation ends, the volume is removed again unless a guest's configuration names it.
+Each volume is created as part of an operation on a guest (``VolumeOperation``), such as a restore.
+``VolumeCreator`` first adds the volume to the operation's record, and then creates it. When the operation
+ends, each recorded volume is removed unless it appears in a guest's configuration.
 """
 
 from __future__ import annotations

@@ -48,8 +48,8 @@ class Leftover(msgspec.Struct, frozen=True, kw_only=True):
     - ``noted``: recorded by an interrupted operation, and cleaned up automatically
     - ``orphan``: a volume on a local storage, named after a guest that does not exist
     - ``unsure``: like ``orphan``, but on a shared storage, so it may belong to another cluster
-    - ``unnamed``: a volume that its guest's configuration does not name, or a volume on a local storage whose
-      guest is on another node
+    - ``unnamed``: a volume that is missing from its guest's configuration, or a local volume of a guest that
+      is on another node
     - ``lock``: a guest's lock that no task holds
     - ``last-state``: a guest's old disk, kept after this node failed and the guest started from a replica
     """
@@ -106,9 +106,10 @@ class Leftovers:
     async def clean(self, log: TaskLog, *, orphans: bool = False) -> None:
         """Clean up after the interrupted operations now, instead of waiting for the next automatic attempt.
 
-        With ``orphans``, also removes the volumes whose guest does not exist. It does so only on local
-        storages, because a volume on a shared storage may belong to another cluster. Logs a warning for each
-        volume that can't be removed, and a line for every other leftover.
+        If ``orphans`` is true, also removes the local volumes of guests that don't exist. Volumes on shared
+        storages are kept, because they may belong to another cluster.
+
+        Logs each leftover that remains. If a removal fails, logs a warning.
         """
         self._manager.check_quorum()
         await self._incomplete.remove_leftovers(log.line)
@@ -213,7 +214,7 @@ def strays(
     local: Collection[str],
     busy: Collection[int],
 ) -> list[Leftover]:
-    """Returns the volumes that no guest uses, among those with Kvorum's naming scheme. Does no I/O.
+    """Returns the volumes that are named like a guest's volume, but that no guest uses. Does no I/O.
 
     - ``guests`` maps the id of every guest in the cluster to whether the guest is on this node.
     - ``known`` contains the volumes that appear in this node's configurations or in records of operations.

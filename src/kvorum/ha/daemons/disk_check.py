@@ -1,8 +1,8 @@
 """Checks whether this node's system disk still accepts writes.
 
 If the system disk hangs or has become read-only, the node may remain a cluster member for a long time, but it
-can neither start nor stop guests. The test writes run in a child process, so the LRM itself never waits for
-the disk.
+can neither start nor stop guests. The check writes to the disk from a child process, so a hanging disk can't
+block the HA daemon.
 """
 
 from __future__ import annotations

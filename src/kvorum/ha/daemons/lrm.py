@@ -129,8 +129,8 @@ class Lrm:
 
         Each guest must be stopped, have moved away, or be in the state ``freeze``, where HA leaves it alone.
 
-        If the wait times out, the watchdog stays armed, because the manager may start the guests on another
-        node. The watchdog then resets this node unless the daemon restarts in time.
+        If the wait times out, HA may start the remaining guests on another node. So the watchdog stays armed,
+        and resets this node unless pve-ha-lrm restarts in time.
         """
         self._leaving = await detect_exit_reason()
         self._changed.set()

@@ -59,7 +59,8 @@ class Run(msgspec.Struct, frozen=True):
 def begin(state_dir: Path, run_dir: Path) -> Run:
     """Save and return the record for a new run of the daemon. Blocks on disk I/O.
 
-    If only the daemon has restarted, the new run inherits the previous run's lease and boot number.
+    The record includes a boot number, which must grow with each boot of the node. If the daemon has restarted
+    without a reboot, the new run keeps the previous run's boot number and lease.
 
     After a reboot, the run gets a new boot number, which is at least the time of the boot in Unix seconds.
     This keeps the boot numbers growing even if the disk is read-only or was replaced.

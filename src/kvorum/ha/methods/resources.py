@@ -1,4 +1,4 @@
-"""API methods that add, change and remove the guests under HA."""
+"""API methods that put guests under HA, change their HA settings, and take them out of HA."""
 
 from __future__ import annotations
 

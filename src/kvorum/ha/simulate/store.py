@@ -89,7 +89,7 @@ class Store:
     def send(
         self, node: str, boot: int, change: Transaction, on_answer: Answer, reached: Collection[str] = ()
     ) -> None:
-        """Send a change to the store. ``on_answer`` is called with whether the change was committed.
+        """Send a change to the store. The result is reported by calling ``on_answer(committed)``.
 
         If the sender has no quorum or has lost contact with a member, the change stays pending. Only the
         members in ``reached`` then receive it. Their copies of the store show the change although it is not

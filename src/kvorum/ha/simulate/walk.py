@@ -4,8 +4,8 @@
     world.run(600)
 
 ``run`` raises ``Violation`` as soon as a guest runs twice, a guest that could run stays off, or a node is
-reset needlessly. The module ``corosync`` forms the memberships, ``recovery`` checks that guests run again in
-time, and ``faults`` injects the failures.
+reset needlessly. Three other modules take part: ``faults`` injects the failures, ``corosync`` decides which
+nodes are members, and ``recovery`` checks that guests restart in time.
 """
 
 from __future__ import annotations

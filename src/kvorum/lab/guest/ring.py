@@ -1,10 +1,11 @@
 """Checks the numbers that the test guest has written to its disks. Does no I/O.
 
-The guest counts upward and writes each number into the next sector of a ring buffer, called the ring. It
-flushes each number before reporting it as ``flushed`` in its HTTP answer. After a reboot, it continues from
-the highest number on its disks. The ring therefore reveals every lost or misplaced write:
+The guest counts upward and writes each number into the next sector of a ring buffer, called the ring. The
+guest's HTTP server reports the latest number that was flushed to disk, in the field ``flushed``. After a
+reboot, the guest continues from the highest number on its disks. The ring therefore reveals every lost or
+misplaced write:
 
-- If the latest acknowledged write is lost, the highest number in the ring is lower than the reported one.
+- If the latest flushed write is lost, the highest number in the ring is lower than ``flushed``.
 - If an earlier write is lost, there is a gap in the numbers.
 - If a write is misplaced, a number is in the wrong sector.
 """

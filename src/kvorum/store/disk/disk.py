@@ -1,7 +1,8 @@
 """Writes the store's records to disk: to the journal at once, and to the database soon after.
 
-A record describes one change of the store. It has two numbers. The replica assigns the serial, which starts
-at 1 in each run of the store. This module assigns the sequence number, which continues across restarts.
+A record describes one change of the store. Each record has two numbers. Its *serial* comes from the class
+``Replica``, and begins at 1 whenever the store starts. Its *sequence number* comes from this module, and
+continues across restarts.
 
 Invariant: once the callback ``on_synced(serial)`` is called, all records up to that serial survive a power
 failure.
@@ -9,9 +10,8 @@ failure.
 - Records that arrive during a sync of the journal share the next sync.
 - When writes pause briefly, a thread moves the records into SQLite, many in one transaction. An idle store
   writes nothing.
-- A record goes straight to SQLite if the journal has no room for it. The same happens if there is no journal,
-  for example because the disk was too full to create one. Such a record is reported as synced when SQLite has
-  committed it.
+- If the journal is full or missing, a record goes straight to SQLite, and counts as synced once SQLite has
+  committed it. The journal can be missing if the disk was too full to create it.
 """
 
 from __future__ import annotations

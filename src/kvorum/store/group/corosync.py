@@ -1,12 +1,11 @@
-"""Connects the replica to a Corosync process group (CPG), and reads the votes from votequorum.
+"""Connects this node's store to a Corosync process group (CPG), and reads the votes from votequorum.
 
-The QDevice's vote needs special care. While Corosync forms a new ring, votequorum still reports the vote from
-the previous ring. So the vote counts only after this partition has held it for a settling time
-(``qdevice_settling``).
+While Corosync forms a new ring (a new membership), votequorum still reports the QDevice's vote from the
+previous ring. So the store counts that vote only after this node's partition has held it for a while. The
+module ``qdevice_settling`` calculates this *settling time*.
 
-The settling time can be short if Corosync's quorum service has sent a notification that confirms quorum for
-the new ring. If the group's members change within a ring, Corosync sends no such notification, and the long
-settling time applies.
+With the algorithm ffsplit, the settling time is shorter if Corosync has confirmed quorum for the new ring.
+When only the process group's members change, Corosync sends no confirmation, so the full time applies.
 """
 
 from __future__ import annotations
@@ -46,8 +45,8 @@ _COUNT_SECONDS = 1.0
 """The maximum age of the vote count, in seconds. If the count is older when a message arrives, the votes are
 recounted.
 
-Recounts are needed because votequorum only reports changes of quorum. As long as the members have a majority
-by themselves, the QDevice's vote can come or go without a report.
+Recounts are needed because votequorum reports only when quorum is gained or lost. If the nodes have a
+majority without the QDevice, its vote does not affect quorum. That vote can then come or go unreported.
 
 Recounts are triggered by messages and not by a timer, because querying the votes blocks if Corosync hangs.
 """
@@ -68,10 +67,11 @@ class CorosyncGroup:
     ) -> None:
         """Prepare the connection to Corosync. ``run`` opens it.
 
-        - ``address`` is the address of this node's first link, at which it receives datagrams.
-          ``listen_at`` can change it.
-        - ``settle_seconds`` returns how long the partition must hold the QDevice's vote before the vote
-          counts. Its argument says whether Corosync has confirmed the vote for the current ring.
+        - This node receives datagrams at ``address``, which is its address on the first Corosync link.
+          ``listen_at`` can change the address.
+        - ``settle_seconds(confirmed)`` returns the settling time: how long this node must have the QDevice's
+          vote before counting it. ``confirmed`` is true if Corosync has confirmed the vote for the current
+          ring.
         - ``settled_file`` is a file in /run. It records that the settling time has passed, so that a
           restarted store need not wait again.
         - ``in_namespace`` returns a context manager in which all connections are opened. Tests use it to

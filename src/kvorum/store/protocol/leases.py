@@ -75,10 +75,11 @@ class Leases:
         self._now = now
 
     def grant_to_replace(self, name: str, owner: str, *, releasing: bool = False) -> int | Refusal:
-        """Returns the grant number that ``owner`` must name in a claim for the lease ``name``.
+        """Returns the number that ``owner`` must send along to claim the lease ``name``.
 
-        This is the number of the lease's last grant, or 0 if the lease has no owner. Returns a ``Refusal``
-        instead if ``owner`` may not claim the lease now.
+        Each grant of a lease has a number, and a claim must say which grant it replaces. So the result is the
+        number of the lease's last grant, or 0 if the lease has no owner. If ``owner`` may not claim the lease
+        now, the result is a ``Refusal``.
 
         Pass ``releasing=True`` if the claim releases the lease. An owner may release its lease even while
         granting is paused.
@@ -142,10 +143,10 @@ class Leases:
         self._paused_until = self._now + pause_seconds
 
     def pause_grants(self) -> None:
-        """Pause the granting of leases, because this replica may not know all earlier leases.
+        """Stop granting and renewing leases until the longest possible lease has expired.
 
-        This is needed after ``pvecm adopt`` has declared some nodes lost. Renewals are paused too, because
-        those nodes may have given one of the known leases to a new owner. Granting resumes when the longest
-        possible lease has expired.
+        This is needed after ``pvecm adopt`` has declared some nodes lost. The lost nodes may have granted
+        leases that this node does not know of. Even a known lease may have a new owner, so renewals are
+        unsafe too.
         """
         self._paused_until = self._now + self._seconds_max + MARGIN_SECONDS

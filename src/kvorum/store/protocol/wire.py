@@ -1,11 +1,11 @@
 """Negotiates the protocol version, and encodes and decodes messages in that version.
 
-During an upgrade, the members run different versions of Kvorum, and all of them must be able to write. So
-each member's ``State`` names the oldest and the newest protocol version that it supports. A view uses the
-newest version that all its members support. A cluster therefore switches to a new protocol version when its
-last member is upgraded, and switches back if a member is downgraded.
+During an upgrade, the nodes run different versions of Kvorum, but all must be able to write to the store. So
+each node announces the oldest and the newest protocol version that it supports, in its ``State`` message. The
+nodes that write together use the newest version that they all support. A cluster therefore switches to a new
+protocol version when its last node is upgraded, and switches back if a node is downgraded.
 
-Some messages can be sent before the members have agreed on a version. They are listed in
+Some messages can be sent before the nodes have agreed on a version. They are listed in
 ``_HANDSHAKE_MESSAGES``, and always use version 3.
 
 To introduce a protocol version, add its format to ``FORMATS``. Keep the oldest version as long as users may

@@ -1,12 +1,12 @@
 """Runs pyfuse3's workers in callbacks, not as tasks. This saves 13 to 20 % of the loop's time per request.
 
-When a worker is an asyncio task, each request costs two extra iterations of the event loop: one to wake the
-task, and one to hand over pyfuse3's lock. It also costs an epoll update. On a busy node, this overhead takes
-longer than the request itself.
+A worker reads FUSE requests and handles them. Normally, pyfuse3 runs each worker as an asyncio task. Each
+request then costs an epoll update and two extra iterations of the event loop. One iteration wakes the task,
+and the other hands over pyfuse3's lock. On a busy node, this overhead takes longer than the request itself.
 
-In this module, a worker is a plain coroutine. It is resumed by the callback for a new request, or by the
-future that it awaits. Each time epoll reports /dev/fuse as readable, exactly one worker reads one request.
-This matters because a read without a pending request would block the event loop.
+In this module, a worker is a plain coroutine. A callback resumes it when a request arrives, or when an
+awaited future is done. Reading /dev/fuse blocks the event loop if no request is pending. So each time epoll
+reports /dev/fuse as readable, exactly one worker reads one request.
 
 ``install`` replaces three parts of pyfuse3's asyncio layer: the function that waits for a request, the lock
 around that wait, and the nursery (task group) that runs the workers. Request handlers may await futures,

@@ -1,7 +1,7 @@
-"""Configures taps through rtnetlink: sets their VLANs and rate limits, and creates per-VLAN bridges.
+"""Uses rtnetlink to set the VLANs and rate limits of tap devices, and to create a bridge for a VLAN.
 
 A kernel may lack support for VLAN devices or for VLAN filtering in bridges. Such a kernel refuses the request
-with EOPNOTSUPP. The guest is then not started, because its network card would end up in the wrong network.
+with EOPNOTSUPP, and the guest's start fails. This keeps the guest from ending up in the wrong network.
 """
 
 from __future__ import annotations

@@ -103,10 +103,9 @@ def _tap_address(mac: str) -> str:
 
     If the guest's address already begins with ``fe``, the byte becomes ``fa``.
 
-    A bridge without an address of its own uses the lowest address among its ports. The high first byte makes
-    sure that the lowest address belongs to a real network card, not to a tap. If the bridge's address changed
-    with the start or stop of a guest, the host would be unreachable until its neighbours had learned the new
-    address.
+    The high first byte keeps the bridge's address stable. A bridge without an address of its own uses the
+    lowest address among its ports. If that port were a tap, starting or stopping a guest would change the
+    bridge's address. The host would then be unreachable until its neighbours had learned the new address.
     """
     if not mac:
         return ""
