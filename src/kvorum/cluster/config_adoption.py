@@ -52,8 +52,8 @@ def replacement_for_refused(running: Configuration, refused: Configuration) -> C
     The replacement is the running configuration ``running`` with a higher version number. If ``refused``
     removes nodes, the replacement removes them too, so that the cluster does not wait for their votes.
 
-    If ``refused`` removes nodes and leaves the rest of the node list unchanged, it is not replaced. The
-    result is then ``None``.
+    There is one exception. If removing nodes is the only change that ``refused`` makes to the node list,
+    ``refused`` stays in place and the result is ``None``.
     """
     dropped = [node.name for node in running.nodes if refused.node(node.name) is None]
     remaining = without(running, dropped).with_version(refused.config_version + 1)
@@ -85,9 +85,9 @@ class AutoVersionRecord:
     def next(cls, stored: int, new: int, published: Mapping[str, bytes]) -> AutoVersionRecord | None:
         """Returns the record to publish when Kvorum replaces version ``stored`` with version ``new``.
 
-        ``published`` maps each node to its last record. If a node has a record for version ``stored``, Kvorum
-        wrote that version too, and the count goes up by one. Otherwise, an admin wrote that version, and the
-        count starts again at 1.
+        A record counts how many versions in a row Kvorum has written automatically. ``published`` maps each
+        node to its last record. If a node has a record for version ``stored``, Kvorum wrote that version too,
+        and the count goes up by one. Otherwise, an admin wrote that version, and the count starts again at 1.
 
         Returns ``None`` if Kvorum has already written ``MAX_IN_A_ROW`` versions in a row.
         """

@@ -1,4 +1,7 @@
-"""Explains why this node is cut off from its cluster: the node was removed, or has lost its address.
+"""Explains why this node is cut off from its cluster.
+
+For example, the node was removed from the cluster, or corosync.conf lists an IP address that the node no
+longer has.
 
 The module asks neither Corosync nor the daemons, so it also works while they are stopped.
 """

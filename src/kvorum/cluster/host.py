@@ -134,8 +134,8 @@ class Host:
         """Move the store's database to ``backup`` and keep the last ten backups. The store must be stopped.
 
         An interrupted call can be repeated, because SQLite's main file is moved last. If ``backup`` already
-        contains the main file, an earlier call has completed the move. Any database files in the store's
-        directory are then newer than the backup, and are deleted.
+        contains the main file, an earlier call has completed the move. In that case, this call deletes any
+        database files that have appeared in the store's directory since.
         """
         target = Path(backup)
         target.mkdir(parents=True, exist_ok=True)

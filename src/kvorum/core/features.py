@@ -9,8 +9,8 @@ it before the first use. ``kvorum.store.node_versions`` reads the nodes' feature
         # High availability needs Kvorum 0.2 on all nodes; n3 has 0.1.0.
 
 Each node publishes its version and features under the key ``NODE_RECORD_KEY``. A node of version 0.1.0
-publishes no features, so it supports nothing in ``FEATURES``. The same goes for a node that has never
-published anything.
+publishes no features, so it supports nothing in ``FEATURES``. A node that has never published anything also
+counts as supporting nothing.
 
 An offline node is judged by the features that it last published, because it may come back without an upgrade.
 The store keeps these features in the node's version.json (``version_file_path``).

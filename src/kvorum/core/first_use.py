@@ -1,7 +1,7 @@
 """Loads the public names of a package from its modules when they are first used.
 
-Most commands and daemons need only a few of these names, so they start faster and use less memory. For type
-checkers and editors, the package also imports all names under ``if TYPE_CHECKING:``.
+Most commands and daemons need only a few of these names. Loading only those saves start-up time and memory.
+For type checkers and editors, the package also imports all names under ``if TYPE_CHECKING:``.
 """
 
 from __future__ import annotations

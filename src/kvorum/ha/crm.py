@@ -1,12 +1,12 @@
-"""Builds the input for a round of the CRM's decisions, and turns the decisions into a transaction.
+"""Prepares the input for the HA manager (CRM), and turns its decisions into a transaction for the store.
 
     nodes = {name: observe_node(name, stored, judge, view, clock(), ...) for name in all_nodes}
     decisions = decide(stored.status, Facts(nodes, ...))
     transaction = write(decisions, nodes, stored, judge)
 
-The transaction fails if the manager's record has changed since the round began. The same goes for the fencing
-records and guest configurations that the decisions affect. For example, if a lost node comes back, its
-fencing record is deleted, and so a takeover of its guests fails.
+The transaction fails if the decisions rest on outdated data. It checks the versions of the manager's status,
+and of the affected fencing records and guest configurations. For example, when a lost node comes back, its
+fencing record is deleted. A transaction that would move the node's guests to other nodes then fails.
 """
 
 from __future__ import annotations

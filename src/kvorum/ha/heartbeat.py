@@ -2,11 +2,11 @@
 
 Once a second, each node sends a numbered heartbeat. The heartbeat includes an *echo* for each other node: the
 highest heartbeat number received from that node. When a majority has echoed one of a node's heartbeats, the
-node's lease is renewed (see ``lease``).
+node renews its *lease*, the time-limited right to run HA guests.
 
-To fence a lost node, the manager writes a *fencing record* for it into the store. While the record exists,
+To fence a lost node, the HA manager writes a *fencing record* for it into the store. While the record exists,
 the other nodes echo no new heartbeats of the lost node, so its lease expires. The module ``fencing``
-calculates the time of expiry from the age of the most recent echo.
+calculates when the lease expires, counting from the last new echo.
 """
 
 from __future__ import annotations

@@ -7,10 +7,10 @@
     if question := liveness.question:               # an empty transaction is needed
         liveness.answer(question, await store.transact([]))
 
-The store shows changes before they are final, and may still roll them back. The LRM must not act on such a
-change. So before it starts, stops or moves a guest, it calls ``may_act`` with the version of the data that it
-has read. If that version may not be final yet, the LRM sends an empty transaction. The acknowledgement proves
-that all earlier changes are final.
+The store shows changes before they are final, and may still roll them back. The LRM (local resource manager)
+must not act on such a change. So before the LRM starts, stops or moves a guest, it calls ``may_act`` with the
+version of the data that it has read. If that version may not be final yet, the LRM sends an empty transaction
+to the store. Once the store acknowledges this transaction, all earlier changes are final.
 
 A *gap* is a time in which the daemon was paused or the node had no lease. During a gap, other nodes may have
 taken over this node's guests, and the local store may not show that yet. So after each gap, the LRM also

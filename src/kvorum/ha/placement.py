@@ -1,12 +1,12 @@
-"""Chooses a node for each resource: first by rules, then by free memory and load.
+"""Chooses a node for each HA resource: first by the HA rules, then by free memory and load.
 
     board = Board(nodes, resources, constraints, Scheduler())
     for sid, status in statuses.items():
         board.place(sid, status)
     node = board.choose("vm:100", status, Prefer.BEST)
 
-A *board* tracks which resources are on which nodes. The manager uses one board per round and records every
-decision in it, so that later decisions take earlier ones into account.
+A *board* tracks which resources are on which nodes. The HA manager creates a board for each round of
+decisions. It records every decision on the board, so that later decisions take earlier ones into account.
 """
 
 from __future__ import annotations

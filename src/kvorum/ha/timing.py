@@ -47,11 +47,12 @@ def announced_timing(usual: Timing, *, fast: bool, armed: float | None) -> Timin
     """Returns the timeouts that a node announces in its next heartbeat.
 
     ``armed`` is the watchdog's current timeout, or ``None`` if the watchdog is not armed. A node must never
-    announce a shorter timeout than its watchdog really has. So the caller changes the timeout like this:
+    announce a shorter watchdog timeout than the device really has. So the caller changes the watchdog's
+    timeout like this:
 
     - To shorten it, set the new timeout on the device first, and then call this function.
-    - To lengthen it, leave an armed watchdog as it is. The next time the watchdog has to be armed, use the
-      timeout in ``Lease.watchdog``.
+    - To lengthen it, wait until the watchdog has to be armed again. Then arm it with the timeout in
+      ``Lease.watchdog``.
     """
     timing = FAST if fast else usual
     if armed is None:

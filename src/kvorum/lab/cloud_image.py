@@ -1,8 +1,8 @@
-"""Builds a Debian 13 system with cloud-init, OpenSSH and the guest agent, for tests of cloud-init.
+"""Builds a disk with Debian 13, cloud-init, OpenSSH and the guest agent, for tests of cloud-init.
 
-The disk holds an unchanged root file system from the lab's cache, so cloud-init has to do all the
-configuration. The disk is one ext4 file system without a boot loader. QEMU starts the kernel from a separate
-file (``-kernel``).
+The root file system is copied unchanged from the lab's cache, so cloud-init has to do all the configuration.
+The disk has one ext4 file system and no boot loader, so QEMU loads the kernel from a separate file
+(``-kernel``).
 """
 
 from __future__ import annotations

@@ -1,8 +1,9 @@
-"""Serves a node's /var/lib/pve-cluster over FUSE, so that a power cut loses the node's unsynced writes.
+"""Serves a lab node's /var/lib/pve-cluster over FUSE, so that a simulated power cut loses unsynced writes.
 
 ``kvorum lab up --lossy`` uses this server. The server runs outside the node and keeps unsynced writes only in
-memory. Killing the server therefore has the effect of a power cut. The kernel's page cache stays on (no
-direct I/O), because SQLite's write-ahead log needs a shared mmap(2) of the -shm file.
+memory. Killing the server therefore has the effect of a power cut.
+
+The server does not use direct I/O, because SQLite's write-ahead log needs a shared mmap(2) of the -shm file.
 
 The server is started as ``python -m kvorum.lab.lossy BACKING MOUNTPOINT REPORT_FD``. It writes "1" to the
 descriptor REPORT_FD once the file system is mounted.

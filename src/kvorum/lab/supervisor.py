@@ -1,8 +1,9 @@
 """Runs the supervisor, the process that owns all machines of a lab.
 
-``main`` first moves into new mount, network and PID namespaces. Killing the init process of that PID
-namespace therefore ends every mount, network link and process of the lab. The host itself only gets a control
-group, two directories and a listening socket. ``kvorum lab down`` removes them.
+``main`` first moves into new mount, network and PID namespaces. The lab's mounts, network links and processes
+exist in these namespaces, so they all disappear when the lab's init process is killed. Outside the
+namespaces, the lab creates only a control group, two directories and a listening socket. ``kvorum lab down``
+removes those.
 
 The supervisor answers one request per connection on ``Places.socket``. The request and the answer are each
 one line of JSON. An answer may carry a file descriptor, which is either a pidfd for entering a machine or a

@@ -154,8 +154,8 @@ def newest(needs: Needs, vmid: int, copies: Iterable[Copy]) -> Copy | None:
     """Returns the newest restore point in ``copies`` that contains all of the guest's current local disks.
 
     A disk counts only if it was copied from the volume that the guest uses now. For example, a failover to
-    node B gives the guest new volumes. A replica on node C then doesn't count until node B has replicated to
-    it.
+    node B gives the guest new volumes. The restore points on node C were copied from the old volumes, so they
+    are ignored. Node C is usable again once node B has replicated to it.
     """
     complete = [
         copy

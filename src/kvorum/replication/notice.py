@@ -1,4 +1,7 @@
-"""Creates the notifications about jobs that keep failing, and about replicas that don't boot. Does no I/O."""
+"""Creates notifications about replication jobs that keep failing and replicas that don't boot.
+
+Does no I/O.
+"""
 
 from __future__ import annotations
 

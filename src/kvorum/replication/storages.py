@@ -1,7 +1,7 @@
-"""Implements the volume operations of replicas on this node's storages.
+"""Manages the volumes that hold replicas on this node.
 
-A replica's volume is created on the storage that has the same name as the disk's storage on the source. The
-volume gets a format that supports snapshots.
+If a disk is on the storage ``local`` of the source node, the replica's volume is created on this node's
+storage ``local``. The volume gets a format that supports snapshots.
 """
 
 from __future__ import annotations

@@ -1,6 +1,7 @@
-"""Receives replication runs: lets the source write to the replica, then makes a restore point.
+"""Receives the disks that other nodes replicate to this node.
 
-The replica's volumes are served by NBD with TLS.
+In each replication run, the source node writes to the replica's volumes over NBD with TLS. This node then
+saves the replica's new state as a *restore point*.
 """
 
 from __future__ import annotations

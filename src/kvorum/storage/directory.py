@@ -1,4 +1,4 @@
-"""The ``dir`` kind: images are files in a directory, ``images/VMID/vm-VMID-disk-N.FORMAT``.
+"""Implements ``dir`` storages, which keep each disk as a file: ``images/VMID/vm-VMID-disk-N.FORMAT``.
 
 With ``shared 1``, the administrator declares that all nodes see the same directory, such as a manually
 mounted NFS export or a cluster file system.

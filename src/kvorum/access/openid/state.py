@@ -1,7 +1,7 @@
-"""Carries the data of a pending login while the user authenticates at the provider.
+"""Carries the data of an unfinished login to the OpenID Connect provider and back.
 
-The data is encrypted and sent as the request's ``state`` parameter. So any node can finish the login, and
-nothing is stored.
+The data is encrypted and sent in the ``state`` parameter, which the provider returns. So nothing has to be
+stored, and any node can finish the login.
 """
 
 from __future__ import annotations

@@ -58,11 +58,11 @@ def encode(states: Mapping[int, BackupState]) -> bytes:
 def updated_states(
     states: Mapping[int, BackupState], covered: Collection[int], existing: Iterable[int], now: float
 ) -> dict[int, BackupState]:
-    """Returns a copy of ``states`` that is updated to the current guests and jobs.
+    """Returns a copy of ``states`` that reflects which guests exist and which of them have a backup job.
 
-    ``existing`` has the ids of all guests, and ``covered`` the ids of those that a job covers. Guests that no
-    longer exist are dropped. A guest's ``covered_since`` is set to ``now`` if the guest is newly covered, and
-    to 0 if no job covers it.
+    ``existing`` has the ids of all guests, and ``covered`` the ids of the guests that have a backup job.
+    Guests that no longer exist are dropped. ``covered_since`` becomes ``now`` for a guest that had no job
+    before and has one now. It becomes 0 for a guest without a job.
     """
     updated = {}
     for vmid in existing:

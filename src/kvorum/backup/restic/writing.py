@@ -98,8 +98,10 @@ class _Source:
     ``NbdClient.forget``:
 
     - The constructor releases all empty pieces.
-    - ``fetch`` releases a piece with data after reading it. Unchanged pieces are not released in advance,
-      because restic must read them again if the repository has lost their data.
+    - ``fetch`` releases any other piece after reading it.
+
+    A piece is not released early just because it is unchanged since the last backup. If the repository has
+    lost the piece's data, restic must read the piece again.
     """
 
     def __init__(self, manifest: Manifest, clients: Mapping[str, NbdClient], pace: Pace) -> None:

@@ -1,4 +1,6 @@
-"""Writes an archive from disks that are served over NBD, and reads it back to check it. The functions block.
+"""Writes an archive from disks that are served over NBD, and reads it back to check it.
+
+All functions in this module are blocking.
 
 Until the file is complete, its name ends with ``.part``. Other programs recognize backups by their names, and
 would otherwise mistake the partial file for a backup.

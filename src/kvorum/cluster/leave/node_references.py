@@ -1,7 +1,7 @@
 """Removes all references to one node from the cluster's files, and leaves the rest unchanged. Does no I/O.
 
-If an entry lists several nodes, only the node's name is removed from the list. If an entry names only this
-node, the whole entry is removed or disabled, because an entry without any node would apply to all nodes.
+For example, when n3 is removed, an entry for the nodes ``n1,n3`` keeps ``n1``. An entry for n3 alone is
+removed or disabled, because an entry without any node would apply to all nodes.
 """
 
 from __future__ import annotations

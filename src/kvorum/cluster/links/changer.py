@@ -117,8 +117,8 @@ class Relinker:
         """Test all connections from and to the new addresses, and return the errors.
 
         Each online node is asked over the API to test its own connections. These requests go to the nodes'
-        old addresses, which may be gone. So a failed request is ignored for the nodes in ``already_moved``,
-        which already answer at their new address.
+        old addresses, which may be gone. ``already_moved`` contains the nodes that already answer at their
+        new address. If a request to one of them fails, that is not an error.
         """
 
         async def ask(node: str) -> list[str]:
@@ -266,7 +266,8 @@ class Relinker:
     ) -> None:
         """Write each new version of corosync.conf that the change needs, and wait for the nodes to apply it.
 
-        With ``is_first``, the first write also records the change as pending in the store.
+        If ``is_first`` is set, the change is marked as pending in the store when the first version is
+        written.
 
         Raises ``KvorumError`` if an online node does not apply a version in time. During an undo or a
         recovery (``recovering``), such a delay is only logged.
@@ -370,11 +371,11 @@ class Relinker:
         return dict(await asyncio.gather(*(ask(node) for node in sorted(online))))
 
     async def _regain_quorum(self, change: Change, config: Configuration) -> None:
-        """Regain quorum in a two-node cluster if the other node has not returned after its address change.
+        """Regain quorum in a two-node cluster if the other node stays offline after getting a new address.
 
         This node subtracts the missing node's votes from the expected votes, as ``methods.withdrawing`` does.
-        This is safe, because the missing node can't have quorum on its own. ``judge`` has checked that the
-        missing node lacks a majority in every version of corosync.conf.
+        This is safe, because the missing node can't have quorum on its own. The function ``judge`` has
+        checked that no version of corosync.conf gives that node a majority.
         """
         if self._store.membership.quorate or not change.removed_node or change.removed_node in self._online():
             return

@@ -10,9 +10,10 @@ For the few seconds in between, /etc/pve on A is read-only, but the guests on A 
 
 Two invariants hold:
 
-- All nodes that are connected to A agree with A about its address on link 0.
-- While A is separated from the other nodes, at most one side has quorum. The reason is that each version
-  changes only A's votes (checked by ``judge``), and A alone has no majority under the old version.
+- A and all nodes that are connected to A use the same link 0 address for A.
+- While A is separated from the other nodes, at most one side has quorum. A alone has no majority under the
+  old corosync.conf, and the two new versions only remove and restore A's votes. The function ``judge`` checks
+  each version.
 
 Does no I/O.
 """

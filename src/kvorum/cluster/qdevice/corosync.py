@@ -1,6 +1,7 @@
-"""Checks the progress of a QDevice setup in Corosync.
+"""Checks whether Corosync has begun to use a newly configured QDevice.
 
-It finds out which nodes run the new corosync.conf, and whether this node has the QDevice's vote.
+The module finds out which nodes have loaded the new corosync.conf, and whether this node has the QDevice's
+vote.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""Defines what a node publishes about its links and clocks, and combines the warnings of all nodes."""
+"""Defines the report that each node publishes, and combines the warnings from all reports.
+
+A report describes the node's network links to the other nodes, and how far their clocks differ from its own.
+"""
 
 from __future__ import annotations
 

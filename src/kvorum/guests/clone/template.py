@@ -1,8 +1,10 @@
 """Converts a guest to a template: its disks become base images for linked clones, and it can't run again.
 
 The first step writes ``template: 1`` and ``lock: clone`` to the configuration. After that, the conversion is
-never rolled back. If it is interrupted, the remaining disks are converted later. The user can limit the
-conversion to one disk. That choice is saved in a file (``Conversion``), so that it survives an interruption.
+never rolled back. If it is interrupted, ``recover_interrupted`` converts the remaining disks.
+
+The user can limit the conversion to one disk. That choice is saved in a file (``Conversion``), so that it
+survives an interruption.
 """
 
 from __future__ import annotations

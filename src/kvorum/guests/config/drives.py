@@ -1,6 +1,7 @@
 """Decides which volumes belong to a guest, and what happens to them when its drives change.
 
-A volume that the guest owns is kept unless the user asks to destroy it, and no volume is attached twice.
+Two rules apply. First, a volume that the guest owns is destroyed only if the user asks for that. Second, no
+volume is attached twice.
 """
 
 from __future__ import annotations

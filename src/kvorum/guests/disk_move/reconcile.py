@@ -1,8 +1,8 @@
 """Makes QEMU and the configuration agree on a guest's disks after an interrupted move.
 
-The configuration decides. If it already names the new volume, QEMU switches to that volume. If it still names
-the old one, the move is cancelled. If QEMU can no longer switch, the configuration is changed back to the
-volume that the guest writes to.
+If the configuration still names the old volume, the move is cancelled. If it already names the new volume,
+QEMU is told to switch to the new volume. If QEMU can no longer switch, the configuration is changed back to
+the old volume.
 """
 
 from __future__ import annotations

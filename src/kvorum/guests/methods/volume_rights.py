@@ -1,10 +1,11 @@
 """Checks which files and volumes the caller may use as a guest's drives.
 
-A drive may use one of the guest's own volumes, or an ISO image as a CD. To use a volume of another guest, the
-caller needs a privilege on that guest, or ``Datastore.Allocate`` on the storage.
+A drive may use one of the guest's own volumes, or an ISO image as a CD. To attach another guest's volume, the
+caller needs ``VM.Config.Disk`` on that guest. To copy the volume, the caller needs ``VM.Clone``.
+``Datastore.Allocate`` on the storage permits both.
 
-Some programs, such as the Kubernetes CSI plugin, name their volumes after ids that no guest has. These
-programs need ``Datastore.Allocate`` to use their volumes.
+Some programs, such as the Kubernetes CSI plugin, put a VM id that no guest has into the names of their
+volumes. These programs need ``Datastore.Allocate`` to use their volumes.
 """
 
 from __future__ import annotations

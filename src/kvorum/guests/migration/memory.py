@@ -1,8 +1,9 @@
 """Controls the source's QEMU during a migration.
 
 QEMU sends memory and disks while the guest runs. Then comes the switchover, in which QEMU pauses the guest
-and sends the rest. This behaviour is described in QEMU's docs/devel/migration and its QMP reference (QEMU 7.2
-to 10). QEMU sends no events about its progress, so this module polls the progress once per second.
+and sends the rest. QEMU sends no events about its progress, so this module polls once per second.
+
+See docs/devel/migration and the QMP reference of QEMU 7.2 to 10.
 """
 
 from __future__ import annotations

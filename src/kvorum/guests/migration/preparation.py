@@ -1,4 +1,7 @@
-"""Prepares the target of a migration: checks the request, creates disks, and starts a QEMU that waits."""
+"""Prepares this node to receive a migrating guest.
+
+The node checks the request, creates the disks, and starts a QEMU that waits for the guest's memory.
+"""
 
 from __future__ import annotations
 

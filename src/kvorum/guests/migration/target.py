@@ -5,8 +5,8 @@ The decision depends on what happens to the guest's configuration in the store (
 - If the source commits the migration, the guest is resumed here at once. The source's ``resume`` call usually
   comes later, and then only waits until the guest runs.
 - If the source cancels the migration and keeps the guest, everything that was created here is removed.
-- If the configuration arrives but the memory is incomplete, the guest is never resumed. Its QEMU is ended,
-  its disks are kept, and it boots again.
+- If the configuration arrives but part of the guest's memory does not, the guest can't be resumed. This node
+  ends QEMU and keeps the disks. It then boots the guest again, unless the disks may be incomplete too.
 """
 
 from __future__ import annotations

@@ -1,11 +1,11 @@
 """Finds out which QEMU block node a disk currently uses.
 
-After a start, a disk uses the node ``drive-KEY``, such as ``drive-scsi0``. Moving the disk of a running guest
-switches the disk to a new node, and QEMU can't rename nodes. So with each move, the name alternates between
-``drive-KEY`` and ``drive-KEY-moved``.
+When a guest starts, each disk uses the block node ``drive-KEY``, such as ``drive-scsi0``. If the disk is
+moved while the guest runs, it gets a new block node. QEMU can't rename block nodes. So with each move, the
+name alternates between ``drive-KEY`` and ``drive-KEY-moved``.
 
-``query-block`` reports which node is in use. Its answer identifies a virtio disk by the QOM path of its back
-end, and any other disk by its device id.
+``query-block`` reports which block node is in use. Its answer identifies a virtio disk by the QOM path of its
+back end, and any other disk by its device id.
 """
 
 from __future__ import annotations

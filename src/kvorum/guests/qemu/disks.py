@@ -176,8 +176,8 @@ def _scsi_address(config: GuestConfig, number: int) -> str:
 
     SCSI controllers get consecutive addresses from 0x5, but two of these addresses may be taken. If the guest
     has a SATA controller (0x7), the third SCSI controller moves to 0x1c. If the guest has a virtio-serial
-    controller (0x8), the fourth moves to 0x1d. The controllers move only when there is a conflict, so that
-    the hardware of all other guests stays the same.
+    controller (0x8), the fourth moves to 0x1d. Without such a conflict, no controller moves, so that the
+    guest's hardware stays the same.
     """
     if number == 2 and _has_sata(config):
         return "0x1c"

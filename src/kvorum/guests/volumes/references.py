@@ -1,7 +1,7 @@
 """Finds every volume that a guest's configuration names.
 
-A volume can be named by a drive, a pending change, a snapshot, or the setting for saved memory. Every
-operation that loops over a guest's volumes gets them from this module::
+A volume can be named by a drive, a pending change, a snapshot, or ``vmstate`` (the guest's saved memory).
+Every operation that loops over a guest's volumes gets them from this module::
 
     for ref in volume_references(config):
         if ref.is_foreign:

@@ -5,7 +5,7 @@ one write to the store, which is its commit. The clean-up then applies one rule 
 the volume if a guest's configuration names it, and otherwise remove it.
 
 This rule covers every outcome. If the operation fails, is cancelled or is killed before its commit, the new
-volumes are removed. After the commit, the volumes that are no longer needed are removed, such as those of a
+volumes are removed. If the operation has committed, the obsolete volumes are removed, such as those of a
 destroyed guest. If the clean-up is impossible for now (no quorum, or a storage does not answer), the record
 stays and the clean-up is retried.
 """

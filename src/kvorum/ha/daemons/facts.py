@@ -1,4 +1,4 @@
-"""Reads the HA resources and the configured CPUs and memory of guests from the store."""
+"""Reads from the store which HA resources exist, and how many CPUs and how much memory each guest has."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""API methods for HA groups, the older form of node rules."""
+"""API methods for HA groups. Groups are the older way to say on which nodes an HA resource should run."""
 
 from __future__ import annotations
 

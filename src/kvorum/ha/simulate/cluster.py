@@ -1,4 +1,4 @@
-"""Runs a scenario with simulated nodes, whose daemons use the code of ``manager`` and ``agent``.
+"""Runs a scenario on simulated nodes. They use the real HA modules ``manager`` and ``agent``.
 
 Time passes in rounds. In each round, the nodes take turns, and each node's daemons act once. Every five
 rounds, the scenario's next batch of commands is executed.

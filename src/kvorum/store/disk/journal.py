@@ -19,8 +19,8 @@ A record's header has these fields:
 - the length of the data
 - the CRC-32 of the whole record
 
-Each start of the store begins a new generation of the journal (the key ``life`` in the database). The
-database stores the current generation, and records of older generations are ignored.
+The *generation* changes each time the store starts. The database keeps the current generation under the key
+``life``. Records of older generations are ignored.
 
 Sequence numbers have no gaps, so damage can be detected. For example, if a header says that all records up to
 7 were synced, but record 6 is missing, the journal is damaged. An incomplete record at the end is dropped if

@@ -1,8 +1,8 @@
-"""Tracks what the kernel may have cached of the file system, and tells it what has changed.
+"""Keeps the kernel's cache of the FUSE file system up to date.
 
-The kernel caches names, attributes and contents. When another node changes a file, the kernel must be
-notified to drop its cached data. A change through this mount often needs no notification, because the kernel
-itself has removed the name or written the content.
+The kernel caches names, attributes and contents. This module tracks what may be in that cache. When another
+node changes a file, the module notifies the kernel to drop the cached data. A change through this node's own
+mount often needs no notification, because the kernel itself has removed the name or written the content.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Mounts the store at /etc/pve while it runs."""
+"""Keeps /etc/pve mounted for as long as the store runs."""
 
 from __future__ import annotations
 

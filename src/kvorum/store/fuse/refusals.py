@@ -1,7 +1,7 @@
-"""Checks changes against this node's tree, so that invalid ones fail without asking the other nodes.
+"""Checks each change against this node's copy of the files before it is sent to the other nodes.
 
-A change can pass these checks and still lose a race against another node's change. It then fails with the
-same errno (``tree.TreeConflict``).
+A change can pass these checks and then conflict with another node's change (``tree.TreeConflict``). The
+caller gets the same errno as if the checks had found the conflict.
 """
 
 from __future__ import annotations

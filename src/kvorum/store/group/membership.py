@@ -1,4 +1,4 @@
-"""Derives the cluster's membership from the nodes in corosync.conf and the store's current group."""
+"""Works out which nodes belong to the cluster (from corosync.conf), and which of them are online."""
 
 from __future__ import annotations
 

@@ -1,11 +1,11 @@
-"""Decides for each member of a view whether to send it datagrams or to use multicast.
+"""Decides whether the store sends a message to a node as a datagram or by Corosync's multicast.
 
 A datagram is cheaper than a multicast message, which costs processor time in Corosync on every node. But a
-datagram can be lost, and a firewall may block all of them. So after a loss, messages to the affected member
-are multicast for a period.
+datagram can be lost, and a firewall may block all of them. So after a node has missed a datagram, it gets its
+messages by multicast for a period.
 
-The period is measured in sequence numbers (``seqno``), not in time, and is 8 at first. It doubles if another
-datagram is lost during the period or within 8 sequence numbers of its end. This module does no I/O.
+At first, the period lasts for 8 messages. Its length doubles if another datagram is lost during the period or
+in the 8 messages after it. The maximum is ``FALLBACK_MAX``. This module does no I/O.
 """
 
 from __future__ import annotations

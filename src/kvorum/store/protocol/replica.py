@@ -1,7 +1,9 @@
 """Implements one replica of the store as a pure state machine.
 
-Invariant: a request is answered with ``DONE`` only when every member of the current view has it on disk. The
-history of every later view also contains the request.
+A *view* is a set of connected nodes, its *members*. A new view is formed whenever a node joins or drops out.
+
+Invariant: a request is answered with ``DONE`` only when every member of the current view has it on disk.
+Every later view then has the request in its history of changes.
 
 ``ViewChange`` forms a view, and ``Replication`` then carries out the changes in that view. Requests that
 arrive during a view change are queued and sent in the new view. A request that the view change has

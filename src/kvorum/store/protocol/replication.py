@@ -1,10 +1,11 @@
-"""Replicates changes within one writable view.
+"""Replicates changes among the connected nodes (the *members*) while they are allowed to write.
 
-A change takes five steps. The methods of ``Replication`` stand in the same order.
+A change takes five steps. The methods of ``Replication`` are defined in the order of these steps.
 
-1. A member sends its queued changes to the sequencer (``Propose``), the member with the lowest node id.
+1. A member sends its queued changes to the sequencer in one message (``Propose``). The *sequencer* is the
+   member with the lowest node id.
 2. The sequencer gives the message a sequence number, and sends it to all members (``Append``).
-3. Each member applies the changes to its tree, and writes them to disk.
+3. Each member applies the changes to its copy of the files, and writes them to disk.
 4. Each member acknowledges the message once it is on disk (``Ack``).
 5. The caller gets its answer when all members have acknowledged the message.
 

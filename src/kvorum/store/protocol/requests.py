@@ -204,9 +204,11 @@ class Requests:
     def resume(self, origin: Origin | None, version: int) -> None:
         """Continue the pending requests in a new view, which began at the store's version ``version``.
 
-        ``origin`` says which of this node's requests the new history already contains. These requests are
-        answered once all members have written the empty entry that begins the view to disk. All other
-        requests are sent again.
+        ``origin`` says which of this node's requests the new history already contains. All other requests are
+        sent again.
+
+        Each view begins with an empty entry. Once all members have this entry on disk, the requests in the
+        history are answered.
         """
         self._unsent.clear()
         self._in_flight.clear()

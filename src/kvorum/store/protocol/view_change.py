@@ -72,10 +72,10 @@ class ViewChange:
         on_begin: Callable[[frozenset[int], dict[int, bytes]], None],
         on_interrupted: Callable[[], None],
     ) -> None:
-        """Start outside the group, in the phase ``ALONE``.
+        """Start in the phase ``ALONE``, not yet connected to the other nodes.
 
-        ``on_begin`` is called when a writable view begins. It gets the members' node ids, and a mapping from
-        node id to datagram address and key.
+        ``on_begin`` is called at the start of each view that allows writes. It gets the members'
+        node ids, and a mapping from each node id to the address and encryption key for datagrams.
 
         ``on_interrupted`` is called when a change of members or votes ends the current view or interrupts a
         view change.
