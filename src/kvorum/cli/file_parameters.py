@@ -1,7 +1,7 @@
 """Converts parameters that name local files, so that the daemon can use them.
 
 Paths are made absolute, because the daemon does not share the command's working directory. For some
-parameters, the file is read and its content is sent instead.
+parameters, such as ``sshkeys``, the command sends the file's content instead of its path.
 """
 
 from __future__ import annotations

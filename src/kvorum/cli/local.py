@@ -1,8 +1,10 @@
 """Lists the commands that run a function in the CLI process, instead of making a single API call.
 
-Some of them, such as ``pvecm status``, must work without pvedaemon. Each function returns the command's whole
-output, and is imported only when it is called. In the table of commands, a local command appears as a method
-with the verb ``LOCAL`` and the path ``module:function``.
+Some of these commands, such as ``pvecm status``, must work without pvedaemon. A command's function is
+imported only when the command runs, and returns the whole output.
+
+The table in commands.json maps other commands to API methods such as ``GET /nodes``. It maps a local command
+to ``LOCAL module:function``.
 """
 
 from __future__ import annotations

@@ -2,15 +2,14 @@
 
 There are two cases:
 
-- All online nodes run a newer version than the store has. This means that an admin has edited the file on
-  each node and restarted Corosync. The store adopts the running version.
+- All online nodes run a newer version of corosync.conf than the store has. This means that an admin has
+  edited the file on each node and restarted Corosync. The store adopts the running version.
 - Corosync has refused the store's version. The running version then replaces the refused one.
 
 In both cases, a node that has been removed from the cluster stays removed.
 
-Kvorum counts the versions that it writes automatically (``AutoVersionRecord``). After ``MAX_IN_A_ROW``
-automatic versions in a row, it writes no more until an admin changes the file. This limit prevents an endless
-loop in which automatic changes undo each other.
+Automatic changes could undo each other in an endless loop. So Kvorum counts them (``AutoVersionRecord``).
+After ``MAX_IN_A_ROW`` automatic changes in a row, it makes no more until an admin changes the file.
 
 Does no I/O.
 """

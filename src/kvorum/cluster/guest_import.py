@@ -1,6 +1,7 @@
 """Imports a joining node's guests into the cluster, along with any storages that the cluster lacks.
 
-A single transaction imports them and adds the node to corosync.conf, so a partial import is impossible.
+A single transaction imports the guests and storages, and adds the node to corosync.conf. So a partial import
+is impossible.
 """
 
 from __future__ import annotations

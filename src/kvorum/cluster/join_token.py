@@ -1,4 +1,4 @@
-"""Manages join tokens, with which a node joins without root's password. Pure except for random secrets.
+"""Manages join tokens, with which a node joins without root's password. Does no I/O.
 
 A token contains the address of a cluster node, the fingerprint of that node's certificate, and a secret of
 128 random bits. The cluster keeps a hash of the secret in ``priv/join-tokens.json``, which only root can

@@ -5,10 +5,10 @@
         key, value = key_and_value(line)
     data = encode(text)
 
-All parsers of such files use this module, so the same rules hold for all of them. A byte-order mark is
-skipped. Blanks and invisible characters at the ends of a line are ignored. Only a newline ends a line.
-``str.splitlines`` is not used, because it also splits at U+2028, U+0085, form feed and other characters that
-occur in people's notes.
+All parsers of such files use this module, so the same rules hold for all of them. The parsers ignore a
+byte-order mark, as well as blanks and invisible characters at both ends of a line. Only a newline ends a
+line. ``str.splitlines`` is not used, because it also splits at U+2028, U+0085, form feed and other characters
+that occur in people's notes.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Defines the service that removes destroyed guests from backup jobs. ``kvorum.backup`` registers it."""
+"""Defines an interface for removing destroyed guests from backup jobs. ``kvorum.backup`` implements it."""
 
 from __future__ import annotations
 

@@ -1,10 +1,10 @@
-"""Reads and writes administrators' orders to the manager, one per line of ha/crm_commands.
+"""Reads and writes ha/crm_commands. Each line is an admin's order to the cluster resource manager (CRM).
 
     for line in text.splitlines():
         order = parse_order(line)
 
-``parse_order`` raises ``ValueError`` for an invalid line. The manager logs the error and continues with the
-next line.
+``parse_order`` raises ``ValueError`` for an invalid line. The CRM logs the error and continues with the next
+line.
 """
 
 from __future__ import annotations

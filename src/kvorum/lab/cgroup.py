@@ -1,7 +1,8 @@
-"""Kills or freezes all processes of a lab machine at once, through the machine's control group.
+"""Kills or freezes all processes of a simulated machine at once, through the machine's control group.
 
-This module uses only cgroup v2. It works on hybrid hosts too, which mount v2 next to v1, because freezing
-(since Linux 5.2) and killing (since Linux 5.14) need no controller (Documentation/admin-guide/cgroup-v2.rst).
+This module uses only cgroup v2. Freezing needs Linux 5.2, and killing needs Linux 5.14. Neither needs a
+cgroup controller, so both also work on hosts that mount v2 next to v1. See the kernel's
+Documentation/admin-guide/cgroup-v2.rst.
 """
 
 from __future__ import annotations

@@ -69,9 +69,9 @@ class Faults:
 def parse_partition(text: str, machines: Iterable[str], link: int | None = None) -> list[Partition]:
     """Parse the description of a network partition.
 
-    ``A,B|C`` blocks all traffic between the sides, of which there may be two or more. ``A>B`` blocks only the
-    traffic from A to B. With ``link``, the partition affects only Corosync's link 0 or 1. Without ``link``,
-    it affects both links and the guests' network.
+    ``A,B|C`` cuts off the machines A and B from C, in both directions. Each further ``|`` adds another side.
+    ``A>B`` blocks only the traffic from A to B. With ``link``, the partition affects only Corosync's link 0
+    or 1. Without ``link``, it affects both links and the guests' network.
 
     Raises ``ValueError`` with a message for the user if the text or the link is invalid.
     """

@@ -68,11 +68,11 @@ class ImageFailed(Exception):
 
 
 def build(output: Path | None = None, *, refresh: bool = False, log: Log = lambda text: None) -> Path:
-    """Returns the image's path, and builds the image if needed.
+    """Returns the path of the disk image for test guests, and builds the image if needed.
 
-    With ``output``, the image is copied to that path, which is then returned. The Debian archive is searched
-    for newer packages only if ``refresh`` is set or there is no image yet. Several processes may call this at
-    the same time. Raises ``ImageFailed``.
+    If ``output`` is given, this function copies the image there and returns ``output``. It checks for newer
+    Debian packages only if ``refresh`` is set or there is no image yet. Several processes may call it at the
+    same time. Raises ``ImageFailed``.
     """
     try:
         images = _images_dir()

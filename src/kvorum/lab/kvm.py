@@ -1,4 +1,4 @@
-"""Decides whether the lab's machines get /dev/kvm. They get it unless KVM is known to fail on this host.
+"""Decides whether a test cluster's nodes get /dev/kvm. They do unless KVM is known to fail on this host.
 
 Each node tests KVM when it boots (``guests/qemu/accelerator.py``). On some hosts, /dev/kvm can be opened but
 guests hang, and the test then takes three seconds. To spare the other nodes this delay, the first node's

@@ -1,7 +1,8 @@
-"""Simulates a power switch, with which each node can turn the others off and on, as if through their BMCs.
+"""Simulates a power switch, with which the nodes of a test cluster turn each other off and on.
 
-The switch is a unix socket in each node, which the fence agent ``fence_lab`` uses. A client writes a line
-such as ``off n3``, ``on n3`` or ``status n3``. The answer is ``on``, ``off`` or an error message.
+The switch stands in for the nodes' BMCs. The fence agent ``fence_lab`` reaches it through a unix socket in
+each node. The agent writes a line such as ``off n3``, ``on n3`` or ``status n3``. The answer is ``on``,
+``off`` or an error message.
 """
 
 from __future__ import annotations

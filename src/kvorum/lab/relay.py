@@ -1,4 +1,4 @@
-"""Relays connections from the host's 127.0.0.1:8006 to the web page of the lab's first node."""
+"""Relays connections from the host's 127.0.0.1:8006 to the web page of the test cluster's first node."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
 """Applies a pending /etc/network/interfaces with ifreload(8), and rolls back if the node is cut off.
 
 Before anything is changed, the old file is backed up as /etc/network/interfaces.before. The new configuration
-becomes final when this backup is removed. If the change is interrupted earlier, the old file is restored and
-the change remains pending. This covers errors, a stopped task, the daemon's exit and a power failure.
+becomes final when this backup is removed. Until then, an error, a stopped task, the daemon's exit or a power
+failure can interrupt the change. In each case, the old file is restored and the change remains pending.
 
 After a crash, the daemon makes one attempt to restore the old file when it starts again. This module does not
 use ``core.recovery``, which would retry every minute and overwrite an administrator's manual repairs.
@@ -164,9 +164,11 @@ class NetworkChange:
     async def _restore(self, old: str, command: str | None, log: TaskLog) -> None:
         """Restore the old file and load it. Raises ``KvorumError``.
 
-        The backup is removed last, so that the daemon can repeat an interrupted restore when it starts again.
-        The backup is removed even if ifreload fails. An administrator then has to repair the network by hand,
-        and a repeated restore would overwrite those repairs.
+        The backup, interfaces.before, is removed last, so that a restarted daemon can repeat an interrupted
+        restore.
+
+        If ifreload fails, an administrator has to repair the network by hand. A repeated restore would
+        overwrite those repairs, so the backup is removed in this case too.
         """
         try:
             if await asyncio.to_thread(self._files.read, CURRENT) != old:

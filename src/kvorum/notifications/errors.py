@@ -1,4 +1,4 @@
-"""Defines the errors of deliveries.
+"""Defines the errors that can occur when a notification is sent.
 
 KvorumError                       the settings of the target are incomplete
 └── DeliveryError                 the server can't be reached, or does not answer

@@ -120,8 +120,12 @@ async def serve(
     """Serve disks by NBD to another node, until ``stack`` is closed.
 
     ``tls`` is the directory in which the TLS key is stored, or ``None`` for a connection without TLS.
-    ``control`` is qemu-storage-daemon's end of a QMP connection. ``synced`` lists the disks that the other
-    node need not flush, and is passed on in the returned ``Endpoint``.
+
+    The NBD server is a qemu-storage-daemon. If the socket ``control`` is given, the server accepts QMP
+    commands on it.
+
+    ``synced`` lists the disks that this node flushes itself. The returned ``Endpoint`` tells the other node
+    that it need not flush them.
     """
     server = socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET)
     stack.enter_context(server)

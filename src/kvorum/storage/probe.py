@@ -1,4 +1,4 @@
-"""Runs functions that may hang on a dead storage in threads, and remembers their last results.
+"""Runs storage functions in threads, because a dead storage can make them hang. Keeps their last results.
 
 A thread that is blocked in the kernel can't be killed. So each ``Probe`` has at most one thread, and does not
 start another while the first one hangs. The threads are daemon threads, so they don't keep the process from

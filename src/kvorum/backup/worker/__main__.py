@@ -1,7 +1,7 @@
-"""Runs the worker, which reads one job from standard input and writes reports to standard output.
+"""Runs the backup worker, which reads one job from standard input and writes reports to standard output.
 
-The worker exits together with its parent. When standard input closes, the worker kills its own process group,
-which includes the programs that it has started.
+When the parent process exits, standard input closes. The worker then kills its own process group: itself and
+the programs that it has started.
 """
 
 from __future__ import annotations

@@ -53,9 +53,11 @@ class Adopt(Parameters):
 async def waiting_for(ctx: Context, p: NoParameters) -> str:
     """Get the offline nodes that this node waits for because they may have newer changes.
 
-    They keep this node read-only although it has a majority. The answer is a sentence. If the online nodes
-    have met them before, it names them and says when they were last seen together. The call fails if /etc/pve
-    is writable, or is read-only for another reason.
+    While this node waits, it stays read-only, even with a majority. The answer is a sentence that names the
+    offline nodes and the time of the last contact. If there has never been any contact, the sentence has no
+    names and no time.
+
+    The call fails if /etc/pve is writable, or is read-only for another reason.
     """
     return _read_only_reason(ctx.store.membership)
 

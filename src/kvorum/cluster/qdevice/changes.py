@@ -147,9 +147,10 @@ async def setup(
 ) -> None:
     """Set up the QDevice. If a step fails, undo the setup and raise ``SequenceFailed``.
 
-    ``known_host`` has the form "SERVER FINGERPRINT", and identifies the SSH host key of QNetd's host. It is
-    saved for the next setup, unless it is empty. ``request`` is only given in a manual setup. It is the
-    certificate request that QNetd's host has already signed.
+    ``known_host`` identifies the SSH host key of the QDevice's server, in the form "SERVER FINGERPRINT". A
+    non-empty value is saved for the next setup.
+
+    In a manual setup, the server has already signed a certificate request, which is passed as ``request``.
     """
     changer.check_idle()
     old = bundle_in(changer.store)

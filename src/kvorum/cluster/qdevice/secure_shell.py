@@ -1,5 +1,7 @@
 """Connects to the QDevice's host over SSH as root, and checks the host key's fingerprint. Uses asyncssh.
 
+The errors, with their HTTP status codes:
+
 ShellError          500, the connection or a command failed
 ├── HostUnreachable  595, no SSH server answers
 ├── HostKeyChanged   500, the host's key is not the expected one

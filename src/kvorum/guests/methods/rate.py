@@ -25,9 +25,9 @@ def rate_kib_s(ctx: Context, operation: str, requested: int | None, storages: It
     ``operation`` selects the entry of the ``bwlimit`` options, such as ``restore``. ``requested`` is the
     limit that the user has asked for, if any.
 
-    If ``storages`` is empty, the cluster's limit applies. Only users with ``Sys.Modify``, who may change the
-    cluster's options, may then request a higher limit. Raises ``StorageError`` for a storage that does not
-    exist.
+    If ``storages`` is empty, the cluster's limit applies, and a user needs ``Sys.Modify`` to exceed it.
+
+    Raises ``StorageError`` for a storage that does not exist.
     """
     config = ctx.service(Storages).config()
     used = [

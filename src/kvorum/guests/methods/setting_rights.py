@@ -1,7 +1,7 @@
 """Checks the caller's privileges for setting, deleting and reverting each setting of a guest.
 
-Settings are assigned to privileges as the documentation of each privilege describes. Only root can change
-settings that run programs on the node or give a guest access to the node's devices.
+For example, changing ``cores`` needs the privilege ``VM.Config.CPU``. Only root can change settings that run
+programs on the node or give a guest access to the node's devices.
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
 """Cleans up on the source node after a migration was interrupted by a restart of the daemon.
 
-The source's QEMU is ended only if the guest has certainly left: all its memory was sent, and the store shows
-that the migration was committed. It is not enough that the configuration is on another node, because an
-administrator may have moved it by hand. The lock ``migrate`` tells the two cases apart: a commit removes the
-lock, and a move by hand does not.
+The daemon ends the source's QEMU only if all of the guest's memory was sent and the migration was committed.
+The commit moves the guest's configuration to the target node and removes the lock ``migrate``. An
+administrator can also move the configuration by hand, but then the lock stays. So the daemon checks both the
+configuration's location and the lock.
 """
 
 from __future__ import annotations

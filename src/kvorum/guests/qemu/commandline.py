@@ -105,7 +105,7 @@ def machine_type(config: GuestConfig, facts: NodeFacts, running: str = "") -> st
     ``running`` is the type of a guest that is being migrated or resumed, and overrides the configured type.
     ``pc`` and ``q35`` stand for the newest version of their family.
 
-    Raises ``GuestConfigError`` if the configured type is used and QEMU does not support it.
+    Raises ``GuestConfigError`` if ``running`` is empty and QEMU does not support the configured type.
     """
     requested = running or config.machine.type
     resolved = facts.machines.get(requested, requested)

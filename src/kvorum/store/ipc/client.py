@@ -1,4 +1,4 @@
-"""Connects another process to the store. The client keeps an in-memory mirror that pve-cluster updates."""
+"""Connects to the store's daemon, pve-cluster, and keeps an up-to-date copy of the store in memory."""
 
 from __future__ import annotations
 

@@ -1,11 +1,11 @@
 """Defines the messages on the store's socket. Each is MessagePack, prefixed with a 4-byte big-endian length.
 
 Client and server belong to one installation, but their versions may differ during an upgrade. So a new field
-must come last and have a default, and a tag is never reused.
+must come last and have a default, and the number that identifies a kind of message (``tag``) is never reused.
 
-The server answers an unknown request with an error, and a client ignores an unknown message. Kvorum 0.1.0
-does neither and drops the connection instead. So the server may send a new kind of message only to a client
-that has asked for it in a field of ``Hello``.
+The server answers an unknown request with an error, and a client ignores an unknown message. But in Kvorum
+0.1.0, both sides drop the connection instead. So the server may send a new kind of message only if the client
+has asked for that kind in its first message, ``Hello``.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Implements the store's replication protocol as a pure state machine.
 
-``Replica.step`` takes one event and returns the effects to carry out. It does no I/O, reads no clock and uses
-no random numbers, so it is tested by simulation. A replica holds these parts:
+Each node runs one ``Replica``. ``Replica.step`` takes one event and returns the effects to carry out. It does
+no I/O, reads no clock and uses no random numbers, so it is tested by simulation. A replica holds these parts:
 
 - ``ViewChange`` agrees with the other members on a view, and on whether they may write. A view is a numbered
   set of members.
@@ -18,8 +18,8 @@ The protocol uses four counters:
 - The ``request_number`` counts the requests of one daemon process.
 - The sequence number (``seqno``) counts the messages that the sequencer has ordered in one view. One message
   can carry several requests.
-- The version (``version``) counts the entries of the history. Each applied request is an entry, and each view
-  begins with an empty entry.
+- The ``version`` counts the entries in the store's history. The history gets one entry for each applied
+  request, and an empty entry at the start of each view.
 - The serial number (``serial``) counts the records that one daemon process writes to disk.
 """
 

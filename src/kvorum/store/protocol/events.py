@@ -1,4 +1,4 @@
-"""Defines the events that a replica receives, and the effects that it returns."""
+"""Defines the inputs (events) and outputs (effects) of the store's replication protocol."""
 
 from __future__ import annotations
 

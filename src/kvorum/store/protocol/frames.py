@@ -6,8 +6,7 @@ same in every protocol version. The module ``wire`` handles the differences betw
 The frames of one sender arrive in order. If the membership changes between two frames of a message, the
 message is obsolete. So ``Assembly.reset`` drops all incomplete messages.
 
-Corosync's cost grows with each byte. So a large message is compressed with zlib if that makes it much
-smaller.
+Every byte adds to Corosync's work. So a large message is compressed with zlib if that makes it much smaller.
 """
 
 from __future__ import annotations

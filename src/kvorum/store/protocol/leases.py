@@ -5,15 +5,17 @@ Leases are kept in memory only. This module does no I/O.
 Invariant: a lease never has two owners at once. This assumes that the nodes' clocks drift apart by less than
 ``MARGIN_SECONDS`` during a lease.
 
-- An owner holds a lease only after every member of a writable view has confirmed the owner's claim. But the
-  owner counts the lease's duration from the moment when it sent the claim.
-- Every other node counts from the moment when it received the last claim or renewal, and adds a margin. A
-  message is received after it is sent, so the lease always expires first for its owner.
-- If two claims compete, the group's total order decides. Grants are numbered, and each claim names the grant
-  that it replaces. If two claims name the same grant, only the first one succeeds.
+A node asks for a lease by sending a claim to all members of the view. A view is a numbered set of nodes that
+are connected to each other. Three rules protect the invariant:
 
-When a view begins, all members copy the leader's leases. The leader was a member of the newest view, so it
-has received every grant that was made in that view.
+- A node owns the lease only after every member has confirmed the claim, and only if the view may write.
+- The lease always expires first for its owner. The owner counts the duration from the moment when it sent the
+  claim or renewal. Every other node counts from the moment when it received that message, and adds a margin.
+- If two claims compete, only the first succeeds. All members receive the claims in the same order. Each
+  successful claim gets a grant number, and the next claim for that lease must name this number.
+
+When a new view begins, all members copy the leases from one member, the leader. The leader belonged to the
+latest of the earlier views, so it knows every lease that was granted there.
 
 In two cases the leader may not know all leases: it has restarted, or an administrator has run
 ``pvecm adopt``. No lease is then granted or renewed until the longest possible lease has expired.

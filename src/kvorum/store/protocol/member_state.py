@@ -1,4 +1,4 @@
-"""Holds the state that all parts of a replica share."""
+"""Holds the state that all parts of the store's replication protocol share on one node."""
 
 from __future__ import annotations
 

@@ -5,8 +5,8 @@ A slow disk on one node delays the whole cluster, because each write waits for a
 A freeze of more than ``PAUSE_SECONDS`` counts as a loss of quorum, for two reasons:
 
 - The node may still believe that it has quorum, although the other nodes have continued without it.
-- The node may notice too late that it has lost the QDevice's vote. Another partition waits only a limited
-  time before it counts that vote (``group.qdevice_settling``).
+- The QDevice may have given its vote to another partition. That partition waits only a limited time for this
+  node to notice the loss, and then counts the vote (``group.qdevice_settling``).
 """
 
 from __future__ import annotations

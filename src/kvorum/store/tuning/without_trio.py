@@ -1,4 +1,4 @@
-"""Keeps trio from being imported. This saves 6.7 MiB, which is a quarter of the daemon's private memory."""
+"""Keeps the store's daemon from importing trio. This saves 6.7 MiB, a quarter of its private memory."""
 
 from __future__ import annotations
 
