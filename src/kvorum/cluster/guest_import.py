@@ -57,9 +57,10 @@ def read_import(text: str | None) -> GuestImport:
 
 
 def clashes(imported: GuestImport, taken: Mapping[str, str], node: str) -> list[str]:
-    """Returns a refusal if the node's guests have ids that the cluster already uses.
+    """Checks whether the joining node's guests have ids that the cluster already uses.
 
-    ``taken`` maps the cluster's vmids to the paths of their configurations.
+    Returns a list with one error message if they do, and an empty list otherwise. ``taken`` maps the
+    cluster's vmids to the paths of their configurations.
     """
     duplicates = [v for v in imported.guests if v in taken and not taken[v].startswith(f"nodes/{node}/")]
     if not duplicates:

@@ -28,11 +28,10 @@ def storage_secrets(store: Store) -> dict[str, str]:
 
 
 async def keep_storage_secrets(store: Store, notes: Mapping[str, str]) -> None:
-    """Restore the secrets of the storages that this node has brought into the cluster with its join.
+    """Restore the secrets of this node's storages after the node has joined a cluster.
 
-    The secrets are copied from the join's journal (``notes``) to the cluster's store.
-
-    Raises the errors of ``Store.transact``.
+    The join has saved the secrets in its journal (``notes``). A secret is copied to the cluster's store only
+    if the cluster has the same storage and lacks the secret. Raises the errors of ``Store.transact``.
     """
     options_by_id = {entry.id: entry.options for entry in _entries(store)}
     operations: list[Operation] = []

@@ -45,9 +45,10 @@ class Judge:
             self._latest[beat.node] = (now, beat)
 
     def incarnation(self, node: str) -> Incarnation | None:
-        """Returns the newest known run of ``node``'s HA daemon, or ``None``.
+        """Returns the newest known incarnation of ``node``, or ``None`` if none is known.
 
-        Both the node's own heartbeats and the other nodes' echoes are searched.
+        An incarnation identifies one run of the node's HA daemon. This method looks at the node's latest
+        heartbeat, and at the echoes with which other nodes confirm its heartbeats.
         """
         latest = self._latest.get(node)
         incarnations = [latest[1].incarnation] if latest else []
@@ -156,7 +157,10 @@ class Judge:
         return remaining
 
     def _reports(self, node: str, members: Collection[str], now: float) -> dict[str, Report]:
-        """Returns each member's latest report about ``node``, with the times adjusted to ``now``."""
+        """Returns each member's latest report about ``node``.
+
+        The durations in each report are corrected for the time that has passed since the report arrived.
+        """
         reports = {}
         for member in members:
             latest = self._latest.get(member)

@@ -16,7 +16,10 @@ class Timing:
     interval: float = 1.0
     """The time between two heartbeats."""
     lease: float = 5.0
-    """How long a lease lasts after the node has sent a heartbeat, provided that a majority echoes it."""
+    """How long a node's lease lasts, counted from when the node sent a heartbeat.
+
+    A heartbeat renews the lease only if a majority echoes that heartbeat.
+    """
     watchdog: float = 5.0
     """The watchdog's timeout as its driver reports it: the time from the last feeding to the reset."""
     margin: float = 2.0
@@ -26,8 +29,8 @@ class Timing:
     qdevice: float = 3.6
     """How long a node may take to notice that the QDevice has given its vote to another partition.
 
-    A partition that receives the vote must wait this long before it counts the vote. Only the simulated store
-    takes its waiting time from this value. The real store computes it from corosync.conf.
+    In the simulation, a partition that receives the vote waits this long before it counts the vote. A real
+    cluster computes its waiting time from corosync.conf instead.
     """
 
     def __post_init__(self) -> None:

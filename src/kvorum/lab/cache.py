@@ -20,7 +20,7 @@ from pathlib import Path
 DEFAULT = Path("/var/cache/kvorum/lab")
 
 _held: dict[Path, int] = {}
-"""Maps each folder that this process has locked against removal to the descriptor that holds the lock."""
+"""The folders that this process protects from removal, each with the descriptor that holds its lock."""
 
 
 def cache_dir() -> Path:

@@ -54,10 +54,10 @@ def unmount(target: Path, flags: int = 0) -> None:
 
 
 def drop_clock_capability() -> None:
-    """Remove CAP_SYS_TIME from the bounding set, so that programs started from here can't set the clock.
+    """Remove CAP_SYS_TIME from the bounding set, so that programs started afterwards can't set the clock.
 
-    A machine's own processes lack this capability already. But a process that enters the machine from outside
-    brings the host's capabilities along.
+    The processes of a lab machine already lack this capability. But a process that enters the machine from
+    the host still has the host's capabilities.
     """
     _check(_libc.prctl(_PR_CAPBSET_DROP, _CAP_SYS_TIME, 0, 0, 0), "dropping CAP_SYS_TIME")
 

@@ -11,7 +11,10 @@ from kvorum.store import Membership
 LOST_AFTER_S = 300.0
 """Seconds after which a lost node or a lost quorum is reported. This is longer than a reboot takes."""
 FULL_USAGE, RECOVERED_USAGE = 0.9, 0.85
-"""A storage is nearly full from ``FULL_USAGE`` on, until its usage drops below ``RECOVERED_USAGE``."""
+"""A storage counts as nearly full once its usage reaches ``FULL_USAGE``.
+
+It counts as recovered when its usage drops below ``RECOVERED_USAGE``.
+"""
 
 
 def is_lowest(membership: Membership, node: str) -> bool:

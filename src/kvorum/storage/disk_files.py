@@ -60,7 +60,10 @@ def rename(old: Path, new: Path) -> None:
 
 
 def remove(path: Path, is_disk: bool) -> bool:
-    """Remove a file, and return whether it existed. With ``is_disk``, also remove its folder if empty."""
+    """Remove a file, and return whether it existed.
+
+    If ``is_disk`` is true and the file's folder is now empty, the folder is removed too.
+    """
     existed = True
     try:
         try:

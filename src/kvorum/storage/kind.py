@@ -71,9 +71,12 @@ class Capabilities:
     Rollbacks are always done by the storage, while no QEMU has the volume open.
     """
     copied_snapshots: frozenset[str] = frozenset()
-    """The formats whose snapshots are copies of the file. This is only for small volumes, like TPM state."""
+    """The image formats for which the storage takes a snapshot by copying the volume's file.
+
+    Only small volumes are copied, such as the state of a TPM.
+    """
     clones: frozenset[str] = frozenset()
-    """The formats of template disks (bases) from which the storage can make linked clones."""
+    """The formats that a template's disk may have if the storage is to make linked clones of it."""
     snapshot_clones: bool = False
     """Whether linked clones can be made from snapshots, as well as from templates' disks."""
     thin: bool = False
@@ -210,9 +213,10 @@ class StorageKind(ABC):
     fixed_keys: ClassVar[tuple[str, ...]] = ()
     """The settings in ``keys`` that can't be changed later, because they identify the storage's data."""
     secrets: ClassVar[Mapping[str, tuple[str, ...]]] = {}
-    """Maps each secret that the kind takes (see ``passwords.SECRETS``) to the settings that the secret needs.
+    """The secrets that this kind of storage accepts (see ``passwords.SECRETS``).
 
-    For example, ``{"password": ("username",)}`` allows a password only together with a user name.
+    Each secret maps to the settings that must be given with it. For example, ``{"password": ("username",)}``
+    allows a password only together with a user name.
     """
     encrypted: ClassVar[bool] = False
     """Whether the storage encrypts its backups with its password. If so, a password is required."""
@@ -234,7 +238,10 @@ class StorageKind(ABC):
 
     @classmethod
     def open(cls, entry: StorageEntry, resources: NodeResources) -> Self:
-        """Returns the storage for a valid entry, without accessing the storage. Raises ``StorageError``."""
+        """Returns the storage that ``entry`` describes. The entry must be valid.
+
+        This method does not access the storage. Raises ``StorageError``.
+        """
         return cls(entry)
 
     @classmethod
@@ -322,9 +329,10 @@ class StorageKind(ABC):
         name: str | None = None,
         on_reserve: OnReserve = ignore_reservation,
     ) -> VolumeId:
-        """Create an empty volume for a guest, with the first free disk number or with ``name``.
+        """Create an empty volume for a guest.
 
-        Raises ``StorageError`` if the name is in use, and ``NoSpace`` if there is not enough space.
+        If no ``name`` is given, the volume is named with the first free disk number. Raises ``StorageError``
+        if the name is in use, and ``NoSpace`` if there is not enough space.
         """
 
     @abstractmethod
@@ -432,8 +440,9 @@ class StorageKind(ABC):
     def reading(self, volume: VolumeId, snapshot: str | None = None) -> AbstractAsyncContextManager[Source]:
         """Yields the ``Source`` from which to copy a volume or its snapshot.
 
-        First checks that the image refers to no unexpected file. If no snapshot is given, nothing may write
-        to the volume during the copy. Raises ``StorageError``.
+        An image can refer to other files, such as a backing file. This method first checks that the image has
+        only the expected references. If no snapshot is given, nothing may write to the volume during the
+        copy. Raises ``StorageError``.
         """
         raise StorageError(f"storage '{self.id}' can't copy '{volume}'")
 

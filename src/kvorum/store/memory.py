@@ -16,7 +16,10 @@ from kvorum.store.tree import Tree
 
 
 class MemoryStore(Store):
-    """Implements all of ``Store`` on one tree. ``set_membership`` simulates changes of the cluster."""
+    """A complete ``Store`` that keeps its files in memory.
+
+    Call ``set_membership`` to simulate a change of the cluster's members or quorum.
+    """
 
     def __init__(self, node: str = "n1", membership: Membership | None = None) -> None:
         self._node = node

@@ -36,7 +36,7 @@ def percentage(value: float) -> str:
 
 
 def moment(value: float) -> str:
-    """Returns a Unix time in the node's time zone: ``2030-01-31 23:59:59``."""
+    """Formats a Unix time in the node's time zone, for example as ``2030-01-31 23:59:59``."""
     return time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(value))
 
 

@@ -63,7 +63,7 @@ class Request:
 
     @classmethod
     def make(cls, cluster: str) -> Request:
-        """Make a request with a new RSA key. certutil(1) uses the same type of key."""
+        """Make a request with a new RSA key, which is the type of key that certutil(1) would create."""
         key = rsa.generate_private_key(public_exponent=65537, key_size=2048)
         return cls(
             cluster,

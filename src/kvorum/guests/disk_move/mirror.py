@@ -44,7 +44,7 @@ async def jobs(monitor: Monitor) -> dict[str, Mapping[str, Any]]:
 async def mirror_until_synced(
     monitor: Monitor, key: str, target: Mapping[str, object], log: TaskLog, rate_kib_s: int
 ) -> None:
-    """Mirror a disk to a new block node, and wait until every write of the guest goes to both nodes.
+    """Mirror a disk to a new block node, and wait until the guest writes to both the disk and the copy.
 
     Raises ``GuestError`` if the copy fails, for example because the target storage is full. The caller must
     then clean up with ``cancel_move``.
@@ -80,7 +80,10 @@ async def mirror_until_synced(
 
 
 async def complete(monitor: Monitor, key: str) -> None:
-    """Complete a disk's mirror job: switch to the copy and close the old node. Raises ``GuestError``."""
+    """Complete a disk's mirror job: switch the guest to the copy, and close the old block node.
+
+    Raises ``GuestError``.
+    """
     job = job_of(key)
     async with monitor.listen("BLOCK_JOB_COMPLETED", "BLOCK_JOB_ERROR") as events:
         await monitor.execute("block-job-complete", {"device": job})

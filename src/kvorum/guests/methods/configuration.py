@@ -260,7 +260,10 @@ async def destroy(ctx: Context, p: DestroyParameters) -> Work:
 @method("POST", "/kvorum/nodes/{node}/qemu/{vmid}/unlock", permission=RootOnly(), where=Where.NODE,
         protected=True, commands=(Command("qm unlock", "vmid"),))  # fmt: skip
 async def unlock(ctx: Context, p: GuestPath) -> None:
-    """Remove a VM's lock if no operation is using the VM. Discards the saved memory of a hibernated VM."""
+    """Remove a VM's lock if no operation is using the VM.
+
+    Unlocking a hibernated VM discards its saved memory.
+    """
     manager = ctx.service(GuestManager)
     async with manager.exclusive(p.vmid, "unlock"):
         manager.check_quorum()
@@ -274,10 +277,10 @@ async def unlock(ctx: Context, p: GuestPath) -> None:
 @method("GET", "/kvorum/nodes/{node}/qemu/{vmid}/showcmd", permission=RootOnly(), where=Where.NODE,
         protected=True, commands=(Command("qm showcmd", "vmid", output="qm_showcmd"),))  # fmt: skip
 async def show_command(ctx: Context, p: ShowCommandParameters) -> list[str | list[str]]:
-    """Show the command line that starts the VM, or the one for a ``snapshot``.
+    """Show the command line that starts the VM.
 
-    The file descriptors that QEMU would inherit are shown with numbers from 3 upwards. ``pretty`` puts each
-    option on its own line.
+    With ``snapshot``, the command line is built from that snapshot's settings. ``pretty`` puts each option on
+    its own line. The file descriptors that QEMU would inherit are numbered from 3 upwards.
     """
     manager, storages = ctx.service(GuestManager), ctx.service(Storages)
     config = manager.registry.config(p.vmid)

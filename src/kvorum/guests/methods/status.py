@@ -250,8 +250,9 @@ async def _cancel_shutdowns(ctx: Context, p: StopParameters, log: TaskLog) -> No
 async def shutdown(ctx: Context, p: ShutdownParameters) -> Work:
     """Ask a VM's operating system to shut down, and wait until the VM is off.
 
-    The guest agent is asked first if it is enabled; then the power button is pressed. With ``forceStop``, the
-    VM is stopped after the timeout.
+    If the guest agent is enabled, it gets the request first. If there is no agent or the VM keeps running,
+    the power button is pressed. With ``forceStop``, the VM is switched off if it still runs after the
+    timeout.
     """
     manager = ctx.service(GuestManager)
     _check_can_end(ctx, manager, p, "shutdown")

@@ -127,7 +127,7 @@ def blockdev(key: str, disk: Disk, drive: Drive) -> dict[str, object]:
 def _base(drive: Drive) -> dict[str, object]:
     """Returns the definition of the read-only block node for a linked clone's base image.
 
-    The node uses the host's page cache, because several clones read the same base.
+    Several clones read the same base image, so this block node uses the host's page cache.
     """
     file = {"driver": protocol_of(drive.path), "filename": drive.path, "read-only": True}
     return {"driver": drive.format, "file": file, "read-only": True}

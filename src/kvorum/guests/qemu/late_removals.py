@@ -42,7 +42,10 @@ class LateRemovals:
         task.add_done_callback(self._tasks.discard)
 
     async def close(self) -> None:
-        """Stop watching the guests. Changes that are still pending are applied after the daemon restarts."""
+        """Stop watching the guests for released devices.
+
+        If a hot-unplug is still pending, the daemon completes it after restarting.
+        """
         tasks = list(self._tasks)
         for task in tasks:
             task.cancel()

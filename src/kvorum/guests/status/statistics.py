@@ -199,10 +199,10 @@ class Traffic(msgspec.Struct, frozen=True):
 
 
 def traffic(taps: Iterable[str], net: Path = Path("/sys/class/net")) -> Traffic:
-    """Add up the counters of a guest's taps (sysfs-class-net-statistics).
+    """Add up the byte counters of a guest's tap devices (sysfs-class-net-statistics).
 
-    The directions are swapped: what a tap receives is what the guest has sent. Cards without a tap are not
-    counted.
+    What a tap device receives is what the guest has sent, so the directions are swapped. A network card
+    without a tap device is not counted.
     """
     received = sent = 0
     for tap in taps:

@@ -48,10 +48,10 @@ class Recoverer(ABC):
     async def _recover_each(
         self, purpose: str, needs_recovery: Callable[[int], bool], recover: Callable[[int], Awaitable[None]]
     ) -> None:
-        """Call ``recover`` for each guest on this node for which the function ``needs_recovery`` is true.
+        """Call ``recover(vmid)`` for each guest on this node for which ``needs_recovery(vmid)`` is true.
 
-        Skips guests that are busy with another operation. After a ``KvorumError``, logs the error and sets
-        the event ``self.needs_recovery``, so that the clean-up is retried.
+        Skips guests that are busy with another operation. If a recovery raises ``KvorumError``, logs the
+        error and requests a retry by setting the event ``self.needs_recovery``.
         """
         for vmid in self._manager.registry.vmids():
             await asyncio.sleep(0)  # there may be thousands of guests, so let other tasks run

@@ -66,7 +66,7 @@ async def read_dns(ctx: Context, p: NodePath) -> Row:
 async def set_dns(ctx: Context, p: Dns) -> None:
     """Replace the search domain and the first three name servers in a node's /etc/resolv.conf.
 
-    Those of the three that you leave out are removed.
+    If you leave out ``dns1``, ``dns2`` or ``dns3``, that name server is removed.
     """
     servers = [server for server in (p.dns1, p.dns2, p.dns3) if server]
     files = ctx.service(HostFiles)
@@ -76,7 +76,10 @@ async def set_dns(ctx: Context, p: Dns) -> None:
 
 @method("GET", "/nodes/{node}/time", permission=AUDIT, where=Where.NODE, protected=True)
 async def read_time(ctx: Context, p: NodePath) -> Row:
-    """Get a node's time zone and its clock, as Unix time and shifted to local time."""
+    """Get a node's time zone and current time.
+
+    ``time`` is the Unix time. ``localtime`` is the Unix time plus the time zone's offset from UTC.
+    """
     now = time.time()
     zone = ctx.service(HostFiles).timezone()
     return {"time": int(now), "localtime": int(now) + zone.offset_s(now), "timezone": zone.name}
@@ -84,7 +87,7 @@ async def read_time(ctx: Context, p: NodePath) -> Row:
 
 @method("PUT", "/nodes/{node}/time", permission=MODIFY, where=Where.NODE, protected=True)
 async def set_time(ctx: Context, p: TimeZone) -> None:
-    """Change the time zone of a node, by pointing /etc/localtime to it."""
+    """Change the time zone of a node. This updates the link /etc/localtime."""
     files = ctx.service(HostFiles)
     async with files.edit_lock:
         await asyncio.to_thread(files.set_timezone, p.timezone)

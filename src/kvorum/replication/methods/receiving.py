@@ -51,7 +51,7 @@ async def newest(ctx: Context, p: ReplicaPath) -> str:
 
 @method("POST", f"{_PATH}/record", permission=NodeOnly(), where=Where.NODE, protected=True)
 async def record(ctx: Context, p: ReplicaPath) -> dict[str, object] | None:
-    """Get a node's record of a job's replica, or null if it keeps none."""
+    """Get the record that describes a job's replica on a node, or null if the node has no such record."""
     receiver = ctx.service(Receiver)
     async with receiver.exclusive(p.id):  # a migration may use the volumes next, so they must be closed
         replica = await receiver.replicas.current(p.id)

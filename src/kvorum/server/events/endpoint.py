@@ -73,9 +73,9 @@ class Events:
 
     @asynccontextmanager
     async def streaming(self) -> AsyncIterator[None]:
-        """Feed the streams while the context is open.
+        """Collect events for the clients' streams while the context is open.
 
-        When the context exits, all streams are closed; their clients may connect again.
+        When the context exits, all streams are closed. The clients may then connect again.
         """
         feeding = asyncio.create_task(self._sources.run(), name="events")
         try:

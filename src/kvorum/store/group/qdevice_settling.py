@@ -47,9 +47,10 @@ _QNETD_TIMEOUT_FACTOR = 1.5 * 0.8
 
 
 def settle_seconds(config: Path, confirmed: bool = False) -> float:
-    """Returns the settling time in seconds for a corosync.conf, or a default if the file is unreadable.
+    """Returns how long a partition must hold the QDevice's vote before the vote counts, in seconds.
 
-    ``confirmed`` means that Corosync confirmed the vote for the current ring.
+    ``config`` is the path of corosync.conf. If the file is unreadable, a default is returned. ``confirmed``
+    means that Corosync confirmed the vote for the current ring.
     """
     try:
         return of_configuration(Configuration.read(config.read_text()), confirmed)

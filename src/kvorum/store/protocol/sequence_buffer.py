@@ -66,7 +66,7 @@ class SequenceBuffer:
     def to_resend(self, seqno: int) -> list[RetainedMessage]:
         """Returns the messages to resend to a member whose last sequence number is ``seqno``, in order.
 
-        Messages that were already multicast are left out, because they can't have been lost.
+        A multicast is never lost within a view, so messages that were sent by multicast are left out.
         """
         candidates = [retained for queue in self._retained.values() for retained in queue]
         return sorted(
