@@ -57,6 +57,6 @@ MESSAGES: Mapping[str, str] = {
 
 
 def unsupported_message(program: str, words: Sequence[str]) -> str:
-    """Returns the message for an unsupported command, or "" if ``words`` don't begin with one."""
+    """Returns an error message if ``words`` begin with an unsupported command. Otherwise, returns ""."""
     messages = (MESSAGES.get(" ".join([program, *words[:depth]])) for depth in (1, 2))
     return next((text for text in messages if text), "")

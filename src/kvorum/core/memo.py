@@ -22,7 +22,10 @@ class Memo(Generic[I, V]):
         self._cached: tuple[I, V] | None = None
 
     def of(self, inputs: I) -> V:
-        """Returns the value for these inputs. If the function raises, the previous value is kept."""
+        """Returns the cached function's result for these inputs.
+
+        If that function raises an exception, the exception propagates and the cache stays unchanged.
+        """
         cached = self._cached
         if cached is None or (cached[0] is not inputs and cached[0] != inputs):
             cached = self._cached = (inputs, self._compute(inputs))

@@ -13,9 +13,10 @@ from kvorum.core.plain_text import stripped
 
 
 def parts(text: str) -> Iterator[tuple[str, str]]:
-    """Yields a (key, value) pair for each comma-separated part that has a value.
+    """Split a text at its commas, and yield a (key, value) pair for each part.
 
-    A part without ``=`` gets the key "". Raises ``ValueError`` for a part such as ``=value``.
+    A part without ``=`` is a value with the key "". A part with an empty value, such as ``key=``, is skipped.
+    Raises ``ValueError`` for a part such as ``=value``.
     """
     for part in text.split(","):
         key, equals, value = part.partition("=")
@@ -43,7 +44,10 @@ def parse(text: str, default_key: str | None = None) -> dict[str, str]:
 
 
 def render(properties: Mapping[str, str], default_key: str | None = None) -> str:
-    """Returns a property string. The value of the default key, if present, comes first, without its name."""
+    """Join properties into a string such as ``local:disk,size=4G``.
+
+    If ``properties`` contains ``default_key``, that key's value comes first and has no ``key=`` prefix.
+    """
     parts = []
     if default_key is not None and default_key in properties:
         parts.append(properties[default_key])

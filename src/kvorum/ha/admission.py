@@ -54,7 +54,7 @@ class Outlook:
     moves: Mapping[str, str]
     """Maps the failed node's resources to their new nodes. A resource without a new node is left out."""
     shortages: Mapping[str, Shortage]
-    """The resources that would fit on no other node. Maps each resource id to the reason."""
+    """The failed node's resources that fit on no remaining node. Maps each resource id to the reason."""
 
 
 def admission(status: ManagerStatus, facts: Facts) -> tuple[Outlook, ...]:

@@ -16,20 +16,24 @@ from collections import deque
 MINUTES = 10
 """The number of minutes for which a delay is remembered."""
 MAX_S = 0.7
-"""The longest acceptable delay of a heartbeat's echo, in seconds.
+"""The longest delay of a heartbeat's echo that is acceptable for short HA timeouts, in seconds.
 
-The short lease lasts 2 s, and heartbeats are sent every 0.5 s. Even if one heartbeat is lost, the lease is
-renewed in time, after at most 0.5 + 0.5 + 0.7 = 1.7 s.
+A node may run HA guests only while it has a lease, which each echo renews. With short timeouts, the lease
+lasts 2 s, and heartbeats are sent every 0.5 s. Even if one heartbeat is lost, the lease is renewed in time,
+after at most 0.5 + 0.5 + 0.7 = 1.7 s.
 """
 OUTAGE_S = 5.0
-"""An echo that is more than this many seconds late counts as an outage, and its delay is ignored.
+"""If a heartbeat's echo is more than this many seconds late, the delay counts as an outage and is ignored.
 
-Such a delay says nothing against a short lease, because a lease of the default length would expire too.
+An outage is no reason to avoid short HA timeouts, because the default timeouts would expire too.
 """
 
 
 class Jitter:
-    """Tracks how late heartbeats are echoed: the longest delay in each of the last ``MINUTES`` minutes."""
+    """Tracks how late the other nodes echo this node's heartbeats.
+
+    It keeps the longest delay in each of the last ``MINUTES`` minutes.
+    """
 
     def __init__(self) -> None:
         self._worst: deque[tuple[int, float]] = deque(maxlen=MINUTES)
@@ -46,7 +50,7 @@ class Jitter:
             self._worst.append((minute, delay))
 
     def obstacle(self) -> str:
-        """Returns the reason why short timeouts are not safe for this node, or an empty string."""
+        """Returns why this node can't safely use short HA timeouts. The text is empty if it can."""
         if len(self._worst) < 3:
             return "Its heartbeats were measured for less than two minutes."
         worst = max(delay for _, delay in self._worst)

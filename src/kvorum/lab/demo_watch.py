@@ -134,7 +134,7 @@ class EchoWatch(Watch):
         return 0 if self._first_answered is None else self._next_number - self._first_answered
 
     def watch(self) -> None:
-        """Send a packet to the guest at fixed intervals, whether or not it has answered the last one."""
+        """Send packets to the guest at fixed intervals, even if earlier packets are still unanswered."""
         self._socket.setblocking(False)
         due = time.monotonic()
         while not self._stop_event.is_set():

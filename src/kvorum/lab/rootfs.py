@@ -163,7 +163,7 @@ def apt_source() -> str:
 def in_root(root: Path, command: Sequence[str], cause: str, **environment: str) -> str:
     """Run a command inside ``root`` with a clean environment, and return its output.
 
-    Raises ``RootError`` with ``cause`` and the last lines of the output.
+    If the command fails, raises ``RootError``. The message contains ``cause`` and the output's last lines.
     """
     base_environment = {
         "PATH": _PATH,
@@ -247,7 +247,7 @@ def _bootstrap(
 
 
 def _download_options(offered: Sequence[str]) -> list[str]:
-    """Returns options for mmdebstrap that download packages without installing them (customize-hook)."""
+    """Returns the mmdebstrap options that download the packages in ``offered`` without installing them."""
     if not offered:
         return []
     folder = f'"$1"/{REPOSITORY}'
@@ -312,8 +312,8 @@ def _run(command: Sequence[str], cause: str, environment: dict[str, str] | None 
 def _remove_old(folder: Path, variant: str, keep: set[Path]) -> None:
     """Remove the old root file systems of one variant, such as ``node``, from the cache.
 
-    The ``MAX_CACHED`` newest ones with Kvorum's .deb stay, and so do the ``MAX_CACHED`` newest without it.
-    Those that are in ``keep``, or that a process has locked or mounted, stay too.
+    File systems with and without Kvorum's .deb form two groups. In each group, the newest ``MAX_CACHED``
+    stay. An older file system stays only if it is in ``keep``, or if a process has locked or mounted it.
     """
     mounted = _mount_tables()
     for layer in ("base", "deb"):
@@ -328,8 +328,8 @@ def _remove_old(folder: Path, variant: str, keep: set[Path]) -> None:
 def _mount_tables() -> str:
     """Returns the mount tables of all processes as one text.
 
-    A cached root file system may still be mounted although no process has locked it. The caller searches this
-    text to avoid removing such a file system.
+    The caller searches this text so that it never removes a cached root file system that is still mounted.
+    Checking the file system's lock is not enough, because a mount can exist without the lock.
     """
     tables: dict[str, str] = {}
     for process in Path("/proc").glob("[0-9]*"):

@@ -34,9 +34,10 @@ LOCK = "rollback"
 
 
 class Copy(msgspec.Struct, frozen=True, kw_only=True):
-    """Describes a job's newest restore point. The job's target node publishes this record in the store.
+    """Describes the newest restore point of a replication job.
 
-    Other versions of Kvorum read it, so fields may only be added.
+    The job's target node publishes this record in the store. Other versions of Kvorum read the record, so
+    fields may only be added.
     """
 
     job: str
@@ -89,10 +90,10 @@ class Needs(NamedTuple):
 
 
 def identity(config: GuestConfig) -> str:
-    """Returns a value that distinguishes the guest from others that had the same id.
+    """Returns a hash that distinguishes the guest from earlier guests with the same id.
 
-    The value is a hash of ``smbios1``, ``vmgenid`` and ``meta``. So unlike the result of ``uuid_of``, it
-    changes when the guest gets a new ``vmgenid``.
+    The hash covers ``smbios1``, ``vmgenid`` and ``meta``, so it changes when the guest gets a new
+    ``vmgenid``. To recognize the guest after such a change, use ``uuid_of``.
     """
     text = "|".join(config.settings.get(key, "") for key in ("smbios1", "vmgenid", "meta"))
     return hashlib.sha256(text.encode()).hexdigest()[:16]

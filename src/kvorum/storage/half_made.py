@@ -47,7 +47,10 @@ class IncompleteVolumes:
         self._intents = IntentLog(directory, Note)
         self.needs_recovery = self._intents.needs_recovery
         self.check_name: Callable[[VolumeId], None] = lambda volume: None
-        """Raises ``StorageError`` if a new volume must not get this name. ``guests.service`` sets it."""
+        """A callback that raises ``StorageError`` if a new volume must not get the given name.
+
+        ``guests.service`` installs the callback.
+        """
 
     @contextlib.asynccontextmanager
     async def tracking(self) -> AsyncIterator[OnReserve]:

@@ -92,7 +92,7 @@ def set_nocow(folder: Path) -> None:
 
 
 def keeps_checksums(path: Path) -> bool:
-    """Returns whether a file is on btrfs and has checksums, which ``chattr +C`` disables."""
+    """Returns whether a file is on btrfs and has checksums. A file marked with ``chattr +C`` has none."""
     descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
         fcntl.ioctl(descriptor, _FS_INFO, bytearray(1024))

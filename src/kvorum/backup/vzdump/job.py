@@ -122,7 +122,8 @@ class BackupJobs:
     async def _back_up_one(self, vmid: int, options: BackupOptions, task_log: TaskLog, who: str) -> Result:
         """Back up one guest, and return the result.
 
-        A ``KvorumError`` is not raised. It is logged, and the result shows that the backup failed.
+        If the backup fails with a ``KvorumError``, logs the error and returns a result that shows the
+        failure.
         """
         log, started, target = InfoLog(task_log), time.monotonic(), None
         name, start_time, succeeded = "", time.time(), False

@@ -116,7 +116,7 @@ def result_warnings(entry: Entry, answer: object) -> list[str]:
 
 
 def render(entry: Entry, answer: object, presentation: Presentation) -> str:
-    """Returns the text of a result, ending with a newline, or "" for an empty one."""
+    """Format a command's result as text. Unless the text is empty, it ends with a newline."""
     if presentation.format != "text":
         from kvorum.cli.output.formats import encode
 

@@ -104,7 +104,7 @@ def without_device(configuration: Configuration) -> Configuration:
 
 
 def algorithm_of(configuration: Configuration) -> str:
-    """Returns the configured device's algorithm, or an empty text if there is no device."""
+    """Returns the QDevice's algorithm, or an empty string if no QDevice is configured."""
     quorum = configuration.document.section("quorum")
     section = quorum.section("device") if quorum else None
     net = section.section("net") if section else None
@@ -146,7 +146,10 @@ def check_setup(
 
 
 def advice(configuration: Configuration, algorithm: Algorithm) -> list[str]:
-    """Returns warnings if the algorithm is a poor choice for this number of nodes, or for their votes."""
+    """Returns warnings if the QDevice's algorithm is a poor choice for this cluster.
+
+    For example, ``ffsplit`` does not suit an odd number of nodes, or nodes with different numbers of votes.
+    """
     count = len(configuration.nodes)
     warnings = []
     if algorithm == "lms":
@@ -169,7 +172,10 @@ def advice(configuration: Configuration, algorithm: Algorithm) -> list[str]:
 
 
 def mismatch_warning(configuration: Configuration) -> str:
-    """Returns a warning if the QDevice's algorithm or votes don't suit the number of nodes, or else ""."""
+    """Returns a warning if the QDevice's algorithm or votes don't suit the number of nodes.
+
+    Otherwise, returns an empty string.
+    """
     algorithm = algorithm_of(configuration)
     if configuration.device is None or not algorithm:
         return ""

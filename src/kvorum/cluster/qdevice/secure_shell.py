@@ -50,7 +50,10 @@ class LoginRefused(ShellError):
 
 
 async def host_key(address: str, port: int = PORT) -> str:
-    """Returns a host key's fingerprint (``SHA256:…``) for an admin to compare. Raises ``ShellError``."""
+    """Fetch a host's SSH key, and return its fingerprint (``SHA256:…``) so that an admin can verify the key.
+
+    Raises ``ShellError``.
+    """
     import asyncssh
 
     _silence_asyncssh()

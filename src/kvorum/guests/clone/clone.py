@@ -213,9 +213,9 @@ class Clones:
     ) -> tuple[Disk, int]:
         """Create the empty target volume for a drive. Returns the new drive and its size in bytes.
 
-        The volume gets the drive's current size. For a running guest, the caller passes this size as
-        ``visible_size``. When a snapshot is cloned, the volume gets the size that the drive had in that
-        snapshot.
+        If a snapshot is cloned, the volume gets the size that the drive had in that snapshot. Otherwise, it
+        gets the drive's current size. For a running guest, the caller passes the current size as
+        ``visible_size``.
         """
         assert copy.disk.volume is not None
         size = copy.disk.size_bytes if options.snapshot else visible_size

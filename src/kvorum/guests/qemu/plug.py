@@ -172,7 +172,7 @@ async def change_memory(monitor: Monitor, old: GuestConfig, new: GuestConfig) ->
 
 
 async def replug_dimms(monitor: Monitor, config: GuestConfig, devices: Container[str]) -> None:
-    """Plug in again the DIMMs that the guest has released but ``config`` still requires.
+    """Replug the DIMMs that the guest has released although ``config`` still requires them.
 
     ``devices`` contains the ids of the devices that QEMU currently has. Raises ``GuestError``.
     """

@@ -97,7 +97,7 @@ class Change(Update, RulePath):
 @method("GET", "/cluster/ha/rules", permission=AUDIT,
         commands=(Command("ha-manager rules config"), Command("ha-manager rules list")))  # fmt: skip
 async def rules(ctx: Context, p: Rules) -> list[Row]:
-    """List the HA rules, which say where guests run and which run together or apart. If HA ignores a rule
+    """List the HA rules, which tie guests to nodes, or keep guests together or apart. If HA ignores a rule
     because of a conflict, 'kvorum-trouble' gives the reason.
 
     An HA group with resources is listed as the equivalent node rule, with the group's name in 'kvorum-group'.

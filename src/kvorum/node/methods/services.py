@@ -97,7 +97,8 @@ async def stop(ctx: Context, p: ServicePath) -> Work:
 async def restart(ctx: Context, p: ServicePath) -> Work:
     """Stop a service on a node and start it again.
 
-    The service pvedaemon runs this task itself, so it restarts after the task has ended.
+    If the service is pvedaemon, the restart happens after the task has ended, because pvedaemon runs the
+    task.
     """
     return await _work(ctx, p, "restart")
 

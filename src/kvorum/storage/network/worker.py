@@ -228,7 +228,7 @@ async def _run(call: Call, daemon: _DaemonConnection) -> Done | Failed:
 
 
 def serve(control: socket.socket) -> None:
-    """Fork a worker for each socket that arrives, until the daemon has ended."""
+    """Fork a worker for each socket that the daemon sends over ``control``. Returns when the daemon ends."""
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # the kernel reaps workers that have exited
     while True:
         _, descriptors, _, _ = socket.recv_fds(control, 1, 1)

@@ -52,9 +52,9 @@ class Outbox:
         self.effects.append(Multicast(self._wire.frames(message)))
 
     def send_datagram(self, to: tuple[int, ...], message: messages.Message) -> bool:
-        """Send a message to these members by datagram, or by multicast if it is too large.
+        """Send a message to these members in a datagram, which may be lost.
 
-        Returns whether it was sent by datagram. A datagram may be lost.
+        A message that is too large for a datagram is multicast instead. Returns whether a datagram was used.
         """
         parts = self._wire.frames(message)
         sent = len(parts) == 1 and len(parts[0]) <= DATAGRAM_BYTES

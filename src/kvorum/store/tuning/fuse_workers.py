@@ -85,7 +85,7 @@ class FuseWorkers:
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        """Wait until all workers have ended; raises the first error of a worker."""
+        """Wait until all workers have ended. If any of them failed, raise the first error."""
         if self._worker_count:
             await self._ended
         if self._failure is not None:
