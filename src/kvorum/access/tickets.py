@@ -113,7 +113,7 @@ def console_ticket(key: rsa.RSAPrivateKey, user: str, path: str, now: float) -> 
 def console_ticket_valid(
     keys: Sequence[rsa.RSAPublicKey], ticket: str, user: str, path: str, now: float
 ) -> bool:
-    """Returns whether this is a valid ticket of this user for the console at ``path``."""
+    """Returns whether ``ticket`` allows ``user`` to open the console at ``path``."""
     prefix, _, issued = (verified(keys, ticket, f"{user}:{path}") or "").partition(":")
     return prefix == "PVEVNC" and _is_fresh(issued, now, CONSOLE_TICKET_LIFETIME_S)
 
@@ -222,9 +222,9 @@ def node_ticket_error(keys: Sequence[rsa.RSAPublicKey], ticket: str, now: float)
 
 
 def _is_fresh(issued: str, now: float, max_age_s: float) -> bool:
-    """Returns whether the timestamp ``issued`` is at most ``max_age_s`` seconds old.
+    """Returns whether the timestamp ``issued`` is neither too old nor too far in the future.
 
-    The result is also false if the timestamp is more than ``CLOCK_TOLERANCE_S`` in the future.
+    It may be up to ``max_age_s`` seconds old, or up to ``CLOCK_TOLERANCE_S`` seconds in the future.
     """
     age = age_s(issued, now)
     return age is not None and -CLOCK_TOLERANCE_S <= age <= max_age_s

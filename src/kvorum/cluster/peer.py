@@ -99,7 +99,10 @@ def _ring(row: Mapping[str, object]) -> Ring:
 
 
 class RemotePeer:
-    """The admitting node, reached over an open connection. Its methods raise the errors of ``RemoteNode``."""
+    """The cluster node that admits this node during a join.
+
+    The methods call that node over an open connection, and raise the same errors as ``RemoteNode``.
+    """
 
     def __init__(
         self, remote: RemoteNode, node: str, parameters: Mapping[str, str], secret: str | None = None
@@ -135,9 +138,9 @@ class RemotePeer:
 
 
 class JournaledPeer:
-    """The cluster node that was asked to admit this node, in a join that was then interrupted.
+    """The peer of an interrupted join: the cluster node that was asked to admit this node.
 
-    Its address comes from the join's journal (``notes``). Calls to it use no login.
+    ``notes`` holds the peer's address, which was saved in the join's journal. Calls to the peer use no login.
     """
 
     def __init__(self, node: str, notes: Mapping[str, str], port: int = PORT) -> None:
@@ -151,7 +154,7 @@ class JournaledPeer:
         raise KvorumError("the join was interrupted before the other node answered")
 
     async def withdraw(self) -> None:
-        """Ask the peer to remove this node from its node list. The join's secret authenticates the call."""
+        """Ask the peer to remove this node from the cluster. The join's secret authenticates the call."""
         try:
             host, fingerprint = self._notes["host"], self._notes["fingerprint"]
             form = {"node": self._node, "secret": self._notes["secret"]}

@@ -56,7 +56,10 @@ FEATURES: tuple[Feature, ...] = (
 
 @dataclass(frozen=True, slots=True)
 class Advertised:
-    """The Kvorum version and the features that a node has published. Its version.json holds a copy."""
+    """The Kvorum version and the features that a node has published.
+
+    The node's version.json holds a copy of these values.
+    """
 
     version: str = ""
     """The node's version of Kvorum; empty if the node has published nothing."""

@@ -47,7 +47,7 @@ _ENTER = (
 )  # fmt: skip
 """A command prefix that enters a process's namespaces. It must run in that process's /proc directory.
 
-A machine has no user namespace, because root in the lab's nodes must be real root.
+The prefix enters no user namespace. The lab's machines have none, because their root must be the real root.
 """
 _REAPER = ("timeout", "--foreground", "0", "setpriv", "--bounding-set=-sys_time", "--pdeathsig", "TERM", "--")
 """A command prefix that acts as the command's parent. It passes on signals and the exit status.

@@ -16,10 +16,10 @@ from dataclasses import dataclass, replace
 CONFIRM_S = 60
 """By default, a network change is rolled back unless the node is reachable within this many seconds."""
 SETTLE_S = 5.0
-"""For how many seconds all checks must keep passing before the new configuration is kept.
+"""For how many seconds all reachability checks must pass before a new network configuration is kept.
 
-Five seconds are enough to notice a broken link, because Corosync detects a dead node after three. The wait is
-skipped if no other node answered before the change.
+Corosync detects a dead node after three seconds, so five are enough to notice a broken link. If this node
+could reach no other node before the change, it skips the wait.
 """
 
 
@@ -62,13 +62,13 @@ class Trial:
     """The reason for the verdict, or what the test is waiting for."""
 
     def record_confirmation(self) -> Trial:
-        """Returns the next state of the test, now that the client has reached this node after the change."""
+        """Returns a copy which records that the client has reached this node after the network change."""
         return replace(self, confirmed=True)
 
     def observe(self, now: Reachability, after_s: float) -> Trial:
-        """Returns the next state of the test, given what is reachable ``now``.
+        """Returns the next state of the reachability test, given what is reachable ``now``.
 
-        ``after_s`` is the number of seconds since the configuration was applied.
+        ``after_s`` is the number of seconds since the network configuration was applied.
         """
         failures = self._failed_checks(now)
         since = None if failures else after_s if self.passing_since_s is None else self.passing_since_s

@@ -204,8 +204,8 @@ def _socket_with_user_timeout(address: aiohttp.AddrInfoType) -> socket.socket:
 def server_name(node: str) -> str:
     """Returns the TLS server name (SNI) to use when connecting to ``node``.
 
-    For this name, the node presents its own certificate. For any other name, it presents the certificate of
-    the web page, which may be a different one.
+    If a client asks for this name, the node presents its node certificate. Other clients get the certificate
+    of the web interface, which may be a different one.
     """
     return f"{node}.nodes.kvorum"
 

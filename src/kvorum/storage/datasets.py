@@ -85,7 +85,7 @@ class Datasets:
                 self._mount(dataset)
 
     def make_base(self, dataset: str, base: str) -> None:
-        """Turn a disk into a template's disk: rename it to ``base``, and take the snapshot ``BASE``."""
+        """Turn a disk into a template's disk: rename it to ``base``, and snapshot it for linked clones."""
         if dataset != base:
             self.rename(dataset, base)
         if BASE not in zfs.snapshots(base):
@@ -139,6 +139,6 @@ def destroy_read_clone(pool: str, name: str) -> None:
 def _depends_on(origin: str, dataset: str) -> bool:
     """Returns whether a ZFS clone was made from ``dataset``, which is a disk or a snapshot.
 
-    ``origin`` is the clone's ZFS property of that name, such as ``POOL/DISK@SNAPSHOT``.
+    ``origin`` is the snapshot that ZFS reports as the clone's origin, such as ``POOL/DISK@SNAPSHOT``.
     """
     return dataset in (origin, origin.partition("@")[0])

@@ -158,10 +158,13 @@ class DiskStorage(StorageKind):
         base: str = "",
         claim: Callable[[VolumeId], None] | None = None,
     ) -> VolumeId:
-        """Create an empty disk and return its id. Without a ``name``, it is the first free ``disk-N``.
+        """Create an empty disk and return its id.
 
-        For a linked clone, ``base`` is the name of the template's disk. ``claim`` is an optional function
-        that creates the disk in place of ``_claim``. It must raise the same errors as ``_claim``.
+        If no ``name`` is given, the disk is named ``vm-VMID-disk-N``, with the lowest free N. For a linked
+        clone, ``base`` is the name of the template's disk.
+
+        Pass a function as ``claim`` to create the disk in another way. That function replaces the method
+        ``_claim``, and must raise the same errors.
         """
 
         def claim_empty(volume: VolumeId) -> None:
@@ -223,7 +226,7 @@ def numbers(names: Iterable[str]) -> frozenset[int]:
 
 
 def has_clones_error(volume: VolumeId, clones: Sequence[VolumeId], max_listed: int = 3) -> StorageError:
-    """Returns the error for an attempt to remove a base that still has linked clones.
+    """Returns the error for an attempt to remove a template's disk that still has linked clones.
 
     The message names at most ``max_listed`` of the clones.
     """

@@ -25,8 +25,8 @@ log = logging.getLogger(__name__)
 async def running(services: Services, store: Store, paths: Paths) -> AsyncIterator[None]:
     """Register the services ``Storages`` and ``IncompleteVolumes``, and keep publishing the storages' state.
 
-    This function does not remove the incomplete volumes and files that a restart of the daemon has left
-    behind. The package ``guests`` does that, after ending the previous daemon's leftover processes.
+    A restart of the daemon may leave incomplete volumes and files behind. This function does not remove them.
+    The package ``guests`` removes them, once it has ended the processes that survived the restart.
     """
     storages = Storages(store, paths)
     services.add(Storages, storages)

@@ -39,7 +39,7 @@ def await_device(path: Path) -> None:
 
 
 def await_removal(path: Path) -> None:
-    """Wait until udev has removed the old link of a destroyed or renamed volume.
+    """Wait until udev has removed ``path``, the symlink to a volume that was destroyed or renamed.
 
     Gives up without an error after ``DEADLINE_S``.
     """

@@ -52,7 +52,8 @@ def node_versions(store: Store) -> NodeVersions:
 async def need_feature(store: Store, feature: Feature) -> None:
     """Raise ``KvorumError`` if a node lacks a feature.
 
-    If an online node has not published its version yet, wait up to ``REPORT_S`` seconds for it first.
+    Before raising, wait up to ``REPORT_S`` seconds for online nodes that have not yet published their
+    version.
     """
     loop = asyncio.get_running_loop()
     deadline = loop.time() + REPORT_S
@@ -97,7 +98,7 @@ async def update_version_files(store: Store) -> None:
 def _published(store: Store) -> dict[str, Advertised]:
     """Returns a mapping from each online node's name to its published version and features.
 
-    For this node, the values are taken from the running program, whatever the node has published.
+    The local node's entry comes from the running program instead.
     """
     records = store.published(NODE_RECORD_KEY)
     by_node = {

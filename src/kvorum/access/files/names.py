@@ -87,7 +87,7 @@ def pool(text: str) -> str:
 
 
 def acl_path(text: str) -> str:
-    """Validate an ACL path, and return it without extra slashes, such as ``/vms/100``."""
+    """Validate an ACL path such as ``/vms/100``, and return it without extra slashes."""
     path = "/" + "/".join(part for part in text.split("/") if part)
     parts = path.split("/")[1:]
     is_known_area = path == "/" or parts[0] in AREAS

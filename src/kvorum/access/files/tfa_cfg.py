@@ -84,7 +84,7 @@ class UserFactors:
     def is_required(self) -> bool:
         """Whether the user needs a second factor to log in.
 
-        This is true even if the user has only U2F or Yubico factors, which this version can't check.
+        This is true even if the user has only U2F or Yubico factors, which Kvorum can't check.
         """
         has_unsupported = any(self.extra.get(kind) for kind in ("u2f", "yubico"))
         return has_unsupported or self.recovery_left > 0 or any(factor.enable for factor in self.entries)

@@ -38,8 +38,8 @@ LONGEST_PAUSE_S = 14 * WORK_S
 PROBE_EVERY = 25
 """The maximum number of work periods (``WORK_S``) for which the backup runs without a pause.
 
-After that many periods, the throttle pauses the backup to measure how fast the guest writes without it. Only
-periods in which the guest is busy are counted.
+After that many periods, the throttle pauses the backup and measures how fast the undisturbed guest writes. A
+period counts only if the guest is busy.
 """
 MAX_PAUSED_S = 1800.0
 MAX_SCRATCH_BYTES = 1 << 30
@@ -76,7 +76,7 @@ class Throttle:
         self._periods_since_pause = PROBE_EVERY
 
     def pause_s(self, with_backup: Writes, scratch_bytes: int) -> float:
-        """Returns how many seconds to pause the worker now, or 0 for no pause.
+        """Returns how many seconds to pause the backup now, or 0 for no pause.
 
         ``with_backup`` describes the guest's writes during the work period that has just ended.
         ``scratch_bytes`` is the current size of the scratch files (see ``MAX_SCRATCH_BYTES``).
@@ -103,9 +103,10 @@ class Throttle:
 
 
 async def regulate(throttle: Throttle, monitor: Monitor, worker: int, point: PointInTime) -> None:
-    """Pause and resume the worker's process group as ``throttle`` decides.
+    """Pause and resume a backup's worker process as ``throttle`` decides.
 
-    This runs until it is cancelled, or until QEMU or the worker has exited.
+    ``worker`` is the id of the worker's process group. The function runs until it is cancelled, or until QEMU
+    or the worker has exited.
     """
     with contextlib.suppress(GuestError, ProcessLookupError):
         while True:

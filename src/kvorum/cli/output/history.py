@@ -9,9 +9,9 @@ from kvorum.cli.output.boxes import table
 
 
 def rows(value: object, presentation: Presentation) -> str:
-    """``pvecm config history``: one line per revision, newest first.
+    """Returns the output of ``pvecm config history``: one line per revision, newest first.
 
-    The size is a dash for a revision in which the file did not exist.
+    If the file did not exist in a revision, the size column shows a dash.
     """
     revisions = [row for row in value if isinstance(row, dict)] if isinstance(value, list) else []
     if not revisions:
@@ -42,5 +42,5 @@ def content(value: object, presentation: Presentation) -> str:
 
 
 def diff(value: object, presentation: Presentation) -> str:
-    """``pvecm config diff``: a unified diff, or nothing if there is no difference."""
+    """Returns the output of ``pvecm config diff``: a unified diff, or nothing if there is no difference."""
     return str(value["diff"]) if isinstance(value, dict) else table(value, presentation)

@@ -31,7 +31,7 @@ class LinkStatusRow(TypedDict):
 
 
 class ClockStatusRow(TypedDict):
-    """The difference between two clocks, as one of the nodes measures it."""
+    """The difference between the clocks of the nodes ``node`` and ``to``, as measured by ``node``."""
 
     node: str
     to: str
@@ -62,7 +62,7 @@ class LinksRow(TypedDict):
 
 @method("GET", "/kvorum/cluster/clock", permission=Anyone())
 async def clock(ctx: Context, p: NoParameters) -> float:
-    """Get this node's time in Unix seconds, for other nodes that compare their clocks."""
+    """Get this node's time in Unix seconds. Other nodes compare it with their own clocks."""
     return time.time()
 
 
@@ -70,7 +70,7 @@ async def clock(ctx: Context, p: NoParameters) -> float:
     "GET", "/kvorum/links", permission=_AUDIT, commands=(Command("pvecm link status", output="link status"),)
 )
 async def link_status(ctx: Context, p: NoParameters) -> LinksRow:
-    """Get the state, latency and loss of each link, the differences between the clocks, and warnings."""
+    """Get each link's state, latency and loss, the differences between the nodes' clocks, and warnings."""
     reports = report.decode(ctx.store.published(report.KEY))
     configuration = configuration_of(ctx.store)
     addresses = {node.name: node.addresses for node in configuration.nodes} if configuration else {}

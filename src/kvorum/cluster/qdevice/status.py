@@ -38,7 +38,10 @@ async def ask(socket: Path = SOCKET) -> dict[str, str]:
 
 
 def parse(text: str) -> dict[str, str]:
-    """Returns the "label: value" lines of a status as a mapping. A repeated label keeps its first value."""
+    """Parse the status of corosync-qdevice, and return its "label: value" lines as a mapping.
+
+    A repeated label keeps its first value.
+    """
     first_line, _, body = text.partition("\n")
     if first_line != "OK":
         raise KvorumError(f"corosync-qdevice answers: {text.strip() or 'nothing'}")

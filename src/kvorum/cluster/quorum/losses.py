@@ -14,9 +14,10 @@ from typing import TypeAlias
 from kvorum.cluster.quorum.shape import DEVICE, Shape, Voter, has_quorum
 
 MAX_COMBINATIONS = 20_000
-"""The maximum number of combinations of voters to try.
+"""The maximum number of combinations to try in a search for sets of voters that end or restore quorum.
 
-The search reaches this limit if the nodes' votes vary widely. Its results are then incomplete.
+A search reaches this limit if the nodes have many different numbers of votes. Its results are then
+incomplete.
 """
 
 

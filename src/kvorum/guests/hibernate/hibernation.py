@@ -60,7 +60,7 @@ class Hibernator(Recoverer):
     async def suspend(
         self, vmid: int, *, storage: str = "", skiplock: bool = False, who: str, log: TaskLog
     ) -> None:
-        """Save a guest's memory to a volume and end its QEMU. The guest's next start resumes it.
+        """Save a guest's memory to a volume and end its QEMU. The guest resumes when it is next started.
 
         Raises ``KvorumError`` on failure. The guest then continues to run, and nothing is left behind.
         """
@@ -154,10 +154,10 @@ class Hibernator(Recoverer):
     # Clean-up
 
     async def resume_left_paused(self, guests: Iterable[RunningGuest]) -> None:
-        """Resume and thaw the guests that an earlier daemon has left paused or frozen.
+        """Resume and thaw the guests that were left paused or frozen when the daemon restarted.
 
-        A guest stays paused if its hibernation may have been committed. The guests are handled concurrently,
-        so that a slow guest agent does not delay the other guests.
+        A guest stays paused if its configuration may already mark it as hibernated. The guests are handled
+        concurrently, so that a slow guest agent does not delay the other guests.
         """
         await asyncio.gather(
             *(
@@ -183,10 +183,11 @@ class Hibernator(Recoverer):
         return lock == state.SUSPENDING or (guest is not None and guest.record.needs_resume)
 
     async def _finish_or_undo(self, vmid: int, log: TaskLog, *, committed: bool = False) -> None:
-        """Complete or undo one guest's hibernation. ``state.cleanup_action`` chooses which.
+        """Complete or undo one guest's hibernation, as ``state.cleanup_action`` decides.
 
-        First waits for pending writes to the guest's configuration. Set ``committed`` to skip this wait, if
-        the last write is known to have succeeded. On failure, logs a warning and schedules a retry.
+        The method first waits for pending writes to the guest's configuration. If the last write is known to
+        have succeeded, pass ``committed=True`` to skip the wait. On failure, the method logs a warning and
+        schedules a retry.
         """
         try:
             if not committed:

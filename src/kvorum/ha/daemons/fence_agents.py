@@ -102,7 +102,7 @@ _PATH = "/usr/sbin:/usr/bin:/sbin:/bin"
 
 
 def _mask_secrets(text: str, secret: str) -> str:
-    """Returns a fence agent's output with the passwords from ``secret`` masked."""
+    """Mask the passwords in a fence agent's output. ``secret`` holds them as ``password=…`` lines."""
     for line in secret.splitlines():
         if value := line.partition("=")[2]:
             text = text.replace(value, "…")

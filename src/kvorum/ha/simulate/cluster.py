@@ -135,9 +135,9 @@ class Cluster:
     # The daemons
 
     def _manager(self) -> str:
-        """Returns the name of the first member that runs a CRM, or an empty string if there is none.
+        """Returns the node that makes the HA decisions, or an empty string if there is none.
 
-        That member's CRM makes the decisions for the cluster.
+        This is the first member that runs a cluster resource manager (CRM).
         """
         return next((name for name in self._members() if self._machines[name].crm), "")
 

@@ -102,7 +102,7 @@ async def node_power(ctx: Context, p: Power) -> None:
 
 @method("GET", "/nodes/{node}/version", permission=LoggedIn(), where=Where.NODE)
 async def node_version(ctx: Context, p: NodePath) -> Version:
-    """Get the API version that a node is compatible with, which is not Kvorum's own version."""
+    """Get the API version that a node is compatible with. This is not Kvorum's own version number."""
     return VERSION
 
 
@@ -171,7 +171,7 @@ async def read_config(ctx: Context, p: ConfigQuery) -> Row:
     commands=(Command("pvenode config set"),),
 )
 async def set_config(ctx: Context, p: Config) -> None:
-    """Change or remove options of a node. The others keep their values."""
+    """Change or remove options of a node. Options that you don't name keep their values."""
     changes = p.model_dump(
         by_alias=True, exclude_none=True, exclude={"node", "delete", "digest", "description"}
     )

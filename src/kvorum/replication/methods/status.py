@@ -156,7 +156,7 @@ async def run(ctx: Context, p: NodeJob) -> Work:
     commands=(Command("pvesr replicas"),),
 )
 async def replicas(ctx: Context, p: NodePath) -> list[Row]:
-    """List the replicas that this node keeps, with the time of their newest restore point."""
+    """List the replicas on this node, each with the time of its newest restore point."""
     records = await asyncio.to_thread(ctx.service(Receiver).replicas.all)
     return [
         {
@@ -181,7 +181,7 @@ async def replicas(ctx: Context, p: NodePath) -> list[Row]:
     commands=(Command("pvesr take-over", "id"),),
 )
 async def take_over_guest(ctx: Context, p: TakeOverParameters) -> Work:
-    """Move a VM from a lost node to this node, in the state of its newest restore point."""
+    """Move a VM from a lost node to this node. The VM goes back to its newest restore point."""
     vmid = p.id.partition("-")[0]
     for privilege in ("VM.Replicate", "VM.Migrate"):
         ctx.require(f"/vms/{vmid}", privilege)

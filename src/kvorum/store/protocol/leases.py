@@ -30,11 +30,14 @@ from kvorum.store.names import LEASE_SECONDS_MAX
 from kvorum.store.protocol.messages import Hold, Lease
 
 MARGIN_SECONDS = 1.0
-"""The extra time that a node waits before it takes over an expired lease, in seconds. It covers clock drift,
-and the fact that ``Clock`` events come only twice a second."""
+"""The extra seconds that a node waits before it takes over an expired lease.
+
+The margin is needed because the nodes' clocks drift apart, and because ``Leases`` may learn the current time
+only twice a second.
+"""
 SECONDS_MAX = LEASE_SECONDS_MAX
 LEASES_MAX = 1024
-"""The maximum number of leases. An expired lease stays in the table until it is granted again."""
+"""The maximum number of leases. Expired leases count too, because they are not removed from the table."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,20 +48,21 @@ class Refusal:
 
 
 class Leases:
-    """The leases that this replica knows. All times come from the monotonic clock in ``Clock`` events."""
+    """The leases that this node knows. The method ``clock`` supplies the time, from a monotonic clock."""
 
     def __init__(self, seconds_max: float = SECONDS_MAX) -> None:
         """Start without leases. ``seconds_max`` is the longest duration that an owner may ask for."""
         self._seconds_max = seconds_max
         self.count = 0
-        """The number of the most recent grant. Renewals and releases count as grants, too."""
+        """How often a lease was granted, renewed or released. Each grant takes its number from this count."""
         self._now = 0.0
         self._leases: dict[str, Lease] = {}
         self._renewed_at: dict[str, float] = {}
-        """Maps each lease's name to the time when this replica received its last grant or renewal."""
+        """Maps each lease's name to the time when this node last saw the lease granted or renewed."""
         self._paused_until = seconds_max + MARGIN_SECONDS
-        """The time until which no new leases are granted. Before this time, an unknown lease may still be
-        valid, such as one from before a restart.
+        """The time until which no leases are granted.
+
+        A restart makes this node forget all leases, so it must wait until they have expired.
         """
 
     @property
@@ -69,8 +73,8 @@ class Leases:
     def clock(self, now: float) -> None:
         """Set the current time.
 
-        The first call starts a pause in which no new leases are granted. The daemon has just started at that
-        point, and leases from its previous run may still be valid.
+        When the daemon starts, leases from its previous run may still be valid. The first call therefore
+        starts a pause in which no leases are granted.
         """
         if not self._now:
             self._paused_until += now
@@ -107,7 +111,7 @@ class Leases:
         return lease.number
 
     def take(self, hold: Hold) -> bool:
-        """Apply a claim that the group has delivered; returns whether it succeeded.
+        """Apply a received claim for a lease, and return whether the claim succeeded.
 
         The claim fails if another claim for the same lease came first. A claim for 0 seconds releases the
         lease.

@@ -36,9 +36,7 @@ class Ballot(msgspec.Struct, frozen=True, array_like=True):
     qdevice: int = 0
     """The QDevice's votes if Corosync counts them for this partition, else 0."""
     settled: bool = False
-    """Whether this partition has held the QDevice's vote for the settling time. After that time, no other
-    partition can still be counting the vote.
-    """
+    """Whether this partition has held the QDevice's vote so long that no other partition still counts it."""
     adopt: bool = False
     """Whether an administrator has allowed this partition to continue without the missing nodes (``pvecm
     adopt``).
@@ -46,10 +44,10 @@ class Ballot(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Origin(msgspec.Struct, frozen=True, array_like=True):
-    """Records which requests of one daemon process are part of the history.
+    """Records what the store did with the requests of one daemon process.
 
-    All requests up to ``request_number`` were processed. ``failed`` lists the numbers of the refused
-    requests, and the rest were applied.
+    The store has processed all requests up to ``request_number``. It refused the requests whose numbers are
+    in ``failed``, and applied all others.
     """
 
     request_number: int
@@ -97,7 +95,7 @@ class State(msgspec.Struct, frozen=True, array_like=True, tag=1):
     root: bytes
     """The checksum of the whole tree."""
     kept_quorum: bool
-    """Whether the sender was a member of the view in ``view``, and has had quorum ever since."""
+    """Whether the sender belonged to the view ``self.view``, and has had quorum ever since."""
     ballot: Ballot
     applied: dict[str, Origin]
     time: float
@@ -108,7 +106,7 @@ class State(msgspec.Struct, frozen=True, array_like=True, tag=1):
     endpoint: bytes = b""
     """The sender's address and key for datagrams; empty when it has no datagram transport."""
     versions: tuple[int, int] = (3, 3)
-    """The oldest and the newest protocol version that the sender speaks (``wire``)."""
+    """The oldest and the newest protocol version that the sender speaks (see the module ``wire``)."""
     package: str = ""
     """The version of the sender's Kvorum package, for display only. Version 0.1.0 leaves it empty."""
 
@@ -190,12 +188,14 @@ class Publish(msgspec.Struct, frozen=True, array_like=True, tag=8):
 
 
 class Propose(msgspec.Struct, frozen=True, array_like=True, tag=9):
-    """Sends one member's requests, in their order, to the sequencer."""
+    """Sends one member's requests to the sequencer, the member that orders the requests of all members."""
 
     changes: tuple[Change, ...]
     after: int = 0
-    """The last request number in the sender's previous ``Propose``, or 0 for its first ``Propose`` in this
-    view. The sequencer uses it to restore the order of the sender's messages.
+    """The number of the last request in the sender's previous ``Propose``.
+
+    The value is 0 in the sender's first ``Propose`` of a view. If messages arrive out of order, the sequencer
+    uses this number to sort them.
     """
 
     @property
@@ -218,7 +218,7 @@ class Hold(msgspec.Struct, frozen=True, array_like=True, tag=10):
 
 
 class Held(msgspec.Struct, frozen=True, array_like=True, tag=11):
-    """Confirms a claim for a lease: the sender has granted the lease that the node ``claimant`` asked for."""
+    """Confirms a claim for a lease. ``claimant`` is the node that made the claim."""
 
     view: int
     claimant: int
