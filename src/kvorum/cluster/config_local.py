@@ -25,9 +25,10 @@ _logger = logging.getLogger(__name__)
 
 
 class LocalConfiguration:
-    """This node's corosync.conf: the file on disk, and the version that Corosync runs.
+    """This node's corosync.conf: both the file on disk and the configuration that Corosync is using.
 
-    The class also records whether a new version is "on trial", that is, not yet confirmed or rolled back.
+    The class also records whether a new configuration is "on trial". A trial lasts until the configuration is
+    confirmed or rolled back.
     """
 
     def __init__(self, store: Store, host: Host, corosync: LocalCorosync, journal: Path) -> None:
@@ -74,7 +75,7 @@ class LocalConfiguration:
         return True
 
     def on_trial(self, configuration: Configuration) -> bool:
-        """Returns whether this version came from the store and is not confirmed yet."""
+        """Returns whether ``configuration`` is a new corosync.conf that still awaits confirmation."""
         return self.trial is not None and self.trial.version == configuration.config_version
 
     def install_config(self, configuration: Configuration) -> None:

@@ -18,9 +18,9 @@ class Affected:
     sid: str
     target: str
     blocking: tuple[str, ...]
-    """The resources on the target node that block the move. A rule keeps them apart from ``sid``."""
+    """The resources on ``target`` that block the move: a rule keeps them apart from the moving resource."""
     companions: tuple[str, ...]
-    """The resources that move too, because a rule keeps them together with ``sid``."""
+    """The resources that move too, because a rule keeps them together with the moving resource."""
 
     @property
     def refusal(self) -> str:
@@ -30,10 +30,10 @@ class Affected:
 
 
 def affected_by_move(sid: str, target: str, rules: Constraints, record: ManagerStatus) -> Affected:
-    """Returns which resources block a move of ``sid`` to ``target``, and which must move along.
+    """Returns the resources that block moving the resource ``sid`` to ``target``, and those that move along.
 
-    A stopped resource on ``target`` does not block the move. If that resource is started later, the manager
-    separates it from ``sid``.
+    A stopped resource on ``target`` does not block the move. If it is started later, HA then places the two
+    resources on different nodes.
     """
     statuses = record.resources
     blocking = [
@@ -48,9 +48,9 @@ def affected_by_move(sid: str, target: str, rules: Constraints, record: ManagerS
 
 
 async def ask_to_move(store: Store, sid: str, move: Move, *, who: str) -> Affected:
-    """Order a move unless another resource blocks it, and return the affected resources.
+    """Ask HA to move the resource ``sid``, unless another resource blocks the move.
 
-    Raises the errors of ``Store.transact``.
+    Returns the other resources that the move affects. Raises the errors of ``Store.transact``.
     """
     rules = read(store).constraints(store.membership.nodes)
     affected = affected_by_move(sid, move.target, rules, read_status(store))

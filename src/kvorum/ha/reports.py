@@ -42,7 +42,10 @@ class Lost(msgspec.Struct, frozen=True):
 
 
 class CrmReport(msgspec.Struct, frozen=True):
-    """The report of a node's CRM. Only one CRM decides; ``master_node`` in ha/manager_status names it."""
+    """The report of a node's CRM (cluster resource manager).
+
+    Only one CRM makes the HA decisions: the one on the node that ha/manager_status lists as ``master_node``.
+    """
 
     timestamp: int
     """Unix seconds."""
@@ -77,7 +80,7 @@ _Report = TypeVar("_Report", CrmReport, LrmReport)
 
 
 def truncate_waiting(waiting: Mapping[str, Wait]) -> Mapping[str, Wait]:
-    """Returns the first ``MAX_WAITING`` entries, which is as many as a report may contain."""
+    """Returns the first ``MAX_WAITING`` waiting resources. A CRM's report has no room for more."""
     return dict(itertools.islice(waiting.items(), MAX_WAITING))
 
 

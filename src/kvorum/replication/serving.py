@@ -36,11 +36,17 @@ class Endpoint(msgspec.Struct, frozen=True, kw_only=True):
     """The pre-shared key for TLS. Empty if the cluster's transport type for replication is ``insecure``."""
     disks: tuple[str, ...] = ()
     synced: tuple[str, ...] = ()
-    """The keys of the disks that the source need not flush, because the target's snapshot syncs them."""
+    """The disks that the source node need not flush, such as ``scsi0``.
+
+    The target node flushes these disks itself when it takes its snapshot.
+    """
 
 
 class Served(OpenVolumes):
-    """The volumes that a qemu-storage-daemon serves to a job's source. Takes their snapshots by QMP."""
+    """The volumes that a qemu-storage-daemon serves to the source node of a replication job.
+
+    This class takes snapshots of the volumes by QMP.
+    """
 
     def __init__(self, job: str, endpoint: Endpoint, control: socket.socket) -> None:
         """Use ``control``, a socket that is connected to the storage daemon's monitor."""

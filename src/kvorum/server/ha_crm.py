@@ -19,7 +19,10 @@ log = logging.getLogger(__name__)
 
 @asynccontextmanager
 async def running(store: Store, paths: Paths) -> AsyncIterator[None]:
-    """Run the CRM while the context is open. It makes HA decisions only while this node is the manager."""
+    """Run this node's CRM (cluster resource manager) while the context is open.
+
+    Only one of the cluster's CRMs makes the HA decisions at any time.
+    """
     crm = Crm(store, paths.run / SOCKET, on_event=lambda event: log.info("%s", sentence(event)))
     async with asyncio.TaskGroup() as group:  # if the work fails, the daemon ends and systemd restarts it
         work = group.create_task(crm.run(), name="pve-ha-crm")

@@ -232,8 +232,7 @@ class _InvalidLine(ValueError):
 class _DuplicateLine(_InvalidLine):
     """Raised for a duplicate line, such as a second line for the same user.
 
-    The duplicate is ignored. If the user or other record is later edited or removed, the change applies to
-    both lines.
+    The parser ignores the second line. However, editing or removing that user later affects both lines.
     """
 
     def __init__(self, cause: str, keys: Iterable[_Key]) -> None:

@@ -136,7 +136,10 @@ async def vzdump(ctx: Context, p: VzdumpParameters) -> Work | str:
 
 
 async def start_job(services: Services, store: Store, job: Section) -> None:
-    """Start a backup job for its guests on this node. Raises ``KvorumError``."""
+    """Run a backup job on this node: start a task that backs up the job's local guests.
+
+    Raises ``KvorumError`` if the backup can't be started.
+    """
     field_names = {field.alias or name for name, field in VzdumpParameters.model_fields.items()} - {"stop"}
     options = {key: value for key, value in job.options.items() if key in field_names}
     ctx = Context(store, services, Identity("root@pam"), services.get(Authority))

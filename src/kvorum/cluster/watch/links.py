@@ -20,8 +20,8 @@ LOSS_PERCENT, LOSS_CLEAR_PERCENT = 5.0, 2.0
 SLOW_US, SLOW_CLEAR_US = 10_000, 6_000
 """The thresholds for the warning about latency, in microseconds: it starts at 10 ms, and ends below 6 ms.
 
-Latency matters because both Corosync's token and every change of the store pass through all nodes. The token
-times out after 1 s.
+A slow link delays every change of the store, because each change passes through all nodes. It also delays
+Corosync's token, which times out after 1 s.
 """
 _MIN_PINGS = 30
 """The minimum number of pings needed to compute the loss. With fewer, one lost ping would weigh too much."""

@@ -22,7 +22,8 @@ log = logging.getLogger(__name__)
 class Publisher:
     """Publishes the guests' status records every ``INTERVAL_S``, and whenever a guest has started or ended.
 
-    ``report_crash`` is called with a message for each QEMU that runs without a configuration on this node.
+    If a QEMU runs on this node although the node has no configuration for it, the publisher calls
+    ``report_crash`` with a message.
     """
 
     def __init__(self, store: Store, records: Records, report_crash: Callable[[str], None]) -> None:
@@ -34,13 +35,16 @@ class Publisher:
         self.on_change: list[Callable[[], None]] = []
 
     def notify_change(self) -> None:
-        """Trigger an immediate publication, and call the ``on_change`` callbacks."""
+        """Make ``publish`` stop waiting, so that the guests' status is published again at once.
+
+        Also calls the ``on_change`` callbacks.
+        """
         self._changed.set()
         for callback in self.on_change:
             callback()
 
     async def publish(self) -> None:
-        """Publish the records once, then wait for the next interval or for ``notify_change``."""
+        """Publish the guests' status once, then wait for the next interval or for ``notify_change``."""
         due = asyncio.get_running_loop().time() + INTERVAL_S
         self._changed.clear()
         self._records.measure()

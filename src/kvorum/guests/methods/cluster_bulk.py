@@ -130,7 +130,9 @@ class WaitTaskParameters(Parameters):
 
 @method("POST", f"{_BASE}/start", permission=LoggedIn(), protected=True, task=True)
 async def start(ctx: Context, p: BulkStart) -> Work:
-    """Start the cluster's stopped guests and resume its paused ones, or only those in ``vms``."""
+    """Start the cluster's stopped guests, and resume its paused ones.
+    If ``vms`` is given, only the guests in that list are affected.
+    """
     return _work(ctx, p, "start", {}, wanted_status="stopped")
 
 
@@ -154,7 +156,9 @@ async def suspend(ctx: Context, p: BulkSuspend) -> Work:
 
 @method("POST", f"{_BASE}/migrate", permission=LoggedIn(), protected=True, task=True)
 async def migrate(ctx: Context, p: BulkMigrate) -> Work:
-    """Move the guests of all other nodes to one node, or only the guests in ``vms``."""
+    """Migrate the cluster's guests to one node.
+    If ``vms`` is given, only the guests in that list are migrated.
+    """
     check_online(ctx, p.target)
     parameters = {"target": p.target, "online": p.online, "with_local_disks": p.with_local_disks}
     return _work(ctx, p, "migrate", parameters, privilege="VM.Migrate", workers=1)

@@ -137,9 +137,9 @@ class QemuStarter:
         announcer: Announcer | None,
         **options: Unpack[StartOptions],
     ) -> list[Process]:
-        """Open the guest's taps, USB devices and sockets, and start QEMU. Returns the started processes.
+        """Open the guest's taps, USB devices and sockets, and start QEMU.
 
-        If the guest has a TPM, swtpm is started too, and follows QEMU in the list.
+        If the guest has a TPM, swtpm is started too. Returns the started processes, with QEMU first.
         """
         await asyncio.to_thread(check_installed, config)
         links = await self.resources.open_links(config)
@@ -296,10 +296,10 @@ class QemuStarter:
         return guest
 
     async def _open_usb(self, config: GuestConfig, links: dict[str, Link]) -> dict[str, int]:
-        """Open the guest's USB devices, and return their descriptors by key.
+        """Open the guest's USB devices, and return their file descriptors by setting, such as ``usb0``.
 
-        ``links`` contains the taps that were already opened for this start. On failure, closes these taps and
-        raises ``GuestError``.
+        Raises ``GuestError`` if a device can't be opened. The guest then can't start, so this method also
+        closes the guest's network taps (``links``).
         """
         try:
             return await asyncio.to_thread(usb.open_all, config)
@@ -410,7 +410,7 @@ def _how_to_convert(vmid: int, key: str, disk: Disk, volume: VolumeId) -> str:
 
 
 def _size_limit(path: Path, key: str, size_bytes: int) -> int:
-    """Returns the size to which QEMU must limit a raw volume, or 0 if the guest sees all of it.
+    """Returns the size to which QEMU must limit a raw volume, or 0 if the guest may see the whole volume.
 
     This call blocks.
     """

@@ -53,7 +53,7 @@ class VolumeReference:
 
     @property
     def is_foreign(self) -> bool:
-        """Whether the volume belongs to another VM id, or to no VM at all."""
+        """Whether the volume belongs to a guest other than ``vmid``, or to no guest at all."""
         return is_foreign(self.vmid, self.disk)
 
     @property

@@ -97,10 +97,10 @@ class VolumeOperation:
         self.write(msgspec.structs.replace(self.note, volumes=volumes))
 
     def record_commit(self, data: bytes) -> None:
-        """Record the digest of ``data``, the configuration that a migration will write on its target.
+        """Record the digest of ``data``, the configuration that a migration will write for its target node.
 
-        The clean-up looks for this digest in the store to find out whether the guest has left this node. This
-        call blocks.
+        If the migration is interrupted, the clean-up looks for this digest in the store. A match proves that
+        the guest has left this node. This call blocks.
         """
         path, _ = self.note.commit
         self.write(msgspec.structs.replace(self.note, commit=(path, _digest(data))))
@@ -240,8 +240,8 @@ class Unfinished(Recoverer):
     ) -> None:
         """Clean up after one operation. Whatever can't be done now stays in the record for a retry.
 
-        ``committed`` is true if the store has acknowledged the operation's final write. If it is false, the
-        operation may or may not be committed.
+        ``committed`` is true if the store has acknowledged the operation's final write. False means that the
+        outcome is unknown: the write may still have taken effect.
         """
         remaining = await self._try_clean_up(note, task_log, committed)
         if remaining is None:
@@ -357,7 +357,10 @@ def _digest(data: bytes) -> str:
 
 
 def _storage_and_file(volume: VolumeId) -> tuple[str, str]:
-    """Returns a volume's storage and its file name, without the base that a linked clone's id includes."""
+    """Returns a volume's storage and its file name.
+
+    A linked clone's name has the form ``BASE/FILE``. In that case, the file name is only ``FILE``.
+    """
     return volume.storage, volume.name.rpartition("/")[2]
 
 

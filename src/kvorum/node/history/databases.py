@@ -49,7 +49,10 @@ class Databases:
         return self._run_dir / schema.name / name
 
     def load(self) -> None:
-        """Restore missing databases from their copies on disk, after a reboot. Skips unreadable copies."""
+        """Restore the databases that are missing after a reboot from their copies on disk.
+
+        Unreadable copies are skipped.
+        """
         for saved in self._files(self._saved_dir):
             file = self._run_dir / saved.relative_to(self._saved_dir)
             if not file.exists():

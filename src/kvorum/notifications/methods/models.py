@@ -134,7 +134,7 @@ def row(entry: Entry) -> Row:
 
 
 def find(entries: Mapping[str, Entry], name: str, type: str) -> Entry:
-    """Returns an entry of this type. Raises ``KvorumError`` if there is none."""
+    """Returns the entry called ``name``. Raises ``KvorumError`` if it is missing or has another ``type``."""
     if (entry := entries.get(name)) is None or entry.type != type:
         label = MATCHER if type == MATCHER else f"{type} target"
         raise KvorumError(f"notification {label} '{name}' does not exist")

@@ -52,17 +52,17 @@ class KernelCache:
         locked until the other nodes have confirmed the change and the request is answered.
         """
         self._removing: dict[str, bool] = {}
-        """The paths that pending requests are removing.
+        """The paths that pending FUSE requests are removing.
 
-        Each path maps to ``True`` if a notification about it was skipped, else to ``False``.
+        A path maps to ``True`` if telling the kernel to drop that path from its cache was skipped meanwhile.
         """
         self._invalidation = Invalidation(on_stalled)
         driver.set_sync_barrier(self._invalidation.when_processed)
 
     def close(self) -> None:
-        """Send the queued notifications and stop the thread.
+        """Send the queued notifications to the kernel, and stop the thread that sends them.
 
-        From now on, the replica acknowledges changes without waiting for the kernel's cache.
+        From now on, this node's store acknowledges changes without waiting for the kernel's cache.
         """
         self._driver.set_sync_barrier(None)
         self._invalidation.close()
@@ -100,10 +100,10 @@ class KernelCache:
 
     @contextlib.contextmanager
     def changing(self, paths: Sequence[str], directories: Sequence[str]) -> Iterator[None]:
-        """Record that a request changes ``paths`` while the context is open.
+        """While the context is open, mark ``paths`` as being changed by a FUSE request.
 
-        The kernel locks ``directories`` until the request is answered. Notifications about names in these
-        directories block on that lock, so nothing may wait for those notifications.
+        The kernel locks ``directories`` until the request is answered. A notification about a name in one of
+        these directories blocks on that lock, so nothing may wait for such a notification.
         """
         if directories:
             self._invalidation.stop_waiting()
@@ -129,7 +129,7 @@ class KernelCache:
             self._removing.pop(path, None)
 
     def changed(self, change: Change) -> None:
-        """Invalidate the kernel's cache for an applied change, unless the cache is already up to date."""
+        """Invalidate the kernel's cache for a changed path, unless the cache is already up to date."""
         inode = self._inodes.find_number(change.path)
         if inode is None:
             return

@@ -38,7 +38,7 @@ _BUFFER_BYTES = 1 << 20
 
 
 class PeerAddress(msgspec.Struct, frozen=True, array_like=True):
-    """The numeric address of a node, and the key for the datagrams that it sends."""
+    """A node's IP address and port, and the key with which the node encrypts its datagrams."""
 
     address: str
     port: int

@@ -36,10 +36,10 @@ class Claims:
         self._pending: dict[int, _Pending] = {}
 
     def make(self, claim: Claim) -> None:
-        """Send a claim to all members, or refuse it at once.
+        """Send a request for a lease to all members.
 
-        The claim is refused if the lease is not available, or if this node is already claiming the same
-        lease.
+        The request is refused at once if the lease is not available, or if this node is already requesting
+        the same lease.
         """
         replaces = self._leases.grant_to_replace(claim.name, claim.owner, releasing=not claim.seconds)
         if any(pending.claim.name == claim.name for pending in self._pending.values()):
@@ -60,7 +60,10 @@ class Claims:
             self._on_held(sender, message, members)
 
     def _on_hold(self, sender: int, hold: Hold) -> None:
-        """Grant a member's claim and confirm it, unless a competing claim came first."""
+        """Grant a member's request for a lease, unless a competing request came first.
+
+        If the lease is granted, this node confirms that with the message ``Held``.
+        """
         if self._leases.take(hold):
             self._outbox.send(Held(hold.view, sender, hold.claim))
             self._outbox.effects.append(LeaseTaken(hold.name, hold.owner, hold.seconds))
@@ -70,7 +73,10 @@ class Claims:
                 self._answer(pending.claim, Outcome.CONFLICT, CONFLICT_TEXT.format(name=pending.claim.name))
 
     def _on_held(self, sender: int, held: Held, members: frozenset[int]) -> None:
-        """Record a member's confirmation of a claim. Answer the caller once all members have confirmed it."""
+        """Record that a member has confirmed this node's request for a lease.
+
+        The request succeeds once all members have confirmed it.
+        """
         pending = self._pending.get(held.claim)
         if pending is not None:
             pending.confirmed_by.add(sender)
@@ -79,7 +85,10 @@ class Claims:
                 self._answer(pending.claim, Outcome.DONE)
 
     def give_up(self) -> None:
-        """Fail all pending claims with ``Outcome.UNKNOWN``, because the view has ended."""
+        """Fail all pending lease requests with ``Outcome.UNKNOWN``.
+
+        Call this when the cluster's members or votes have changed.
+        """
         failed, self._pending = self._pending, {}
         for pending_claim in failed.values():
             self._answer(pending_claim.claim, Outcome.UNKNOWN, LOST_TEXT)

@@ -22,7 +22,7 @@ from kvorum.store.protocol.view_change import (
 
 
 class Withdrawal:
-    """Takes this member out of the group temporarily, and lets it rejoin when its disk has caught up."""
+    """Takes this node out of the store's group, and lets it rejoin once its pending writes are on disk."""
 
     def __init__(self, state: MemberState, view_change: ViewChange) -> None:
         self._state = state
@@ -48,10 +48,10 @@ class Withdrawal:
             self._view_change.persist_connected()
 
     def leave(self, reason: str, *, refuse_after: float = REFUSE_AFTER, changing: bool = False) -> None:
-        """Leave the group temporarily. This member may rejoin once all pending records are on disk.
+        """Leave the group temporarily. This node may rejoin once all pending records are on disk.
 
-        ``reason`` and ``changing`` become part of the node's ``Status``. Requests wait for ``refuse_after``
-        seconds before they are refused.
+        Requests to the store now wait, and are refused after ``refuse_after`` seconds. The node's ``Status``
+        reports ``reason``. It also reports ``changing``, which means that the group is about to form again.
         """
         if self._permanent:
             return
@@ -61,7 +61,7 @@ class Withdrawal:
             self._state.outbox.effects.append(Withdraw(reason))
 
     def leave_permanently(self, reason: str) -> None:
-        """Leave the group and never rejoin it. The status keeps ``reason``, whatever happens later."""
+        """Leave the group and never rejoin it. From now on, the node's ``Status`` reports ``reason``."""
         self.leave(reason)
         self._permanent = True
 
