@@ -159,7 +159,7 @@ def _value(method: MethodEntry, name: str, rest: list[str], command: str) -> str
     """Remove the value of an option from the front of ``rest``, and return it.
 
     If the user gave no value, the result is "1" for a boolean and ``PROMPT`` for a password. Some methods
-    also accept options that are not in the table of commands. Without a value, those count as booleans too.
+    also accept options that they don't declare. An undeclared option without a value gives "1" too.
     """
     parameter = method.parameter(name)
     if parameter is not None and parameter.type == "boolean":

@@ -31,7 +31,7 @@ _logger = logging.getLogger(__name__)
 
 
 class ManualEdits:
-    """Makes the store's corosync.conf and the running one agree again after an edit by hand."""
+    """Handles manual edits of corosync.conf, so that Corosync and the store have the same file again."""
 
     def __init__(
         self,

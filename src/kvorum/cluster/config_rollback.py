@@ -45,7 +45,7 @@ class Trial:
     taken_back: bool = False
     """True if this node has rolled the version back. The store may not have the rollback yet.
 
-    After a rollback, ``version`` is the new version number that was given to the restored text ``before``.
+    A rollback restores the text ``before`` with a new version number. ``version`` then holds that number.
     """
     patience_s: float = ROLLBACK_AFTER_S
     """How long to wait for quorum before this version is rolled back, in seconds."""

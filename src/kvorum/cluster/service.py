@@ -46,7 +46,7 @@ _logger = logging.getLogger(__name__)
 
 @asynccontextmanager
 async def running(services: Services, store: Store, paths: Paths) -> AsyncIterator[None]:
-    """Register the package's services, and run its background work while the context is open."""
+    """Register the services of ``kvorum.cluster``, and run their background work during the context."""
     cluster = cluster_on(store, paths)
     if (authentication := services.find(Authentication)) is not None:
         cluster = replace(cluster, on_database_replaced=authentication.keep_root_logout)
@@ -104,7 +104,8 @@ def _warn(line: str) -> None:
 async def finish(cluster: Cluster, renaming: Renaming | None = None) -> bool:
     """Finish or undo an interrupted create, join, leave or rename. Returns whether another attempt is needed.
 
-    If an earlier join has failed, also ask the admitting node to remove this node from its node list.
+    After a failed join, the cluster may still list this node. So this function also asks the member that
+    admitted this node to remove it again.
     """
     async with cluster.change_lock:
         try:

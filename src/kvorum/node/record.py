@@ -30,7 +30,7 @@ class NodeRecord(msgspec.Struct, frozen=True):
     version: str
     """Kvorum's version on that node."""
     accelerator: str = ""
-    """The accelerator for guests on that node: ``kvm`` or ``tcg``; empty while unknown."""
+    """The accelerator for the node's guests: ``kvm`` or ``tcg``; empty while unknown."""
     wait: float = 0.0
     """The fraction of time for which cores were idle and waiting for disks."""
     features: tuple[str, ...] | None = None

@@ -42,7 +42,7 @@ _Notes = Mapping[int, Note]
 
 
 class ResourceRows:
-    """Builds the JSON rows of nodes, guests and storages from the store. Each daemon has its own cache."""
+    """Builds the JSON rows of nodes, guests and storages from the store, and caches them in memory."""
 
     def __init__(self, store: Store) -> None:
         self._store = store

@@ -26,7 +26,10 @@ class Waiting(msgspec.Struct, frozen=True):
 
     id: str
     target: str
-    """The name of the target. If it is empty, the node's sendmail sends the mail to ``mailto``."""
+    """The target's name.
+
+    An empty name means that the node's sendmail mails the notification to ``mailto``.
+    """
     notification: Notification
     since: float
     """The time of the event, in Unix seconds."""
@@ -78,8 +81,10 @@ def failed(
 ) -> dict[str, Waiting]:
     """Returns the queue after a failed attempt to send ``tried``.
 
-    The notification is scheduled for a retry, or dropped after ``GIVE_UP_S``. If the server could not be
-    reached (``refused`` is false), the target's other notifications are postponed too.
+    The notification is scheduled for a retry, or dropped after ``GIVE_UP_S``.
+
+    ``refused`` is true if the target's server refused the notification, and false if the server could not be
+    reached. In the second case, the target's other notifications are postponed too.
     """
     pause = min(LONGEST_PAUSE_S, FIRST_PAUSE_S * 2.0 ** min(tried.attempts, 10))
     queue = dict(waiting)

@@ -361,7 +361,7 @@ _UNSUPPORTED = re.compile(r"amd-sev|hostpci\d+|hugepages|intel-tdx|ivshmem|paral
 
 
 def unsupported(key: str) -> bool:
-    """Returns whether a setting is for hardware that this version does not support."""
+    """Returns whether a setting is for hardware that this version of Kvorum does not support."""
     return _UNSUPPORTED.fullmatch(key) is not None
 
 

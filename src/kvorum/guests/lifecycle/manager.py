@@ -80,7 +80,7 @@ class GuestManager:
     def on_hold(self, callback: Callable[[int, str], Awaitable[None]]) -> None:
         """Set the callback that runs before each operation, with the guest's id and the operation's purpose.
 
-        ``PointsInTime`` uses this callback to stop reading the guest's disks before the operation begins.
+        The callback lets a reader of the guest's disks (``PointsInTime``) release them before the operation.
         """
         self._mutexes.on_hold = callback
 

@@ -52,9 +52,10 @@ async def size(monitor: Monitor, key: str) -> int:
 
 
 async def remove_size_limit(monitor: Monitor, name: str, node: Mapping[str, object]) -> None:
-    """Remove the ``size`` option from a raw block node, so that the node is as large as its file.
+    """Remove the ``size`` option from a raw block node, so that it is as large as its file.
 
-    QEMU can't grow a node that has this option. ``node`` contains the options with which the node was opened.
+    QEMU can't grow a block node that has this option. ``name`` is the block node's name, and the parameter
+    ``node`` contains the options with which it was opened.
     """
     options = {key: value for key, value in node.items() if key not in ("size", "backing")}
     file_node = name.replace("drive-", "file-", 1)

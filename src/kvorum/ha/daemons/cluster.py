@@ -74,7 +74,7 @@ class DeviceVote:
 
     def __init__(self) -> None:
         self.since: float | None = None
-        """The time when this partition became the only one that can rely on the quorum device's vote.
+        """The time since which this partition has had the quorum device's vote without interruption.
 
         ``None`` if this partition does not need the vote, or can't use it yet.
         """

@@ -12,9 +12,9 @@ from asyncio.subprocess import DEVNULL, PIPE
 from kvorum.ha.agent import Leaving
 
 LEAVE_S = {Leaving.RESTART: 25.0, Leaving.REBOOT: 900.0, Leaving.POWER_OFF: 900.0}
-"""The seconds that an exiting LRM waits for its resources to stop, move or enter the state ``freeze``.
+"""Maps each reason for the LRM's exit to the longest time that the LRM may delay its exit, in seconds.
 
-The limit depends on whether the daemon restarts, the node reboots or the node powers off.
+The LRM waits until each of its resources has stopped, has moved, or is in the state ``freeze``.
 """
 
 

@@ -125,8 +125,8 @@ async def resource(ctx: Context, p: ResourcePath) -> Row:
     commands=(Command("ha-manager add", "sid"),),
 )  # fmt: skip
 async def create(ctx: Context, p: Create) -> Added | None:
-    """Put a VM under HA, which starts it on another node if its node fails. Refused for a template, and for a
-    VM whose disks other nodes can't use.
+    """Let HA manage a VM. If the VM's node fails, HA starts the VM on another node.
+    The call fails if the VM is a template, or if other nodes can't use its disks.
     """
     store, (type, _, id) = ctx.store, p.sid.partition(":")
     if p.type not in (None, type):

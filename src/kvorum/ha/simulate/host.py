@@ -63,7 +63,7 @@ class Host:
     resets_at: float = 0.0
     """The simulation time at which the armed watchdog resets the node."""
     reports: tuple[Mode, Mapping[str, Result]] = (Mode.ACTIVE, {})
-    """The LRM's last report: its mode, and the results of the manager's orders."""
+    """The LRM's last report: its mode, and the results of the CRM's orders."""
     _lease: tuple[float, float] = (0.0, 0.0)
     """The pair (end of the lease, watchdog timeout). A real LRM saves both values in /run."""
     _confirmed_status: object = None
@@ -74,7 +74,10 @@ class Host:
     _lrm_inputs: object = None
     """The inputs of the LRM's last plan. The simulation skips the LRM's work until they change."""
     _crm_inputs: object = None
-    """The inputs of the CRM's last round. The simulation skips rounds until they or ``_nodes`` change."""
+    """The inputs of the CRM's last round.
+
+    The simulation skips a round if both these inputs and the nodes' states (``_nodes``) are unchanged.
+    """
     _nodes: object = None
     _asking: bool = False
     _confirming: bool = False
@@ -231,7 +234,7 @@ class Host:
             self.feed()
 
     def _confirm(self, status: ManagerStatus) -> None:
-        """Ask the store to confirm that the manager's ``status`` is committed.
+        """Ask the store to confirm that ``status``, which the CRM wrote, is committed.
 
         If the store confirms it, ``status`` is saved in ``_confirmed_status``.
         """
@@ -247,7 +250,10 @@ class Host:
         self._send(Transaction(status_version=self.files().status_version), answered)
 
     def feed(self) -> None:
-        """Feed the watchdog. Then reset the node if its lease has ended since the LRM last checked it."""
+        """Feed the watchdog, and then check the lease again. If the lease has ended, reset the node.
+
+        This can happen if the LRM was paused between checking the lease and feeding the watchdog.
+        """
         if not self.armed and self.liveness is not None:
             self.timeout = self.liveness.lease.watchdog
         self.armed = True
@@ -292,7 +298,10 @@ class Host:
         return lrm.finish(agent, job, True, resources)
 
     def _use_replica(self, disks: Disks, sid: str) -> None:
-        """Switch a guest to its replica's disks on this node, once the store has committed the change."""
+        """Switch a guest to its replica's disks on this node.
+
+        First, the store must confirm that the guest's configuration has not changed.
+        """
         incarnation, version = self.incarnation, self.files().owners[sid].version
 
         def written(committed: bool) -> None:
@@ -328,7 +337,10 @@ class Host:
     # The CRM
 
     def _manage(self, liveness: Liveness) -> None:
-        """Run a round of decisions if this node has quorum and its name sorts first among the members."""
+        """Let the CRM decide what to do with the resources.
+
+        The CRM acts only if this node has quorum and its name sorts first among the members.
+        """
         view, files = self.world.store.views[self.name], self.files()
         if view is None or not view.quorate or min(view.members) != self.name or self._deciding:
             return

@@ -264,7 +264,8 @@ class World:
     def run_fence_agent(self, source: Host, name: str, version: int, on_end: Callable[[bool], None]) -> None:
         """Let the node ``source`` switch the node ``name`` off. This takes some time and may fail.
 
-        The fence agent is cancelled if the fencing record is deleted, or if ``source`` loses quorum.
+        The fence agent is cancelled if ``source`` loses quorum. It is also cancelled if the store's record
+        about fencing ``name`` is deleted or no longer has the given ``version``.
         """
         fails = self.rng.random() < AGENT_FAILS
 

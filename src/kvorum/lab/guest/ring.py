@@ -18,7 +18,7 @@ from dataclasses import dataclass
 SECTOR_BYTES = 512
 RING_BYTES = 8 << 20
 OWN_RING_OFFSET_BYTES = 33 << 20
-"""The start of the ring on the guest's first disk, in its second partition."""
+"""Where the test guest's ring buffer starts on the first disk. The offset lies in the second partition."""
 OTHER_RING_OFFSET_BYTES = 1 << 20
 """The start of the ring on the other disks."""
 
@@ -40,9 +40,9 @@ class Sequence:
 
 
 def read_sequence(ring: bytes) -> Sequence | None:
-    """Returns the numbers found in a ring, or ``None`` if there are none.
+    """Returns the numbers that the test guest has written to a ring buffer, or ``None`` if there are none.
 
-    The caller must pass the bytes of the whole ring.
+    ``ring`` must contain the whole buffer.
     """
     sectors = len(ring) // SECTOR_BYTES
     numbers: set[int] = set()

@@ -85,7 +85,7 @@ async def matcher(ctx: Context, p: Named) -> Row:
 
 @method("POST", _PATH, permission=MODIFY, protected=True)
 async def create(ctx: Context, p: Matcher) -> None:
-    """Create a matcher that sends the notifications that match its rules to its targets.
+    """Create a matcher. If a notification matches the matcher's rules, it is sent to the matcher's targets.
     A matcher without rules matches every notification.
     """
     values, _ = settings(p)
@@ -104,7 +104,9 @@ async def change(ctx: Context, p: MatcherChange) -> None:
 
 @method("DELETE", f"{_PATH}/{{name}}", permission=MODIFY, protected=True)
 async def delete(ctx: Context, p: Named) -> None:
-    """Delete a matcher. A changed built-in matcher is reset; an unchanged one can only be disabled."""
+    """Delete a matcher. Built-in matchers can be disabled, but not deleted.
+    For a built-in matcher, this call restores the defaults, or fails if the matcher already has them.
+    """
     old = find(configuration(ctx.store).matchers, p.name, MATCHER)
     if old.origin == "builtin":
         raise KvorumError(f"matcher '{p.name}' is built in and can't be removed; set 'disable' instead")

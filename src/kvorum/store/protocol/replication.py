@@ -39,8 +39,8 @@ class Replication:
     ) -> None:
         """Start replicating among ``members``.
 
-        Each view begins with an empty history entry. Create this object right after passing that entry to the
-        disk.
+        Each view (a numbered membership) begins with an empty entry in the store's history. First pass that
+        entry to the disk, and create this object right afterwards.
 
         ``requests`` holds this node's requests. ``datagram_members`` are the members that can receive
         datagrams.
@@ -70,7 +70,7 @@ class Replication:
         )
 
     def handle(self, sender: int, message: Ack | AckRequest | Append | Propose | Resend) -> None:
-        """Pass a member's message to the step that it triggers. Messages of other views are ignored."""
+        """Pass a member's message to its handler. Messages from other views (memberships) are ignored."""
         if not self._is_current(message.view):
             return
         me = self._state.nodeid
@@ -90,7 +90,10 @@ class Replication:
         return view == self._view
 
     def send_requests(self) -> None:
-        """Step 1: send the queued requests to the sequencer, as many as fit into each message."""
+        """Send the queued requests to the sequencer, the member that numbers all messages.
+
+        Each message holds as many requests as fit. This is step 1 in the module's docstring.
+        """
         for flight in self._requests.take(self._view):
             if self._state.nodeid == self._sequencer_id:
                 self._on_propose(self._state.nodeid, flight.message)
@@ -98,12 +101,15 @@ class Replication:
                 self._sequencer.propose(flight)
 
     def _on_propose(self, sender: int, proposal: Propose) -> None:
-        """Step 2, only on the sequencer: number a member's message, and send it to all members."""
+        """Number a member's message, and send it to all members.
+
+        Only the member with the lowest node id does this. It is step 2 in the module's docstring.
+        """
         for message in self._sequencer.number_and_send(sender, proposal):
             self._on_append(message)
 
     def _on_append(self, received: Append) -> None:
-        """Step 3: apply the numbered messages in order."""
+        """Apply the numbered messages in order. This is step 3 in the module's docstring."""
         for message in self._sequencer.receive(received):
             for change in message.changes:
                 self._apply(message, change)
@@ -138,7 +144,10 @@ class Replication:
             self._requests.mark_refused(change.request_number, result.text, result.errno, message.seqno)
 
     def on_disk_synced(self, serial: int) -> None:
-        """Step 4: acknowledge the messages that are now on disk. ``serial`` is the last synced record."""
+        """Acknowledge the messages that are now on disk. This is step 4 in the module's docstring.
+
+        ``serial`` is the number of the last journal record that was synced.
+        """
         seqno = None
         while self._unsynced and self._unsynced[0][1] <= serial:
             seqno, _ = self._unsynced.popleft()
@@ -150,7 +159,10 @@ class Replication:
         self._sequencer.send_ack(seqno)
 
     def _on_ack(self, member: int, seqno: int) -> None:
-        """Step 5: emit ``Answer`` for each of this node's requests that all members have acknowledged."""
+        """Emit ``Answer`` for each of this node's requests that all members have acknowledged.
+
+        This is step 5 in the module's docstring.
+        """
         self._acked[member] = max(self._acked[member], seqno)
         self._state.outbox.effects += self._requests.answer_up_to(min(self._acked.values()))
 
