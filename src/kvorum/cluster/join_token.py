@@ -123,7 +123,7 @@ class Tokens:
         return Tokens(tuple(row for row in self.rows if row.id != id))
 
     def without_node(self, node: str) -> Tokens:
-        """Returns the list without the join tokens of ``node``. Called when the node leaves the cluster."""
+        """Returns a copy without the tokens that ``node`` used. Called when the node leaves the cluster."""
         return Tokens(tuple(row for row in self.rows if row.node != node))
 
     def check(self, secret: str, now: float, node: str = "") -> TokenRecord:

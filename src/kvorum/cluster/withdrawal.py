@@ -19,15 +19,15 @@ from kvorum.core.errors import AuthenticationError, KvorumError
 from kvorum.corosync import Configuration, DocumentError
 
 RETRY_FOR_S = 86_400.0
-"""How long the withdrawal of a failed join is retried, in seconds.
+"""How many seconds this node keeps trying to ask the peer to undo a failed join.
 
-The admitting node keeps the join's secret at least this long.
+The peer is the cluster node that was asked to admit this node. It keeps the join's secret at least this long.
 """
 MAX_QUEUED_S = 150.0
-"""Seconds for which a withdrawal is retried if the admitting node has no record of the join.
+"""How many seconds this node retries a withdrawal that the peer rejects as an unknown join.
 
-This applies only if that node never answered the join request. The request may then still be queued there
-behind other joins.
+The peer is the cluster node that was asked to admit this node. The join request may still be queued there
+behind other joins. If the peer has already answered the join request, a rejection is final.
 """
 
 
@@ -39,9 +39,10 @@ class Withdraw(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Withdrawal:
-    """A request that asks the admitting node (the peer) to undo this node's failed join.
+    """A request to undo this node's failed join.
 
-    ``since`` is when the request was created, in Unix seconds.
+    It is sent to the peer: the cluster node that was asked to admit this node. ``since`` is when the request
+    was created, in Unix seconds.
     """
 
     node: str
@@ -68,7 +69,7 @@ class Withdrawal:
 class Withdrawals:
     """The file that lists this node's pending withdrawals.
 
-    A withdrawal asks the admitting node to undo a failed join. It is pending until that node has received it.
+    A withdrawal asks a cluster node to undo this node's failed join. It is pending until it is delivered.
     """
 
     def __init__(self, path: Path) -> None:

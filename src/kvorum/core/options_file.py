@@ -29,7 +29,7 @@ class OptionsFile:
 
     @classmethod
     def parse(cls, text: str) -> OptionsFile:
-        """Parse a file's text. A line that is not an option is kept and ignored; ``problems`` reports it."""
+        """Parse a file's text. Invalid lines are preserved but set no option; ``problems`` lists them."""
         all_lines = lines(plain_text.with_newlines(text))
         count = next((n for n, line in enumerate(all_lines) if not _is_comment(line)), len(all_lines))
         return cls(tuple(all_lines[:count]), tuple(all_lines[count:]))

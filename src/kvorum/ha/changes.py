@@ -63,12 +63,15 @@ def read_file(store: Store, path: str) -> HaFile:
 
 
 def read_status(store: Store) -> ManagerStatus:
-    """Returns the manager's record. Raises ``KvorumError`` if it can't be read."""
+    """Returns the status that the HA manager has saved. Raises ``KvorumError`` if it can't be read."""
     return parse_record(store.read(status_file.FILE))
 
 
 def parse_record(file: File | None) -> ManagerStatus:
-    """Parse the manager's record. A missing file is an empty record. Raises ``KvorumError`` if invalid."""
+    """Parse the HA manager's status file.
+
+    A missing file gives an empty status. An invalid file raises ``KvorumError``.
+    """
     try:
         return status_file.parse_status(file.text if file is not None else "")
     except ValueError as error:

@@ -97,11 +97,11 @@ class Lease:
         return not self._ballots.majority(self._confirming(self.number - 2))
 
     def confirm_by_device(self, number: int) -> None:
-        """Count the quorum device's vote for all heartbeats up to and including ``number``.
+        """Record that the quorum device has confirmed heartbeat ``number`` and all earlier heartbeats.
 
-        Before this call, the caller must send a transaction and wait for the store's acknowledgement. The
-        transaction must be sent after heartbeat ``number``, and must require that this node has no fencing
-        record.
+        The device does not answer heartbeats, so a store transaction serves as its confirmation. The caller
+        must send this transaction after heartbeat ``number``, and call this method only when the store has
+        acknowledged it. The transaction must require that this node has no fencing record.
         """
         if number > self._by_device:
             self._by_device = number

@@ -23,7 +23,10 @@ if TYPE_CHECKING:
 
 
 class Power:
-    """Tracks which nodes one CRM is switching off or has switched off. The caller runs the fence agents."""
+    """Tracks which nodes the HA manager is switching off or has switched off.
+
+    This class does not run the fence agents; the caller does.
+    """
 
     def __init__(self) -> None:
         self.off: dict[str, int] = {}

@@ -35,7 +35,7 @@ def parse_status(text: str) -> ManagerStatus:
 
 
 def render_status(status: ManagerStatus, master: str, timestamp: int) -> str:
-    """Returns the file's text. ``master`` is the node whose manager writes it."""
+    """Returns the text of ha/manager_status. ``master`` is the node that runs the active HA manager."""
     data: dict[str, Any] = {
         "master_node": master,
         "timestamp": timestamp,

@@ -22,9 +22,9 @@ log = logging.getLogger(__name__)
 
 
 def configuration(store: Store) -> Configuration:
-    """Returns the current targets and matchers.
+    """Returns the current notification targets and matchers.
 
-    Their secrets are readable only in daemons that run as root.
+    Only daemons that run as root can read the targets' secrets, such as passwords.
     """
     texts = [file.text if (file := store.read(path)) else "" for path in (FILE, PRIVATE_FILE)]
     return Configuration.parse(*texts)

@@ -113,8 +113,8 @@ async def recover_leave(cluster: Cluster, log: Log) -> None:
 async def _wait_until_removed(cluster: Cluster) -> None:
     """Wait for confirmation that this node was removed from corosync.conf.
 
-    Raises ``Conflict`` if the node turns out to be still a member. Raises ``DeadlineExceeded`` if there is no
-    confirmation in time. After such a timeout, this node stays unchanged, and learns the outcome as soon as
+    Raises ``Conflict`` if this node is still a member, and ``DeadlineExceeded`` if no confirmation arrives in
+    time. A timeout changes nothing on this node. If the node was removed after all, it finds out as soon as
     it reaches another node.
     """
     store = cluster.store

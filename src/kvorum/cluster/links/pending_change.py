@@ -22,7 +22,7 @@ FILE = "link-change.json"
 
 @dataclass(frozen=True, slots=True)
 class PendingLinkChange:
-    """A link change in progress, and the node that began it and must finish it, even after a crash."""
+    """An unfinished change to Corosync's links. ``node`` is the node that began the change."""
 
     change: Change
     node: str

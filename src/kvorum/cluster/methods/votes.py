@@ -61,7 +61,7 @@ class Forecast(QuorumRow):
 async def forecast(ctx: Context, p: NewVotes) -> Forecast:
     """Explain what the quorum would be if a node's votes were changed.
 
-    Also list any reasons for a refusal.
+    If the change would be refused, the result also lists the reasons.
     """
     _, old = configured(ctx.store)
     listed_node(old, p.node)

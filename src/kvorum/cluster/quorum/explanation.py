@@ -191,7 +191,7 @@ def _disagreement(quorate: bool, store: StoreAccess | None) -> list[str]:
 
 
 def _format_sets(sets: Sets, conjunction: str) -> str:
-    """Returns the sets of voters as a phrase. For example, a choice of one from a and b becomes "a or b"."""
+    """Returns the sets of voters as a phrase for a message, such as "a or b" or "any 2 of a, b, c"."""
     parts = [_format_set(voter_set, conjunction) for voter_set in sets[:_MAX_LISTED_SETS]]
     more = f"; and {len(sets) - _MAX_LISTED_SETS} more" if len(sets) > _MAX_LISTED_SETS else ""
     return (f", {conjunction} " if len(parts) == 2 else "; ").join(parts) + more

@@ -97,7 +97,7 @@ def copied(request: Request) -> list[str]:
 
 
 def copied_attached(request: Request) -> list[str]:
-    """Returns the keys of the drives that must be copied, as ``copied`` does, but without ``unusedN``."""
+    """Returns the keys of the attached drives (not ``unusedN``) that must be copied in full."""
     return [key for key in copied(request) if not key.startswith("unused")]
 
 

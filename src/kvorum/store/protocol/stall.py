@@ -15,17 +15,19 @@ from collections import deque
 from dataclasses import dataclass
 
 PAUSE_SECONDS = 2.0
-"""The longest time that the process may be frozen, in seconds. After a longer pause, the replica leaves the
-group and joins it again.
+"""If the store's process freezes for more than this many seconds, the node leaves the store's group.
+
+The node then rejoins. The group consists of the nodes that replicate the store.
 """
 SLOW_SECONDS = 5.0
-"""The longest time that a disk write may take, in seconds. If a write takes longer, the node leaves the
-group.
+"""If a disk write takes more than this many seconds, the node leaves the store's group.
+
+The group consists of the nodes that replicate the store.
 """
 TRANSFER_SECONDS = 30.0
-"""The longest time that writing the data from a view change to disk may take, in seconds.
+"""The time limit for the disk write during a membership change, in seconds.
 
-It is longer than ``SLOW_SECONDS``, because a member may have fetched the whole tree.
+It is longer than ``SLOW_SECONDS``, because the node may have fetched all of the store's files.
 """
 
 
@@ -37,9 +39,11 @@ class _PendingWrite:
 
 
 class StallDetector:
-    """Tracks how long records have been waiting for the disk, and the time between ``Clock`` events.
+    """Detects a slow disk or a frozen process.
 
-    Times are in seconds of a monotonic clock. ``serial`` is the serial number of a record.
+    For the disk, it measures how long each write has been pending. A write is identified by its serial number
+    (``serial``). For the process, it measures the time between ``Clock`` events. All times are in seconds of
+    a monotonic clock.
     """
 
     def __init__(self) -> None:
@@ -52,11 +56,11 @@ class StallDetector:
         return not self._unsynced
 
     def mark_submitted(self, serial: int, limit: float = SLOW_SECONDS) -> None:
-        """Note that the record ``serial`` was passed to the disk. It is overdue after ``limit`` seconds."""
+        """Note that the disk write ``serial`` has begun. It is overdue after ``limit`` seconds."""
         self._unsynced.append(_PendingWrite(serial, self._now, limit))
 
     def mark_synced(self, serial: int) -> None:
-        """Note that all records up to the serial number ``serial`` are on disk."""
+        """Note that all disk writes up to the serial number ``serial`` are complete."""
         while self._unsynced and self._unsynced[0].serial <= serial:
             self._unsynced.popleft()
 
@@ -66,7 +70,7 @@ class StallDetector:
         return 0.0 if before is None else now - before
 
     def overdue_seconds(self) -> float:
-        """Returns how many seconds the oldest overdue record has waited, or 0 if no record is overdue."""
+        """Returns the age in seconds of the oldest disk write that is past its time limit; 0 if none is."""
         if self._now is None:
             return 0.0
         for write in self._unsynced:

@@ -17,7 +17,10 @@ from kvorum.store.protocol.messages import Ballot, Tag, View
 
 @dataclass(slots=True)
 class ViewChangeRound:
-    """One attempt at a view change among the members ``ids``. Each attempt gets a new instance."""
+    """One attempt of the members ``ids`` to agree on a new membership (a view).
+
+    Each attempt gets a new instance.
+    """
 
     tag: Tag
     ids: frozenset[int]
@@ -25,16 +28,16 @@ class ViewChangeRound:
     ready: set[int] = field(default_factory=set)
     leader: int = 0
     verdict: views.Verdict | None = None
-    """Whether this partition may write; ``None`` until all states have arrived."""
+    """Whether the members may write to the store; ``None`` until each has sent its ``State`` message."""
     forming: View | None = None
-    """The view that is being formed, until this member has stored it.
+    """The new membership (view), while this member has not stored it yet.
 
-    ``None`` afterwards, and also if this partition may not write.
+    ``None`` once it is stored, or if the members may not write to the store.
     """
     fetched: transfer.Fetched | None = None
     """The pieces of the leader's tree that have arrived so far; ``None`` unless this member is fetching."""
     ready_serial: int | None = None
-    """The serial number of the record that must be on disk before this member sends ``Ready``."""
+    """The serial number of the disk write that stores the new view. This member sends ``Ready`` after it."""
     unsupported_versions: dict[int, int] = field(default_factory=dict)
     """The members that have sent a message in an unsupported protocol version, as {node id: version}."""
     _sending: dict[int, Iterator[messages.Piece]] = field(default_factory=dict)
@@ -51,12 +54,15 @@ class ViewChangeRound:
 
     @property
     def all_ready(self) -> bool:
-        """Whether all members have written the leader's history and the new view to disk."""
+        """Whether all members have sent ``Ready``: they have stored the leader's data and the new view."""
         return self.ready == self.ids
 
     @property
     def endpoints(self) -> dict[int, bytes]:
-        """Maps node ids to datagram addresses and keys. Members that can't receive datagrams are left out."""
+        """Maps each member's node id to its endpoint: the address and key for sending it datagrams.
+
+        Members that can't receive datagrams are left out.
+        """
         return {node: state.endpoint for node, state in self.states.items() if state.endpoint}
 
     def next_attempt(self) -> ViewChangeRound:
@@ -67,10 +73,10 @@ class ViewChangeRound:
         return ViewChangeRound(Tag(self.tag.ring, self.tag.members, self.tag.attempt + 1), self.ids)
 
     def judge(self, ballots: Mapping[int, Ballot]) -> tuple[views.Verdict, str]:
-        """Decide whether this partition may write, choose the leader, and prepare the new view.
+        """Decide whether the members may write to the store, choose the leader, and prepare the new view.
 
-        Call this when all states have arrived. Returns the verdict and the name of the cluster's history
-        (``View.history``).
+        Call this when every member has sent its ``State`` message. Returns the verdict and the unique name
+        that tells this cluster's data from another cluster's (``View.history``).
         """
         verdict = views.judge(self.states, ballots)
         self.verdict = verdict
@@ -84,14 +90,14 @@ class ViewChangeRound:
         return verdict, history
 
     def begin_fetching(self) -> None:
-        """Start collecting the pieces that the leader sends to bring this member's tree up to date."""
+        """Start collecting the leader's ``Piece`` messages, which update this member's copy of the store."""
         self.fetched = transfer.Fetched()
 
     def first_piece(self, entries: Entries, sender: int, index: messages.Index) -> messages.Piece:
-        """Start sending a member the differences from the leader's tree. Returns the first piece.
+        """Start updating a member's copy of the store. Returns the first ``Piece`` message to send.
 
-        Only the leader calls this. ``sender`` is the member that asked for the differences, and ``index``
-        contains that member's checksums.
+        Only the leader calls this. ``sender`` is the member that asked for the update, and ``index`` contains
+        the checksums of its files. The leader sends only what differs from its own copy.
         """
         self._sending[sender] = transfer.pieces(
             entries.tree, entries.checksums.entries, index.entries, self.tag, sender
