@@ -199,7 +199,7 @@ def make_recovery(now: float) -> tuple[Recovery, tuple[str, ...]]:
 def _with_recovery_used(factors: UserFactors, answer: str) -> UserFactors | None:
     """Returns the user's factors with a recovery key marked as used, or ``None`` if the key is wrong.
 
-    This also unlocks one-time passwords.
+    If too many wrong codes have locked the user's one-time passwords, a correct key removes that lock.
     """
     if factors.recovery is None:
         return None

@@ -117,8 +117,8 @@ _CONVERTERS: Mapping[str, Callable[[Table, Entry, ParsedArguments], Entry]] = {
 def converted(table: Table, entry: Entry, parsed: ParsedArguments) -> Entry:
     """Translate the command-line-only options in ``parsed`` to API parameters, in place.
 
-    Returns the entry of the command to run. An option can change the entry's API method. For example, ``pvesm
-    prune-backups --dry-run`` sends a GET, which only lists what would be removed.
+    Returns the command to run. This is usually ``entry``, but an option can select another API method. For
+    example, ``pvesm prune-backups --dry-run`` sends a GET, which only lists what would be removed.
     """
     name = f"{entry.program} {entry.name}"
     for option, reason in _WITHOUT_EFFECT.get(name, {}).items():

@@ -180,7 +180,10 @@ def _in_use_refusals(
 
 
 def link_mismatch_message(links: Collection[int]) -> str:
-    """Returns the refusal for a node whose links differ from the cluster's."""
+    """Returns the error message for a joining node that lacks a Corosync link or has an extra one.
+
+    ``links`` contains the cluster's link numbers.
+    """
     options = " ".join(f"--link{link} ADDRESS" for link in links)
     return f"the cluster has link {', '.join(map(str, links))}; set exactly {options}"
 

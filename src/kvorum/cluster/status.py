@@ -72,7 +72,7 @@ class ClusterView:
     local: VoteInfo
     members: tuple[StatusNode, ...]
     shape: Shape
-    """All voters of the configuration, the QDevice, and votequorum's options."""
+    """What determines the quorum: the configured nodes with their votes, the QDevice, and quorum options."""
     other_nodes: tuple[tuple[int, str], ...] = ()
     """The ids and names of the other configured nodes."""
     links: tuple[int, ...] = ()
@@ -105,7 +105,10 @@ def status_text() -> str:
 
 
 def nodes_text() -> str:
-    """Returns the output of ``pvecm nodes``. Raises the errors of ``status_text``."""
+    """Returns the output of ``pvecm nodes``.
+
+    Raises ``KvorumError`` outside a cluster, and ``CorosyncGone`` if Corosync is not running.
+    """
     _require_cluster()
     return nodes_block(_read_view_or_explain())
 

@@ -130,9 +130,10 @@ class IntentLog(Generic[T]):
         return intent
 
     def end(self, intent: Intent[T]) -> None:
-        """Mark the operation as no longer running. If its record still exists, request a call of ``finish``.
+        """Mark the operation as no longer running.
 
-        If the intent has a record, call this only from the event loop's thread.
+        If the operation still has a record, this method sets the event ``needs_recovery``. In that case, it
+        must be called from the event loop's thread.
         """
         self._under_way.pop(intent.path, None)
         if intent.record is not None:
@@ -179,8 +180,8 @@ class IntentLog(Generic[T]):
     ) -> None:
         """Complete or undo one operation: pass its record to the callback ``finish``, then remove the record.
 
-        Errors are handled as in ``IntentLog.finish``. This method may be called before ``end``, while the
-        operation still counts as running.
+        If the callback raises ``KvorumError``, ``OSError`` or ``ValueError``, the error is reported and the
+        record is kept for a retry. You may call this method before calling ``end``.
         """
         try:
             await finish(record)

@@ -59,7 +59,7 @@ class Scheduler:
 
     @classmethod
     def read(cls, options: Mapping[str, object]) -> Scheduler:
-        """Parse the properties of ``crs``. An invalid value is replaced by its default.
+        """Parse the datacenter option ``crs``. An invalid value is replaced by its default.
 
         ``threshold`` and ``margin`` may be fractions or percentages, so 0.3 and 30 mean the same. Values of 2
         or more are read as percentages.
@@ -95,7 +95,10 @@ class Scheduler:
 
 
 class Board:
-    """Tracks the CPUs and memory in use on each node during one round, and chooses nodes. It is mutable."""
+    """Chooses nodes for HA resources, and tracks the CPUs and memory in use on each node.
+
+    A board is mutable, and is used for one round of the HA manager's decisions.
+    """
 
     def __init__(
         self,
@@ -133,8 +136,8 @@ class Board:
     def place(self, sid: str, status: Status | None) -> None:
         """Record where a resource is, and update the usage of the affected nodes.
 
-        A migrating resource counts on both its source and its target. A stopped resource, or one whose
-        ``status`` is ``None``, counts on no node.
+        A migrating resource adds to the usage of both its source node and its target node. A resource adds
+        nothing if it is stopped or if ``status`` is ``None``.
         """
         locations, need = _locations(status), self.demand(sid, running=status is not None and status.running)
         before, old = self._locations.get(sid, ()), self._needs.get(sid, need)
@@ -214,7 +217,7 @@ class Board:
     def partners(self, sid: str) -> Counter[str]:
         """Returns how many partners of ``sid`` are on each node.
 
-        Partners are resources that a rule keeps together. A moving partner counts on its target.
+        Partners are resources that a rule keeps together. A migrating partner is counted for its target node.
         """
         counts = Counter[str]()
         for other in self._rules.together.get(sid, _NO_NODES):

@@ -47,7 +47,7 @@ class Facts:
 
 
 class Lock(StrEnum):
-    """What a takeover does with the lock in a guest's configuration."""
+    """What HA does with a guest's configuration lock when it moves the guest away from a lost node."""
 
     NONE = "none"
     REMOVE = "remove"
@@ -67,10 +67,10 @@ LOCKS = {
     "rollback": Lock.SETTLE,
     "suspending": Lock.SETTLE,
 }
-"""What a takeover does with each kind of lock.
+"""What HA does with each kind of lock when it moves a guest away from a lost node.
 
-Any other lock is kept. A guest with the lock ``suspended`` then resumes on its new node, and a guest with an
-unknown lock fails to start.
+A lock that is not listed here is kept. If that lock is ``suspended``, the guest resumes on its new node. If
+the lock is unknown, the guest fails to start.
 """
 UNFINISHED = frozenset({"create", "clone"})
 """The locks of a guest that is still being created. HA does not take over a guest with such a lock."""
@@ -80,8 +80,8 @@ UNFINISHED = frozenset({"create", "clone"})
 class Takeover:
     """The decision to move a guest's configuration from a lost node to another node.
 
-    The move is written in the same transaction as the manager's record. The transaction fails if the guest's
-    configuration or the lost node's fencing record has changed in the meantime.
+    The move is written in the same transaction as the HA manager's state (``ManagerStatus``). The transaction
+    fails if the guest's configuration or the lost node's fencing record has changed in the meantime.
     """
 
     sid: str
@@ -113,7 +113,7 @@ class Decisions:
 
 
 class Round:
-    """A round in progress: the manager's record as it changes, and the decisions so far."""
+    """Holds the HA manager's changing state and decisions while one round is in progress."""
 
     def __init__(self, status: ManagerStatus, facts: Facts) -> None:
         self.facts = facts
@@ -162,7 +162,7 @@ class Round:
         return observed is None or observed.fenced or observed.off or node in self.confirmed_off
 
     def off(self, node: str) -> bool:
-        """Returns whether all guests on the node have certainly stopped, including unprotected ones."""
+        """Returns whether all guests on the node have certainly stopped, even those not protected by HA."""
         observed = self.facts.nodes.get(node)
         return observed is None or observed.off or node in self.confirmed_off
 
@@ -181,7 +181,10 @@ class Round:
         return member and node in self.maintenance and self.nodes.get(node) is NodeState.MAINTENANCE
 
     def result(self, status: Status) -> Result | None:
-        """Returns the LRM's result for a resource's current order, or ``None`` if none was reported yet."""
+        """Returns the result of the action that a resource's node was last ordered to carry out.
+
+        Returns ``None`` if the node has not reported a result yet.
+        """
         node = self.facts.nodes.get(status.node)
         return node.results.get(status.uid) if node else None
 
@@ -196,9 +199,9 @@ class Round:
         failed_nodes: tuple[str, ...] | None = None,
         maintenance_node: str | None = None,
     ) -> None:
-        """Set a resource's state, and give its LRM a new order (a new ``uid``).
+        """Set a resource's state, and order its node's local resource manager (LRM) to apply that state.
 
-        If ``state`` is the current state, the LRM carries out the same action again.
+        Each order gets a new ``uid``, so the LRM acts even if the state has not changed.
         """
         old = self.statuses[sid]
         self.number += 1

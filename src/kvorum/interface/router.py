@@ -38,18 +38,24 @@ class Route:
 
 @dataclass(frozen=True, slots=True)
 class Listing:
-    """A directory index: the names of a path's children. It answers GET if the path has no GET method."""
+    """A directory index, which lists the names of a path's children.
+
+    A GET request returns this index if no API method handles the request.
+    """
 
     names: tuple[str, ...]
 
     def rows(self) -> list[dict[str, str]]:
-        """Returns one row per child. The name is in both ``name`` and ``subdir``, as clients use either."""
+        """Returns one row per child.
+
+        Both ``name`` and ``subdir`` hold the child's name, because clients may read either field.
+        """
         return [{"name": name, "subdir": name} for name in self.names]
 
 
 @dataclass(frozen=True, slots=True)
 class Match:
-    """The result of routing a request: its method or directory index, and its path parameters."""
+    """The API method or directory index that was found for a request, and the request's path parameters."""
 
     target: Route | Listing
     values: Mapping[str, str]
@@ -88,7 +94,7 @@ class Router:
         self._collect(self._root, "")
 
     def match(self, verb: str, path: str) -> Match:
-        """Find the method or directory index for ``verb path``.
+        """Find the API method or directory index that answers a request, such as ``GET /nodes``.
 
         ``path`` is percent-encoded and does not include the prefix ``/api2/json``. Raises
         ``NotImplementedHere`` if nothing matches.

@@ -18,9 +18,9 @@ from kvorum.store import File, Store
 log = logging.getLogger(__name__)
 
 PAGE = ("pveproxy-ssl", "former-ssl")
-"""The base names of the web page's certificate files, in order of preference.
+"""The base names of the certificate files for the web interface, in order of preference.
 
-If neither file is usable, the page is served with the node's own certificate.
+If neither file is usable, the web interface uses the node's own certificate.
 """
 
 

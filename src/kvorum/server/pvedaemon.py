@@ -105,10 +105,9 @@ async def _ensure_files(store: Store, paths: Paths) -> None:
 
 
 class DeferredTasks:
-    """Starts tasks through the task runner, which it looks up anew for each task.
+    """A stand-in for the task runner, which does not exist yet when the ``Caller`` is created.
 
-    The ``Caller`` gets this stand-in, because the task runner does not exist yet when the ``Caller`` is
-    created.
+    Whenever the ``Caller`` starts a task, the stand-in looks up the real task runner and passes the task on.
     """
 
     def __init__(self, services: Services) -> None:

@@ -141,7 +141,7 @@ class DirectoryStorage(DiskStorage):
     def _make_folders(self) -> None:
         """Create the folders for ISO images, backups and other content that users may copy in by hand.
 
-        The folders of disks are created with the first disk.
+        A guest's disk folder is not created here, but when the guest gets its first disk.
         """
         if flag(self.entry.options.get("create-subdirs", "1")):
             for content in self.entry.content:

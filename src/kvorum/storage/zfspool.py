@@ -402,7 +402,7 @@ class ZfsPoolStorage(DiskStorage):
     def _volume_name(self, dataset: str, origin: str) -> str:
         """Returns the volume name for a dataset. For a linked clone, this is ``BASE_DISK/CLONE``.
 
-        If the dataset is not a guest's disk, the result does not match ``_DISK``.
+        The dataset need not be a guest's disk. To find out whether it is, match the result against ``_DISK``.
         """
         name = dataset.removeprefix(f"{self.pool}/")
         base, at, snapshot = origin.removeprefix(f"{self.pool}/").partition("@")

@@ -24,7 +24,8 @@ class KeptLine(Generic[K]):
     records: Mapping[K, str] = field(default_factory=dict)
     """The records in this line, by key.
 
-    Each value is the record's rendered text at the time of parsing. ``merged`` uses it to detect changes.
+    Each record is converted to text when the file is read. ``merged`` compares that text with the record's
+    current text to detect a change.
     """
 
 

@@ -76,7 +76,7 @@ async def pack(job: Pack | Save, on_report: OnReport, on_start: Callable[[int], 
 
 @contextlib.asynccontextmanager
 async def served(job: Serve) -> AsyncIterator[None]:
-    """Serve an archive's disks while the context is open. Raises ``BackupError``."""
+    """Have a worker export an archive's disks over NBD while the context is open. Raises ``BackupError``."""
     async with _worker(job) as process:
         await _send_job(process, job, Serving, lambda progress: None)
         yield

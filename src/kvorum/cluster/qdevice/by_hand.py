@@ -21,7 +21,7 @@ REQUEST_FILE = "qdevice-request.json"
 
 
 class HostByHand:
-    """QNetd's host in a manual setup. An administrator has already run the printed commands on it."""
+    """Represents a QNetd server that an administrator has already set up by hand."""
 
     def __init__(self, request: Request, signed: Signed) -> None:
         self.request, self._signed = request, signed

@@ -52,7 +52,7 @@ class DeviceFollower:
         self._started_settings = ""
 
     async def follow(self) -> None:
-        """Keep applying the store's settings until cancelled.
+        """Keep this node's QDevice setup in line with the settings in the store. Runs until cancelled.
 
         After an error, log it once and keep retrying.
         """
@@ -81,7 +81,7 @@ class DeviceFollower:
                 changed.set()
 
     async def apply_now(self) -> DeviceState:
-        """Apply the store's state now. Raises ``KvorumError`` if that fails."""
+        """Apply the QDevice settings from the store to this node now. Raises ``KvorumError`` on failure."""
         async with self._lock:
             return await self._apply()
 

@@ -57,8 +57,8 @@ def is_cloudinit(disk: Disk) -> bool:
 def migrates_without_copy(key: str, disk: Disk, *, running: bool) -> bool:
     """Returns whether a guest can migrate without copying this drive's volume to the target node.
 
-    This is true in two cases. A cloud-init drive is generated again on the target. The TPM state of a running
-    guest is transferred together with the guest's memory.
+    A cloud-init drive needs no copy, because the target generates it again. The TPM state of a running guest
+    needs no copy either, because it is transferred with the guest's memory.
     """
     return is_cloudinit(disk) or (running and key == "tpmstate0")
 
@@ -125,7 +125,7 @@ def is_own(vmid: int, volume: VolumeId) -> bool:
 def owned(vmid: int, disk: Disk) -> VolumeId | None:
     """Returns the drive's volume if it certainly belongs to this guest (``is_own``), else ``None``.
 
-    Also returns ``None`` for a CD drive, except for a cloud-init drive.
+    Of the CD drives, only a cloud-init drive can have a volume that belongs to the guest.
     """
     volume = disk.volume
     own = volume is not None and is_own(vmid, volume)
@@ -152,10 +152,9 @@ def kept_volumes(
 
 
 def reattached_unused_keys(settings: Mapping[str, str], changes: Mapping[str, str]) -> frozenset[str]:
-    """Returns the keys of the ``unusedN`` entries whose volumes a change attaches as drives again.
+    """Returns the keys of the unused disks, such as ``unused0``, that ``changes`` attaches as drives.
 
-    ``settings`` are the current settings, and ``changes`` contains the changed settings with their new
-    values.
+    ``settings`` contains the current settings, and ``changes`` contains the new values.
     """
     attached = _attached(changes)
     unused = {key: Disk.parse(value) for key, value in settings.items() if key.startswith("unused")}

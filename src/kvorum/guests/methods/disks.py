@@ -266,9 +266,9 @@ async def resize(ctx: Context, p: ResizeParameters) -> Work:
             Command("qm disk import", "vmid", "source", "storage", aliases=("qm importdisk",)),
         ))  # fmt: skip
 async def import_disk(ctx: Context, p: ImportParameters) -> Work:
-    """Copy a disk image on the node into a storage, and add it to a VM.
+    """Copy a disk image from the node to a storage, and add the copy to a VM.
 
-    It becomes an unused disk unless ``target-disk`` names a drive.
+    The copy becomes an unused disk unless ``target-disk`` names a drive.
     """
     target_key = p.target_disk or p.target_disk_too
     manager, storages, who = ctx.service(GuestManager), ctx.service(Storages), ctx.identity.name

@@ -66,9 +66,9 @@ _BOOLEAN_PROPERTIES = frozenset({"mq"})
 class Hotplug:
     """Hot-plugs and unplugs one guest's devices.
 
-    If a method raises ``KvorumError``, QEMU's devices are left as they were. The error ``RemovalRequested``
-    means that the guest has not released a device in time, but may still do so later. The caller can then
-    repeat the change, which continues where it stopped.
+    If a method raises ``KvorumError``, QEMU's devices are left as they were. After the error
+    ``RemovalRequested``, however, an unplug request is still pending: the guest has not released the device
+    in time, but may do so later. The caller can repeat the call to complete the change.
     """
 
     def __init__(self, starter: QemuStarter, guest: RunningGuest) -> None:
@@ -163,10 +163,10 @@ class Hotplug:
 
     @contextlib.contextmanager
     def _awaiting_release(self, key: str) -> Iterator[None]:
-        """List a device in ``RunRecord.pending_unplugs`` while the block asks the guest to release it.
+        """A context manager for code that asks the guest to release a device.
 
-        The entry stays if the block raises ``RemovalRequested``, because the guest may still release the
-        device later.
+        While that code runs, the device is listed in ``RunRecord.pending_unplugs``. If the code raises
+        ``RemovalRequested``, the device stays listed, because the guest may still release it later.
         """
         self._set_leaving(key, True)
         try:

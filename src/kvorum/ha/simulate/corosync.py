@@ -94,8 +94,8 @@ class Corosync:
     def _keeps_view(self, name: str, members: frozenset[str]) -> bool:
         """Returns whether the node ``name`` still believes that ``members`` have the quorum device's vote.
 
-        The node's view of the membership must consist of exactly these members, and must depend on that vote.
-        The node must also still be in contact with all of them.
+        This is true if the node sees exactly these members, has not lost contact with any of them, and owes
+        its quorum to the device's vote.
         """
         store = self._world.store
         view = store.views[name]

@@ -59,7 +59,7 @@ async def list_pools(ctx: Context, p: PoolFilter) -> list[Row]:
 
 @method("GET", "/pools/{poolid}", permission=Privilege("/pool/{poolid}", "Pool.Audit"))
 async def read_pool(ctx: Context, p: PoolPath) -> Row:
-    """Get a pool's comment, and those of its guests and storages that you may see.
+    """Get a pool's comment and members. Only the guests and storages that you may see are listed.
 
     For a nested pool, use GET /pools with 'poolid' instead.
     """

@@ -98,9 +98,9 @@ class Journal:
         return all(self._used_bytes)
 
     def applied(self, sequence: int) -> None:
-        """Record that the database has all records up to ``sequence`` on disk.
+        """Tell the journal that the database has saved all records up to ``sequence`` to disk.
 
-        A half of the journal becomes free for reuse once the database has all of its records.
+        The journal file has two halves. A half can be reused once all records in that half are saved.
         """
         for half in (0, 1):
             if self._last_sequences[half] <= sequence:
@@ -168,7 +168,7 @@ class Scan:
 
 
 def _records(path: Path) -> Iterator[tuple[int, int, int, bytes]]:
-    """Yields (generation, sequence, synced, data) for each intact record, from both halves.
+    """Yields (generation, sequence, synced, data) for each intact record in the journal file.
 
     This includes old records that are already in the database. They can be recognized by their lower sequence
     numbers.

@@ -33,11 +33,11 @@ class Group(Protocol):
         ...
 
     def set_peers(self, peers: Mapping[int, bytes]) -> None:
-        """Set the members' datagram addresses and encryption keys. ``peers`` has them by node id."""
+        """Set where datagrams are sent. ``peers`` maps each node id to an address and an encryption key."""
         ...
 
     def listen_at(self, address: str) -> bool:
-        """Receive datagrams at this address from now on; returns whether it differs from the old one."""
+        """Receive datagrams at ``address`` from now on. Returns whether the address has changed."""
         ...
 
     def withdraw(self) -> None:
@@ -49,7 +49,10 @@ class Group(Protocol):
         ...
 
     def leave(self, reason: str) -> None:
-        """Leave permanently, because this node's disk has failed or its data is from another cluster."""
+        """Leave the group permanently.
+
+        This is called if this node's disk has failed, or if the node has another cluster's data.
+        """
         ...
 
 

@@ -48,10 +48,10 @@ class MembershipSource:
             self.current = Membership("", (), False, 1, "the store is starting")
 
     def update(self, status: Status) -> bool:
-        """Apply a new status; returns whether ``current`` has changed.
+        """Update the membership from the replica's new status. Returns whether the membership has changed.
 
-        During a view change, ``quorate`` keeps its previous value, because writes wait for the view change to
-        end instead of failing.
+        While the nodes are agreeing on a new set of members, writes wait instead of failing. So ``quorate``
+        keeps its previous value during that time.
         """
         old = self.current
         quorate, reason, adoptable = (

@@ -44,9 +44,9 @@ def pieces(
 
 
 class Fetched:
-    """Collects the pieces in which the leader sends a member the differences between their trees.
+    """Collects the changes that a member needs to make its tree equal to the leader's.
 
-    The pieces are applied together after the last one has arrived.
+    The leader sends the changes in pieces. They are applied together after the last piece has arrived.
     """
 
     def __init__(self) -> None:

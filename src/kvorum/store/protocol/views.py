@@ -44,7 +44,7 @@ class Count:
 
     @property
     def quorate(self) -> bool:
-        """Whether the partition has a majority, counting the QDevice's votes if it holds them."""
+        """Whether the partition has a majority, including any votes that the QDevice has given it."""
         return 2 * (self.members + self.qdevice) > self.expected
 
     @property
@@ -126,7 +126,10 @@ def foreign_cluster_errors(states: Mapping[int, State], ballots: Mapping[int, Ba
 
 
 def history(states: Mapping[int, State], newest: View) -> str:
-    """Returns the unique name of the cluster's history (``View.history``), or "" if it has no name yet."""
+    """Returns the unique name that identifies this cluster's data, or "" if none has been chosen yet.
+
+    Members compare this name (``View.history``) to detect a node that has another cluster's data.
+    """
     leader_state = states[leader(states)]
     if leader_state.last_view:
         return leader_state.view.history
