@@ -32,10 +32,10 @@ def read_backup(parameters: Parameters) -> Iterator[dict[str, str | list[str]]]:
 
 
 def write_backup(parameters: Parameters, run: Callable[[Parameters], int]) -> int:
-    """Call ``run`` to back up one guest to a temporary folder, then copy the archive to standard output.
+    """Call ``run`` to back up one VM to a temporary folder, then copy the archive to standard output.
 
-    Returns the exit status. The parameters must name exactly one VM, and standard output must be redirected,
-    or else ``UsageFailure`` is raised. Raises ``CommandFailure`` if no backup was made.
+    Returns the exit status. Raises ``UsageFailure`` if the parameters don't name exactly one VM, or if
+    standard output is a terminal. Raises ``CommandFailure`` if no backup was made.
     """
     remaining = {name: value for name, value in parameters.items() if name not in ("stdout", "storage")}
     vmids = parameters.get("vmid", ())

@@ -23,7 +23,10 @@ from kvorum.core.ids import Upid
 FIRST_PAUSE_S = 0.02
 LONGEST_PAUSE_S = 0.5
 DAEMON_RESTART_S = 30.0
-"""Seconds that the command waits for an unreachable daemon. The daemon restarts at an upgrade or a join."""
+"""How many seconds the command waits for an unreachable daemon.
+
+The daemon restarts when Kvorum is upgraded, and when the node joins a cluster.
+"""
 LINES_PER_CALL = 500
 
 OK, FAILED, INTERRUPTED = 0, 255, 130
@@ -157,9 +160,9 @@ class _TaskFollower:
                 return self._printed > before
 
     def _get_with_retry(self, path: str, parameters: dict[str, str] | None = None) -> object:
-        """Make a call, and repeat it while the daemon restarts.
+        """Send a GET request, and retry while the daemon is unreachable, as it is during a restart.
 
-        Raises ``DaemonSilent`` after ``DAEMON_RESTART_S``.
+        After ``DAEMON_RESTART_S`` seconds of waiting, the last error is raised.
         """
         waited_s = 0.0
         while True:

@@ -14,7 +14,7 @@ PRIORITY_MAX = 255
 
 @dataclass(frozen=True, slots=True)
 class Link:
-    """A node's address on a link, and the link's priority if the user gave one."""
+    """One ``--linkN`` option: the node's address on a Corosync link, and an optional priority."""
 
     address: str
     priority: int | None = None

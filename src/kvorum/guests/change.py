@@ -91,8 +91,8 @@ class Changes:
     ) -> None:  # fmt: skip
         """Change a guest's settings in the store and, if the guest is running, in its QEMU.
 
-        Raises ``ParameterError`` in two cases. If the request is invalid, nothing has been changed. If some
-        settings could not be hotplugged, the error names them, and their changes stay pending.
+        An invalid request raises ``ParameterError`` and changes nothing. A failed hotplug raises
+        ``ParameterError`` too. The error then names the failed settings, and their changes stay pending.
         """
         async with self._manager.exclusive(vmid, "config"):
             self._manager.check_quorum()
@@ -215,8 +215,8 @@ class Changes:
     async def catch_up(self, guest: RunningGuest) -> None:
         """Apply the pending changes that were waiting for the guest to release a device.
 
-        A guest may release a device long after the request to unplug it. If the configuration still needs the
-        released device, the device is plugged in again. Raises ``KvorumError``.
+        A guest may release a device long after it was asked to. If the configuration still contains the
+        device at that time, this method plugs the device in again. Raises ``KvorumError``.
         """
         if not _pending_or_unplugging(self._registry.config(guest.vmid), guest):
             return
@@ -280,10 +280,10 @@ class Changes:
     async def _save_hotplugged(
         self, guest: RunningGuest, config: GuestConfig, after: GuestConfig, key: str, who: str
     ) -> GuestConfig:
-        """Save the configuration after the setting ``key`` has been hotplugged.
+        """Save the new configuration ``after``, once the setting ``key`` has been hotplugged.
 
-        ``config`` is the old configuration, and ``after`` is the new one. If the change destroys a drive or
-        replaces a cloud-init drive, the old volume is removed too.
+        ``config`` is the old configuration. If the change destroys a drive or replaces a cloud-init drive,
+        the old volume is removed too.
         """
         if after is not config:
             old_volumes = _volumes(config, (config.to_destroy & {key}) | _cloudinit_drives(config, {key}))
@@ -318,8 +318,8 @@ def _check_protection(config: GuestConfig, options: ConfigChange) -> None:
 def _check_revert(config: GuestConfig, unplugging: Set[str]) -> None:
     """Raise ``ParameterError`` if it is too late to revert a pending change.
 
-    It is too late once the guest has been asked to release a device, because that request can't be withdrawn.
-    ``unplugging`` contains the keys of such devices, limited to those that the user wants to revert.
+    A request to unplug a device can't be withdrawn. ``unplugging`` contains the keys that the user wants to
+    revert and for which the guest has already received such a request.
     """
     errors = {
         key: "can't revert: the guest was asked to release the device, and may still do so until it reboots; "
@@ -339,7 +339,10 @@ def _volumes(config: GuestConfig, keys: Set[str]) -> list[VolumeId]:
 
 
 def _cloudinit_drives(config: GuestConfig, keys: Set[str]) -> set[str]:
-    """Returns the keys of the cloud-init drives among ``keys``. Such drives can always be regenerated."""
+    """Returns the keys in ``keys`` that refer to cloud-init drives.
+
+    Deleting such a drive loses no data, because the drive can always be regenerated.
+    """
     return {key for key, disk in config.disks.items() if key in keys and is_cloudinit(disk)}
 
 
@@ -358,7 +361,7 @@ def applied_to_stopped(config: GuestConfig, options: ConfigChange) -> GuestConfi
 def staged(config: GuestConfig, options: ConfigChange) -> GuestConfig:
     """Returns a running guest's configuration with the changes in ``options``.
 
-    Changes that affect QEMU are only added as pending. All others are applied directly.
+    A change that affects the running QEMU is recorded as pending. Any other change is applied at once.
     """
     current = reverted(config, options.revert)
     pending = current.pending
@@ -388,10 +391,11 @@ def reverted(config: GuestConfig, keys: Set[str]) -> GuestConfig:
 
 
 def with_dropped_as_unused(before: GuestConfig, after: GuestConfig) -> GuestConfig:
-    """Returns ``after`` with an ``unused`` entry for each volume whose pending change was dropped.
+    """Returns the configuration ``after``, with an ``unused`` entry for each disk that would be forgotten.
 
-    For example, ``before`` has a new disk as a pending change, and ``after`` no longer mentions the disk's
-    volume. The entry keeps that volume from being forgotten. Only the guest's own volumes get an entry.
+    These are the disks that are pending in ``before`` and no longer appear in ``after``. For example, a user
+    adds a disk to a running guest, and then reverts the pending change. Only the guest's own volumes get an
+    entry.
     """
     old_pending = before.pending.changes
     used_files = {disk.file for disk in (*after.disks.values(), *after.unused.values())}

@@ -204,7 +204,8 @@ class Lab:
     def status(self) -> dict[str, object]:
         """Returns the lab's machines, its active faults, the URL of its web page, and root's password.
 
-        Each machine has the keys ``name``, ``plain``, ``state``, ``addresses`` and ``resets``.
+        Each machine has the keys ``name``, ``state``, ``addresses``, ``plain`` and ``resets``. ``plain`` is
+        true if the machine is not a Kvorum node. ``resets`` is how often the watchdog has reset the machine.
         """
         answer, _ = self._request("status")
         port = json.loads(self.places.record.read_text())["page_port"]

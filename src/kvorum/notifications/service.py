@@ -63,10 +63,11 @@ async def _watch_quorum(store: Store, notifier: Notifier) -> None:
 
 
 async def _watch_returns(store: Store, lost: cluster_state.LostNodes) -> None:
-    """Reset a node's offline timer in ``lost`` whenever that node comes back online.
+    """Whenever a node comes back online, make ``lost`` forget how long that node was offline.
 
-    This runs on every node. The periodic checks could miss a node's return, because only the online node with
-    the lowest id runs them, and that may now be the returning node itself.
+    Every node runs this function, because the periodic checks can miss a return. Only the online node with
+    the lowest id runs those checks. For example, node 2 runs them while node 1 is offline. When node 1
+    returns, node 2 stops checking, and so would miss the return.
     """
     async for membership in store.watch_membership():
         lost.forget_online(membership)

@@ -26,7 +26,7 @@ class DiskName:
     folder: int
     """The name of the file's folder, which is a guest id."""
     vmid: int
-    """The guest id in the file name. It may differ from ``folder`` if a user chose the name."""
+    """The guest id in the file name. In a name that a user chose, it may differ from the folder's id."""
     rest: str
     """The part of the name after the guest id: ``disk-0``, ``state-NAME``, or a text chosen by a user."""
     format: str
@@ -78,8 +78,8 @@ class DiskName:
     def with_backing_file(self, backing_file: str) -> DiskName:
         """Returns a copy of this name, with ``parent`` set according to the image's backing file.
 
-        ``backing_file`` comes from the image's qcow2 header. If it is a base on the same storage, ``parent``
-        is that base. Otherwise ``parent`` is empty.
+        ``backing_file`` comes from the image's qcow2 header. If that file is a template's disk on the same
+        storage, ``parent`` is the name of the template's disk. Otherwise ``parent`` is empty.
         """
         match = _BACKING.fullmatch(backing_file)
         return replace(self, parent=match["base"] if match else "")

@@ -74,7 +74,7 @@ class Host(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Changer:
-    """The store, peers, journal and lock with which this node sets up or removes the QDevice."""
+    """Holds what this node needs to set up or remove the QDevice, such as the store and the journal."""
 
     store: Store
     peers: Peers
@@ -85,7 +85,7 @@ class Changer:
     change_ended: asyncio.Event = field(default_factory=asyncio.Event)
     """Set when a setup or removal has ended, successfully or not.
 
-    This triggers ``recover``, which finishes or undoes any steps that are left.
+    The event triggers ``recover``, because a failure may have left steps to finish or undo.
     """
 
     @asynccontextmanager
@@ -200,9 +200,9 @@ async def _resume(plan: Plan[S], steps: S, state: State) -> None:
 
 @dataclass
 class _Setup:
-    """The actions of the steps in ``SETUP``.
+    """Sets up the QDevice. The plan ``SETUP`` calls these methods step by step.
 
-    ``device`` is ``None`` during recovery, when an interrupted setup is finished or undone.
+    ``device`` is ``None`` while ``recover`` finishes or undoes an interrupted setup.
     """
 
     changer: Changer
@@ -352,10 +352,10 @@ SETUP = Plan(
 
 @dataclass(frozen=True, slots=True)
 class _Removal:
-    """The actions of the steps in ``REMOVE``.
+    """Removes the QDevice. The plan ``REMOVE`` calls these methods step by step.
 
-    Once the device is removed from corosync.conf, the removal can't fail any more. A node that does not
-    answer applies the store's state when it is back.
+    Once the QDevice is removed from corosync.conf, the removal can't fail any more. If a node does not
+    answer, that node completes its part of the removal when it is back.
     """
 
     changer: Changer

@@ -33,7 +33,7 @@ class CleanupAction(Enum):
     DISCARD_MEMORY = auto()
     """The guest runs although it is recorded as hibernated. Discard its outdated saved memory."""
     ABORT = auto()
-    """The hibernation was not committed. Remove the lock, and resume the guest if its QEMU still exists."""
+    """The hibernation did not finish. Remove the lock, and resume the guest if its QEMU still exists."""
     RESUME = auto()
     """An interrupted operation has left the guest paused. Resume it."""
 
@@ -57,8 +57,9 @@ def cleanup_action(lock: str | None, status: str | None, needs_resume: bool) -> 
 def may_be_committed(lock: str | None, status: str) -> bool:
     """Returns whether a guest may already be recorded as hibernated. If so, it must stay paused.
 
-    The write that sets ``lock: suspended`` commits a hibernation. Once QEMU has saved the whole memory, that
-    write may be under way even though ``lock`` is still ``suspending``. ``status`` is QEMU's run state.
+    When QEMU has saved the whole memory, Kvorum changes the guest's lock from ``suspending`` to
+    ``suspended``. So if the memory is saved, this change may be under way although ``lock`` is still
+    ``suspending``. ``status`` is QEMU's run state.
     """
     return lock == SUSPENDED or (lock == SUSPENDING and status == _SAVED)
 

@@ -27,10 +27,10 @@ from kvorum.tasks import TaskRunner
 log = logging.getLogger(__name__)
 
 QUORUM_DEADLINE_S = 3600.0
-"""How long a booting node waits for quorum before it gives up starting its guests.
+"""How long a booting node waits for quorum in order to start its guests.
 
-An administrator then has to start them. After a power failure, a cluster normally regains quorum within
-minutes.
+An hour is normally enough, because a cluster regains quorum within minutes after a power failure. If the node
+gives up, an administrator has to start the guests.
 """
 DELAY = "startall-onboot-delay"
 """The option in nodes/N/config that delays the start of guests at boot, in seconds."""

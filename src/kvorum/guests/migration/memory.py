@@ -44,10 +44,7 @@ class MemoryTransfer:
         self._final_status = "completed"
         """The migration status at which ``send`` returns."""
         self.downtime_ms = 0
-        """The time from pausing the guest on the source to resuming it on the target.
-
-        It is measured on the source.
-        """
+        """The time from pausing the guest until the source node learns that the guest runs on the target."""
 
     async def set_up(
         self,

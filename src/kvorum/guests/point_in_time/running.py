@@ -32,9 +32,9 @@ from kvorum.guests.snapshots.quiesce import Quiesce
 
 SCRATCH, FILTER, VIEW = "point-scratch-", "point-filter-", "point-view-"
 SCRATCH_DEADLINE_S = 5
-"""How long a guest's write may wait while the old block is copied to the scratch file.
+"""How long a guest's write may wait while QEMU saves the block's old data to the scratch file.
 
-After that, the write goes ahead and the point in time becomes invalid.
+If saving takes longer, the write goes ahead, and the point-in-time view of the disk becomes invalid.
 """
 GRANULARITY_BYTES = 64 << 10
 DISCONNECT_TIMEOUT_S = 12.0

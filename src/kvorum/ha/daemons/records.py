@@ -21,7 +21,7 @@ class Content(msgspec.Struct, frozen=True):
     """The content of a fencing record."""
 
     boot: int
-    """The lost node's boot number, as last known to the manager."""
+    """The lost node's boot number, as last known to the CRM."""
 
 
 def path(node: str) -> str:
@@ -41,12 +41,18 @@ def versions(store: Store) -> dict[str, int]:
 
 
 def records(store: Store) -> dict[str, Record]:
-    """Returns the version and boot number of each fencing record, by node."""
+    """Returns each lost node's fencing record, by node name.
+
+    A ``Record`` holds the file's version and the node's boot number, which grows with each boot.
+    """
     return {node: Record(file.version, _boot(file)) for node, file in files(store).items()}
 
 
 def encode(boot: int) -> bytes:
-    """Returns the JSON content of a fencing record with this boot number."""
+    """Returns the JSON content of a lost node's fencing record.
+
+    ``boot`` is that node's boot number, which grows with each boot.
+    """
     return msgspec.json.encode(Content(boot))
 
 

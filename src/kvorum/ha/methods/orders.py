@@ -81,9 +81,9 @@ Moving = TypedDict(
     ),
 )  # fmt: skip
 async def migrate(ctx: Context, p: Target) -> Moving:
-    """Ask HA to migrate a guest to another node without stopping it. Guests that a rule keeps together with
-    it move too. If a rule keeps it apart from a guest on that node, nothing moves, and the answer names that
-    guest.
+    """Ask HA to migrate a guest to another node without stopping it. If a rule keeps the guest together with
+    other guests, they all move. If a rule keeps the guest apart from a guest on the target node, nothing
+    moves, and the answer names the blocking guest.
     """
     return await _move(ctx, p, State.MIGRATE)
 
@@ -96,9 +96,9 @@ async def migrate(ctx: Context, p: Target) -> Moving:
     ),
 )  # fmt: skip
 async def relocate(ctx: Context, p: Target) -> Moving:
-    """Ask HA to stop a guest, move it to another node and start it there. Guests that a rule keeps together
-    with it move too. If a rule keeps it apart from a guest on that node, nothing moves, and the answer names
-    that guest.
+    """Ask HA to stop a guest, move it to another node and start it there. If a rule keeps the guest together
+    with other guests, they all move. If a rule keeps the guest apart from a guest on the target node, nothing
+    moves, and the answer names the blocking guest.
     """
     return await _move(ctx, p, State.RELOCATE)
 
@@ -123,7 +123,9 @@ async def stop(ctx: Context, p: StopParameters) -> None:
     ),
 )  # fmt: skip
 async def maintenance(ctx: Context, p: Maintenance) -> None:
-    """Enable or disable a node's maintenance mode. Its resources move away, and return afterwards."""
+    """Enable or disable a node's maintenance mode. HA moves the node's HA guests to other nodes for the
+    maintenance, and moves them back when the maintenance ends.
+    """
     check_node(p.node, ctx.store.membership.nodes)
     require_daemons(ctx.store)
     if p.enable:
@@ -159,10 +161,11 @@ async def arm(ctx: Context, p: NoParameters) -> None:
 
 
 async def _move(ctx: Context, p: Target, state: State) -> Moving:
-    """Order the manager to move a resource to the node ``p.node``.
+    """Ask HA to move a resource to the node ``p.node``.
 
-    The answer lists the other resources that a keep-together rule moves along. If a keep-apart rule forbids
-    the move, no order is given, and the answer lists the blocking resources instead.
+    If a rule keeps the resource together with other resources, these move too, and the answer lists them. If
+    a rule keeps the resource apart from resources on that node, nothing moves, and the answer lists the
+    blocking resources.
     """
     check_node(p.node, ctx.store.membership.nodes)
     read(ctx.store).resources.find(p.sid)

@@ -33,9 +33,9 @@ class Disks:
         self.volume_nodes = {f"{sid}-0": owner.node for sid, owner in owners}
         """Maps each volume to the node that stores it."""
         self.waiting: dict[str, str] = {}
-        """The guests that have failed over, but are not yet switched to their replica's disks.
+        """The guests that have failed over, but don't use their replicas yet.
 
-        Each guest is mapped to the lost node, which has its original disks.
+        The key is the guest's resource id. The value is the lost node that holds the guest's original disks.
         """
         self._copies: dict[tuple[str, str], Copy] = {}
         names = list(world.hosts)
@@ -59,7 +59,11 @@ class Disks:
                         )
 
     def copies(self, sid: str) -> dict[str, float]:
-        """Returns the working nodes that have a usable replica of the guest, each with the replica's time."""
+        """Maps each working node that has a usable replica of the guest to the time of its replication.
+
+        If the guest is in ``waiting``, the lost node with the original disks is included too. Its time is
+        infinity.
+        """
         needs, times = Needs(sid, {"scsi0": self.volumes[sid]}), {}
         for name, host in self._world.hosts.items():
             copy = self._copies.get((name, sid))
@@ -86,8 +90,8 @@ class Disks:
     ) -> None:
         """Raise ``Violation`` if HA restarts a guest from a replica although another node has newer data.
 
-        Only members of the quorate partition are compared. A node in maintenance is left out, except if it is
-        the guest's current node and has the guest's disks.
+        Only the nodes in the quorate partition count. A node in maintenance counts only if the guest and its
+        disks are currently on that node.
         """
         for takeover in takeovers:
             disk_node = self.volume_nodes[self.volumes[takeover.sid]]

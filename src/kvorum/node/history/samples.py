@@ -80,7 +80,7 @@ def guest_sample(record: GuestRecord) -> Sample:
 
 
 def storage_sample(record: StorageRecord) -> Sample:
-    """Returns the sample for a storage's database. The values are unknown if the storage does not answer."""
+    """Returns a storage's total and used space. Both are ``None`` if the storage is unavailable."""
     if not record.available:
         return {"total": None, "used": None}
     return {"total": record.maxdisk, "used": record.disk}

@@ -97,7 +97,9 @@ async def upload(ctx: Context, p: Upload) -> Row:
     commands=(Command("pvenode cert delete"),),
 )
 async def remove(ctx: Context, p: Removal) -> None:
-    """Remove a node's custom certificate and its key, so that it uses its own certificate again."""
+    """Remove a node's custom certificate and private key. The node then uses the certificate from the
+    cluster's CA again.
+    """
     paths = [f"nodes/{p.node}/pveproxy-ssl.{extension}" for extension in ("pem", "key")]
     operations: list[Operation] = [Delete(path) for path in paths if ctx.store.read(path) is not None]
     if operations:

@@ -30,9 +30,10 @@ Records are batched because waking the thread costs more than storing a record.
 BATCH = 256
 """When this many records are waiting, the thread that writes the database is woken at once."""
 IDLE_SECONDS = 2.0
-"""The delay in seconds between submitting a batch and returning free memory to the kernel.
+"""How many seconds to wait before returning free memory to the kernel.
 
-Memory is returned because large records leave unused pages on the heap.
+Large records leave unused pages on the heap. The wait starts when a batch of records is passed to the thread
+that writes the database.
 """
 RETRY_SECONDS = 1.0
 _LOCKED = (sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED)

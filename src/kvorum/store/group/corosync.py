@@ -89,16 +89,19 @@ class CorosyncGroup:
         self._handler: Callable[[Event], None] | None = None
         self._ring: tuple[int, int] | None = None
         self._quorate_ring: tuple[int, int] | None = None
-        """The ring for which the quorum service has confirmed quorum, or ``None``. Corosync confirms quorum
-        only after it knows the ring's members and votes."""
+        """The id of the ring (Corosync's membership) that has a confirmed quorum, or ``None``.
+
+        Corosync confirms quorum only after it knows the ring's members and votes.
+        """
         self._members: tuple[Address, ...] = ()
         self._session_ended: asyncio.Future[None] | None = None
         self._settling_timer: asyncio.TimerHandle | None = None
         self._settled_file = settled_file
         self._settled_before = ""
-        """The membership for which the QDevice's vote already counted before the store restarted.
+        """The membership in which the store last counted the QDevice's vote before the store's restart.
 
-        The value is a string from ``_membership_key``, which names the ring and the members.
+        If the membership is still the same, the vote counts again without the usual wait. The value comes
+        from ``_membership_key``.
         """
         if settled_file is not None and settled_file.exists():
             self._settled_before = settled_file.read_text()
@@ -106,7 +109,7 @@ class CorosyncGroup:
         self._counted_at = 0.0
         self._leave_reason = ""
         self._withdrawn = False
-        """Whether this node has withdrawn from the group and therefore drops the group's events."""
+        """Whether this node has left the group with ``withdraw``. If so, it drops the group's events."""
         self._may_join = asyncio.Event()
         self._may_join.set()
 
@@ -295,10 +298,10 @@ class CorosyncGroup:
         self._report_members()
 
     def _report_members(self) -> None:
-        """Report the group's members and the current ring to the replica.
+        """Send the group's members and the id of the ring (Corosync's membership) to the event handler.
 
-        When a new ring forms, Corosync sends two notifications: first the group's new members, then the new
-        ring. Each one calls this method, so the replica gets the same members twice.
+        When a new ring forms, Corosync first announces the group's new members, and then the ring. This
+        method runs after each announcement, so the handler gets the same members twice.
         """
         if self._handler is not None and not self._withdrawn and self._ring is not None and self._members:
             self._restart_settling()
@@ -308,7 +311,7 @@ class CorosyncGroup:
     # Votes
 
     def _on_quorum_change(self, quorate: bool, ring: RingId, _nodes: tuple[int, ...]) -> None:
-        """Handle a notification from Corosync's quorum service, even one for an earlier ring."""
+        """Handle a notification from Corosync's quorum service, even if it is about an earlier membership."""
         self._quorate_ring = (ring.nodeid, ring.seq) if quorate else None
         if not quorate and self._ballot.qdevice:
             self._report_ballot(Ballot(self._ballot.votes, self._ballot.expected))
@@ -352,7 +355,7 @@ class CorosyncGroup:
         self._on_ballot(ballot)
 
     def _restart_settling(self) -> None:
-        """Restart the settling time, after which the QDevice's vote counts."""
+        """Restart the timer that must expire before the store counts the QDevice's vote."""
         if self._settling_timer is not None:
             self._settling_timer.cancel()
         if not self._ballot.qdevice:
