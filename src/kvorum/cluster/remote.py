@@ -125,8 +125,8 @@ class RemoteNode:
 def _keepalive_socket(info: aiohttp.AddrInfoType) -> socket.socket:
     """Returns a socket that fails after ``PEER_TIMEOUT_S`` seconds of silence (TCP keepalive, tcp(7)).
 
-    A peer that has lost power sends nothing, not even a reset. Without keepalive, a caller would wait for the
-    whole timeout.
+    A peer that has lost power sends nothing, not even a reset. Without keepalive, a call to that peer would
+    fail only after the much longer ``_TIMEOUT``.
     """
     family, kind, protocol, _, _ = info
     sock = socket.socket(family, kind, protocol)

@@ -50,7 +50,7 @@ class LastState(msgspec.Struct, frozen=True, kw_only=True):
     job: str
     snapshot: str
     volumes: Mapping[str, str] = {}
-    """Maps each disk's key to the id of the volume that holds the snapshot."""
+    """Maps each disk's key to a volume id. Each of these volumes has a snapshot named ``snapshot``."""
 
 
 class LastStates(Keeper):
@@ -64,8 +64,8 @@ class LastStates(Keeper):
     async def begin(self, request: Request) -> None:
         """Turn a VM's old disks into its new replica, if the VM has failed over from this node.
 
-        This is called before each run. It does nothing if the replica exists already. Raises ``KvorumError``,
-        and can be repeated.
+        This is called before each replication run. It does nothing if the replica exists already. Raises
+        ``KvorumError``. After an error, it is safe to call this again.
         """
         job = request.job
         if job not in self._conversions:
@@ -183,7 +183,10 @@ class LastStates(Keeper):
     # For administrators
 
     async def find(self) -> list[Leftover]:
-        """Returns the volumes that have a last-state snapshot, for the list of ``qm disk leftovers``."""
+        """Returns the volumes that preserve a VM's disks as they were when this node failed.
+
+        ``qm disk leftovers`` lists these volumes.
+        """
         return [
             Leftover(
                 kind="last-state", vmid=state.vmid, volume=volume,
@@ -195,9 +198,10 @@ class LastStates(Keeper):
         ]  # fmt: skip
 
     async def remove(self, vmid: int, log: TaskLog) -> None:
-        """Remove a VM's last-state snapshots. Raises ``KvorumError``, and can be repeated.
+        """Remove the snapshots that preserve a VM's disks as they were when this node failed.
 
-        If neither the VM nor its replica uses a volume any more, the whole volume is removed.
+        If neither the VM nor its replica uses a volume any more, the whole volume is removed. Raises
+        ``KvorumError``. After an error, it is safe to call this again.
         """
         for state in await asyncio.to_thread(self._read):
             if state.vmid == vmid:

@@ -43,10 +43,10 @@ async def take_over(
     who: str,
     log: TaskLog,
 ) -> float:
-    """Move a job's guest to this node, in the state of its newest restore point.
+    """Move a replication job's guest to this node, in the state of its newest restore point.
 
     Returns the time of the restore point. The caller must have made sure that the guest is not running
-    anywhere. Raises ``KvorumError``, and can be repeated.
+    anywhere. Raises ``KvorumError``. After an error, it is safe to call this again.
     """
     store, node = manager.store, manager.store.node
     vmid = int(job.partition("-")[0])
@@ -107,9 +107,9 @@ async def take_over(
 async def raw_tpm_state(
     storages: Storages, vmid: int, volume: VolumeId, operation: VolumeOperation
 ) -> VolumeId:
-    """Returns a raw volume with the TPM state in ``volume``, because swtpm supports no other format.
+    """Returns the volume with the guest's TPM state in raw format, the only format that swtpm supports.
 
-    If ``volume`` is not raw already, it is copied to a new volume.
+    If ``volume`` is already raw, it is returned. Otherwise, it is copied to a new raw volume.
     """
     kind = storages.of(volume)
     if kind.format(volume) == "raw":

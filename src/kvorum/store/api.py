@@ -116,7 +116,7 @@ class Expect(msgspec.Struct, frozen=True, omit_defaults=True):
     path: str
     version: int | None
     digest: str = ""
-    """The SHA-1 of the content in hex, or "" if only the version is known."""
+    """The SHA-1 that the file's content must have, in hex. If empty, only the version is checked."""
 
     @classmethod
     def of(cls, file: File) -> Expect:
@@ -170,8 +170,8 @@ class Membership(msgspec.Struct, frozen=True):
     settled: bool = False
     """Whether the online members have quorum and have finished comparing their copies of the store.
 
-    If the quorum depends on the QDevice's vote, this also stays false until no other partition can be
-    counting that vote.
+    If the members need the QDevice's vote for quorum, this stays false as long as another partition might
+    still count that vote as its own.
     """
 
     @property
@@ -309,7 +309,7 @@ class Store(ABC):
 
     @abstractmethod
     async def release_lease(self, name: str, owner: str) -> None:
-        """Release a lease early if ``owner`` has it. Raises like ``hold``."""
+        """Release a lease early if ``owner`` has it. Raises the same errors as ``hold``."""
 
     @abstractmethod
     def holder(self, name: str) -> str | None:
@@ -318,7 +318,7 @@ class Store(ABC):
     async def write(self, path: str, data: bytes | str, *, who: str = "", digest: str | None = None) -> int:
         """Replace one file. If ``digest`` is given, the current content must have that SHA-1.
 
-        Raises like ``transact``.
+        Raises the same errors as ``transact``.
         """
         content = plain_text.encode(data) if isinstance(data, str) else data
         expect = [expect_digest(self.read(path), path, digest)] if digest else []

@@ -57,7 +57,7 @@ class Locks:
             if driver.tree.is_directory(f"{_PARENT}/{name}")
         }
         self._may_miss_changes = not driver.status.writable
-        """Whether this node is read-only or out of the group, and may therefore miss changes to locks."""
+        """Whether this node may miss changes to locks, because it is read-only or disconnected."""
         self.close = driver.listen(self._on_event)
 
     def expired(self, path: str) -> bool:
@@ -73,15 +73,19 @@ class Locks:
         self._driver.publish(_KEY + path, b"", LOCK_SECONDS)
 
     def removal(self, path: str) -> list[Operation]:
-        """Returns the operations that remove the directory ``path``, which may be a lock."""
+        """Returns the operations that remove the directory ``path``.
+
+        If the directory is an expired lock, they also rewrite ``_MARKER`` (see the module's docstring).
+        """
         if is_lock(path) and self.expired(path):
             return [Delete(path), Write(_MARKER, b"")]
         return [Delete(path)]
 
     def break_precondition(self) -> Expect:
-        """Returns the precondition for a transaction that breaks a lock.
+        """Returns the precondition for a transaction that removes (breaks) an expired lock.
 
-        The precondition fails if any node removes an expired lock after this call.
+        The precondition fails if any node breaks a lock between this call and the transaction. If two nodes
+        try to break the same lock, the slower node therefore can't delete the faster node's new lock.
         """
         return Expect.as_read(_MARKER, self._driver.tree.read(_MARKER))
 
@@ -105,7 +109,7 @@ class Locks:
     def _on_status(self, status: Status) -> None:
         """Reset the age of all locks when this node becomes writable again.
 
-        While the node was read-only or out of the group, a lock may have been released and taken again. The
+        While the node was read-only or disconnected, a lock may have been released and taken again. The
         lock's directory would look the same, so the node can't tell how old the lock is.
         """
         if not status.writable:

@@ -8,9 +8,9 @@ from kvorum.cli.arguments import Presentation
 
 
 def made(value: object, presentation: Presentation) -> str:
-    """Returns the token with instructions.
+    """Returns the text that shows a new join token and explains how to use it.
 
-    The QR code is shown only if the terminal supports block characters.
+    If the terminal supports block characters, the text also shows the token as a QR code.
     """
     assert isinstance(value, dict), "the method says so"
     until = time.strftime("%H:%M", time.localtime(int(value["expires"])))

@@ -53,7 +53,8 @@ class Change:
     def removed_node(self) -> str:
         """The node that this change temporarily removes from corosync.conf, or "" if there is none.
 
-        Only the subclass ``Readdress`` removes a node, because an address on link 0 can't change in place.
+        A node's address on link 0 can't change in place, so the subclass ``Readdress`` removes the node and
+        adds it again. No other change removes a node.
         """
         return ""
 

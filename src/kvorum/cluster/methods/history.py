@@ -177,8 +177,8 @@ async def diff(ctx: Context, p: OneRevision) -> Compared:
 @method("POST", f"{_BASE}/{{revision}}/restore", permission=RootOnly(), where=Where.NODE, protected=True,
         commands=(Command("pvecm config restore", "path", output="text"),))  # fmt: skip
 async def restore(ctx: Context, p: Restored) -> str:
-    """Restore a file in /etc/pve to an earlier revision. If the file did not exist then, it is removed.
-    Refused for corosync.conf, and if somebody changes the file at the same time.
+    """Restore a file in /etc/pve to an earlier revision. If the file did not exist then, it is removed. The
+    call fails if somebody changes the file at the same time. corosync.conf can't be restored.
     """
     path, who = store_path(p.path, ctx.store.node), ctx.identity.name
     if path == CONFIGURATION:

@@ -17,10 +17,10 @@ _API_NAMES = {OWN: "custom", FORMER: "former", NODE: "cluster"}
 
 
 class PageCertificate(TypedDict):
-    """The certificate that a node's web interface uses.
+    """Describes the certificate that a node's web interface uses.
 
-    ``cluster_fingerprint`` identifies the node's certificate from the cluster's CA. ``pvecm takecert``
-    switches the web interface to that certificate.
+    ``cluster_fingerprint`` belongs to the certificate that the cluster's CA has issued to the node. If the
+    web interface still uses its certificate from before the join, ``pvecm takecert`` switches it to the CA's.
     """
 
     shows: str

@@ -199,7 +199,9 @@ async def device_status(ctx: Context, p: NoParameters) -> dict[str, object]:
 
 @method("GET", "/kvorum/cluster/qdevice/hostkey", permission=RootOnly(), protected=True)
 async def shown_host_key(ctx: Context, p: SshHost) -> str:
-    """Get the fingerprint of a machine's SSH host key. Compare it before the setup."""
+    """Get the fingerprint of a machine's SSH host key. Before you set up a QDevice on that machine, check
+    that the machine itself shows the same fingerprint.
+    """
     fingerprint = await host_key(p.address, p.ssh_port)
     _is_saved_host_key(ctx.store, _server(p), fingerprint)
     return fingerprint
@@ -330,7 +332,10 @@ class _SshQnetdHost:
 
 
 def _options(p: Setup) -> list[str]:
-    """Returns the options that the admin must repeat in ``pvecm qdevice setup --answer`` (manual setup)."""
+    """Returns the options of this request in command-line form.
+
+    To finish a manual setup, the admin must pass the same options to ``pvecm qdevice setup --answer``.
+    """
     options: list[str] = []
     if p.algorithm:
         options += ["--algorithm", p.algorithm]

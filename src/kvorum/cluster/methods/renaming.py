@@ -51,7 +51,8 @@ class NewName(Parameters):
 async def rename(ctx: Context, p: NewName) -> Work:
     """Rename a node: its host name, its folder in /etc/pve, its certificate and all settings that name it.
 
-    Its guests keep running. Its daemons restart, and its web interface then has the cluster's certificate.
+    The node's guests keep running, but its daemons restart. The cluster's CA issues a certificate for the new
+    name.
     """
     store, renaming = ctx.store, ctx.service(Renaming)
     facts = Facts(

@@ -92,7 +92,7 @@ class JoinRows(TypedDict):
 async def make(ctx: Context, p: Make) -> Made:
     """Create a token with which one node can join this cluster without root's password.
 
-    On the other node: pvecm add ADDRESS --token TOKEN
+    On the joining node, run: pvecm add ADDRESS --token TOKEN
     """
     store = ctx.store
     _, configuration = configured(store)
@@ -119,7 +119,10 @@ async def make(ctx: Context, p: Make) -> Made:
     commands=(Command("pvecm tokens"),),
 )
 async def listing(ctx: Context, p: NoParameters) -> list[TokenRow]:
-    """List the join tokens: open, used, or expired within the last day. Their secrets aren't stored."""
+    """List the join tokens, and whether each is open, used or expired. Their secrets aren't stored.
+
+    Creating a token removes all tokens that expired more than a day ago.
+    """
     return [TokenRow(**row) for row in states(_tokens(ctx.store)[1].rows, time.time())]  # type: ignore[typeddict-item]  # states returns these keys
 
 

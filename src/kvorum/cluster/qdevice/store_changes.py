@@ -22,10 +22,10 @@ async def wait_quorate(store: Store) -> None:
 async def until_written(
     store: Store, log: Callable[[str], None], change: Callable[[], Awaitable[None]]
 ) -> None:
-    """Call ``change`` until it succeeds. Without quorum, log a line and wait as long as quorum is missing.
+    """Call ``change``, and retry if quorum is lost or another change conflicts with it.
 
-    ``change`` must read the current state each time, because it may be called several times. Raises
-    ``Conflict`` after repeated conflicts with other changes.
+    Without quorum, this logs a line and waits with no time limit. After ``_ATTEMPTS`` conflicts, it raises
+    ``Conflict``. ``change`` must read the current state each time it is called.
     """
     conflicts = 0
     while True:

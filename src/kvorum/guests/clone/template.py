@@ -109,7 +109,7 @@ class Templates(Recoverer):
         return Intent(self._directory / f"{vmid}{SUFFIX}", Conversion)
 
     async def _record_disk(self, vmid: int, disk: str) -> None:
-        """Record that only ``disk`` is to be converted. If ``disk`` is empty, remove the guest's record."""
+        """Record in a file that only ``disk`` is to be converted. If ``disk`` is empty, remove that file."""
         intent = self._intent(vmid)
         try:
             if disk:

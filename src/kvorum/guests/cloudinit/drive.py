@@ -44,9 +44,9 @@ class CloudInit:
     ) -> VolumeId:
         """Create the volume for a guest's cloud-init drive, and return its id.
 
-        If the volume already exists, it is reused, because ``write`` overwrites it anyway. ``like`` may name
-        another volume. The new volume then gets the same file format as that volume, if the storage supports
-        the format.
+        If the volume already exists, it is reused, because ``write`` overwrites it anyway. A new volume gets
+        the same file format as the volume ``like``, if ``like`` is given and the storage supports that
+        format.
         """
         kind = self._storages.get(storage)
         return await self._ensure_volume(vmid, _volume(kind, vmid, like), on_reserve)

@@ -99,7 +99,7 @@ class MigrateParameters(GuestPath):
 async def preconditions(ctx: Context, p: PreconditionParameters) -> dict[str, object]:
     """Tell which online nodes have the storages that a VM needs to migrate there.
 
-    The answer also lists the VM's local volumes and the node's USB devices that it uses.
+    The answer also lists the VM's local volumes, and the host USB devices that are passed through to the VM.
     """
     manager, storages = ctx.service(GuestManager), ctx.service(Storages)
     config = manager.registry.config(p.vmid)

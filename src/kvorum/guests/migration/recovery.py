@@ -122,10 +122,11 @@ async def _stop_sending(guest: RunningGuest) -> None:
 
 
 async def _was_handed_over(manager: GuestManager, vmid: int, version: int) -> bool:
-    """Returns whether the interrupted migration was committed. If it was not, prevents a late commit.
+    """Returns whether an interrupted migration has moved the guest's configuration to the target node.
 
-    ``version`` is the store version of the locked configuration, as the caller read it. A late commit may
-    have moved the configuration to the target since then.
+    The request to move it may still be on its way. So before this function returns false, it ensures that the
+    request can no longer succeed. ``version`` is the store version of the locked configuration, as the caller
+    read it.
     """
     while True:
         try:

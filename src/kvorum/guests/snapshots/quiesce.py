@@ -126,7 +126,7 @@ async def resume_if_left_paused(manager: GuestManager, guest: RunningGuest) -> N
 
 
 async def _resume_if_needed(manager: GuestManager, guest: RunningGuest) -> None:
-    """Resume a guest if its record has ``needs_resume``. Raises ``KvorumError``.
+    """Resume a guest if ``needs_resume`` is set in its ``RunRecord``. Raises ``KvorumError``.
 
     Leaves a migrating or migrated guest alone, because it may already run on the target.
     """
@@ -182,8 +182,8 @@ async def _retry_thaw(manager: GuestManager, guest: RunningGuest) -> None:
 async def _thaw(manager: GuestManager, guest: RunningGuest, task_log: TaskLog) -> None:
     """Have the guest's agent thaw the file systems. Clears ``needs_thaw`` if the agent confirms the thaw.
 
-    Skips a paused guest, because its agent can't answer. Otherwise tries up to ``TRIES`` times. The agent may
-    react slowly while the file systems are frozen, and accepts no other command until they are thawed.
+    While the file systems are frozen, the agent accepts no other command and may react slowly. This function
+    therefore tries up to ``TRIES`` times. It skips a paused guest, whose agent can't answer.
     """
     if not guest.config.agent.freezes:  # the flag comes from an older record, see ``decode_record``
         _set_flags(manager, guest, needs_thaw=False)

@@ -33,9 +33,9 @@ from kvorum.storage import Part, StorageKind, Storages, convert, inspect, part
 
 _SIZE_DEADLINE_S = 20.0
 MAC_PREFIX = "BC:24:11"
-"""The default prefix of generated MAC addresses. Proxmox VE uses the same prefix for its guests.
+"""The prefix of generated MAC addresses, unless datacenter.cfg sets ``mac_prefix``.
 
-``mac_prefix`` in datacenter.cfg replaces it.
+Proxmox VE uses the same default.
 """
 
 Log = Callable[[str], None]

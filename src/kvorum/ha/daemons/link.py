@@ -37,7 +37,7 @@ class Need(msgspec.Struct, frozen=True, tag="need"):
     runs_resources: bool = msgspec.field(default=False, name="runs")
     """Whether a resource runs here."""
     version: int = 0
-    """The highest version among the store's files that pvedaemon has read for its decisions."""
+    """The store version on which pvedaemon's decisions are based: that of the newest file it has read."""
     frozen: bool = False
     """Whether the LRM may exit.
 
@@ -78,7 +78,8 @@ class SeenHeartbeat(msgspec.Struct, frozen=True, tag="heard"):
 class Counting(msgspec.Struct, frozen=True, tag="counting"):
     """The LRM's message that tells pve-ha-crm how to count majorities.
 
-    It lists the ballots (distributions of votes) that some node may still use, oldest first.
+    A ballot gives each node's votes according to one version of corosync.conf. The message lists all ballots
+    that may still be in use on some node, oldest first.
     """
 
     ballots: tuple[Ballot, ...]

@@ -60,7 +60,7 @@ class NodeGuests:
         await self._manager.start(vmid, log_line=log.line)
 
     async def stop(self, vmid: int, timeout: int | None, log: TaskLog) -> None:
-        """Shut a guest down, and switch it off after ``timeout`` seconds. Does nothing if it is off."""
+        """Shut a running guest down. If it still runs after ``timeout`` seconds, switch it off."""
         if (guest := self._manager.running(vmid)) is None:
             return
         if timeout is None:

@@ -28,7 +28,7 @@ _DESCRIPTION = ("name", "theme", "proves", "events", "outcome")
 
 @dataclass(frozen=True, slots=True)
 class Scenario:
-    """A cluster and its batches of commands, which are executed one after the other."""
+    """A simulated cluster and the commands to run on it. The commands run one batch after another."""
 
     nodes: Mapping[str, Usage]
     """The CPUs and memory of each node, by name."""

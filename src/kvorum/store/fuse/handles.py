@@ -28,7 +28,7 @@ class Handle:
     content: bytes = b""
     """For a virtual file, the content that was generated when the file was opened."""
     virtual: bool = False
-    """Whether this is a virtual file, which is read from ``content``."""
+    """Whether the file is generated instead of stored, like ``.members``. If so, reads use ``content``."""
     who: str = ""
     """The process that opened the file for writing, to be recorded as the author in the history. Empty for a
     read-only handle.
@@ -86,8 +86,8 @@ class Handle:
     def write(self, offset: int, data: bytes, base: bytes) -> None:
         """Write ``data`` into the buffer at ``offset``, and fill any gap before it with zeros.
 
-        ``base`` is the file's stored content. The first change after an open or a commit starts from a copy
-        of it.
+        ``base`` is the file's stored content. If the handle has no uncommitted changes yet, the buffer starts
+        as a copy of ``base``.
         """
         buffer = self._writable_buffer(base)
         if offset > len(buffer):

@@ -30,13 +30,13 @@ NOBODY = Recipients()
 
 
 class PendingAcks:
-    """The acknowledgements that this member still has to send in one view."""
+    """The acknowledgements that this node still has to send to the current members."""
 
     def __init__(self, fallback: MulticastFallback) -> None:
-        """Start tracking a new view.
+        """Start tracking the acknowledgements for a new membership (a view).
 
-        At first, every member waits for an acknowledgement of the view's empty first entry, which has the
-        sequence number 0.
+        Each view begins with an empty entry, which has the sequence number 0. At first, every member waits
+        for an acknowledgement of this entry.
         """
         self._fallback = fallback
         self._by_multicast: int | None = 0
@@ -63,9 +63,9 @@ class PendingAcks:
             self._by_multicast = seqno if self._by_multicast is None else max(self._by_multicast, seqno)
 
     def take_recipients(self, seqno: int) -> Recipients:
-        """Returns who gets an acknowledgement, now that all messages up to ``seqno`` are on disk.
+        """Returns the members that can get their acknowledgement now, and stops counting them as waiting.
 
-        These members no longer count as waiting.
+        Call this when all messages up to ``seqno`` are on disk.
         """
         multicast = self._by_multicast is not None and self._by_multicast <= seqno
         if multicast:

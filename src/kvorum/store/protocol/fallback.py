@@ -13,16 +13,19 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 FALLBACK_LENGTH = 8
-"""How long a member gets multicast instead of datagrams after a first loss, as a number of messages."""
+"""After a member first misses a datagram, it gets this many messages by multicast instead."""
 FALLBACK_MAX = 1024
-"""The longest period in which a member gets multicast instead of datagrams, as a number of messages.
+"""The maximum number of messages that a member gets by multicast before datagrams are tried again.
 
-The period grows to this length if datagrams never get through.
+This maximum is reached if datagrams never get through.
 """
 
 
 class MulticastFallback:
-    """Tracks for each member of one view whether it gets datagrams or multicast."""
+    """Tracks which members get messages as datagrams, and which by multicast.
+
+    Each membership (``View``) has its own instance.
+    """
 
     def __init__(self, datagram_members: Iterable[int] = ()) -> None:
         """Start by using datagrams for the members in ``datagram_members``, and multicast for all others."""
