@@ -30,7 +30,7 @@ WRITES_BEHIND = 2
 _CHUNKS_PER_CONNECTION = 4
 """The minimum number of chunks per connection in ``read_ahead``.
 
-A short read is not worth an extra connection, because connecting takes several round trips.
+Connecting takes several round trips, so an extra connection is not worth it for only a few chunks.
 """
 DEADLINE_S = 60.0
 GRANULARITY = 64 << 10
@@ -183,7 +183,10 @@ class NbdClient:
         self._send_async(_WRITE, offset, len(data), data)
 
     def zero_behind(self, offset: int, length: int) -> None:
-        """Like ``write_zeroes``, but do not wait for the answer. The rules of ``write_behind`` apply."""
+        """Like ``write_zeroes``, but do not wait for the answer. ``flush`` reports errors.
+
+        Before ``flush``, the server may write the ranges in any order, so they must not overlap.
+        """
         self._send_async(_WRITE_ZEROES, offset, length)
 
     def write_zeroes(self, offset: int, length: int) -> None:

@@ -64,7 +64,10 @@ class Job:
     action: Action
     sid: str
     uid: str
-    """The id of the manager's order. Empty if the LRM stops a guest without an order, as at a shutdown."""
+    """The id of the HA manager's order that this job carries out.
+
+    It is empty if the LRM stops a guest without an order, for example when the node shuts down.
+    """
     target: str = ""
     timeout: int | None = None
 
@@ -95,9 +98,9 @@ def leave(agent: Agent, reason: Leaving, policy: Policy) -> Agent:
 
 
 def with_mode(agent: Agent, status: ManagerStatus) -> Agent:
-    """Returns the LRM's state with its ``mode`` updated from the manager's record.
+    """Returns the LRM's state, with ``mode`` updated from the HA manager's status.
 
-    The LRM may call this even while it has no lease.
+    The LRM may call this even while it has no lease (the time-limited right to run guests).
     """
     return replace(agent, mode=_mode(agent, status))
 
@@ -134,7 +137,7 @@ def plan(
 
 
 def _next_step(agent: Agent, sid: str, status: Status, owner: str, runs: bool) -> Job | Result | None:
-    """Returns the next job for a resource or, if no job is needed, the result to report to the manager.
+    """Returns the next job for a resource. If no job is needed, returns a result for the HA manager.
 
     Returns ``None`` if there is nothing to do or report. ``owner`` is the node that has the guest's
     configuration, and ``runs`` is whether the guest runs on this node.
@@ -184,10 +187,10 @@ def finish(agent: Agent, job: Job, succeeded: bool, resources: Mapping[str, Reso
 
 
 def needs_lease(agent: Agent, status: ManagerStatus, running: Collection[str]) -> bool:
-    """Returns whether the node needs a lease, because it runs resources or is about to run some.
+    """Returns whether the node needs a lease, which is the time-limited right to run HA guests.
 
-    Only a node that needs a lease can be reset by its watchdog. The result is always ``False`` while the LRM
-    is disarmed.
+    A node needs a lease if it runs HA guests or is about to run some. Only such a node can be reset by its
+    watchdog. While HA is switched off (``Mode.DISARM``), the result is always ``False``.
     """
     if agent.mode is Mode.DISARM:
         return False
@@ -267,5 +270,5 @@ def _has_no_target(status: Status) -> bool:
 
 
 def _relies_on_watchdog(status: Status) -> bool:
-    """Returns whether the manager still relies on the node's watchdog to stop this resource."""
+    """Returns whether the HA manager still relies on the node's watchdog to stop this resource."""
     return status.seen or status.state in IN_TRANSITION

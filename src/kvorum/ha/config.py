@@ -52,7 +52,7 @@ class HaFile:
 
     @classmethod
     def parse(cls, path: str, text: str) -> HaFile:
-        """Parse the text of the file at ``path``, which must be one of the four HA files."""
+        """Parse an HA file's text. ``path`` must be ``RESOURCES``, ``RULES``, ``GROUPS`` or ``FENCING``."""
         types = _KEYS[path]
         return cls(path, SectionFile.parse(text, types, {key for keys in types.values() for key in keys}))
 

@@ -85,9 +85,10 @@ class ManagedGuests(HighAvailability):
         return {"managed": 0} if state is None else {"managed": 1, "state": state}
 
     def armed(self) -> bool:
-        """Returns whether HA has resources and is armed, or is about to be armed.
+        """Returns whether HA has resources and is switched on (armed).
 
-        HA counts as armed until a disarming is complete, and also if the manager's record can't be read.
+        HA also counts as armed while it is being switched on or off, and when the HA manager's status can't
+        be read.
         """
         if not read_file(self._store, RESOURCES).file.sections:
             return False

@@ -72,7 +72,8 @@ def is_download(result: Any) -> bool:
 def is_picture(result: Any) -> bool:
     """Returns whether a method's result may be an image.
 
-    A client that asks for JSON gets ``Download.data`` instead of the image.
+    Such a result is a ``Download`` that also has ``data``. Clients that ask for JSON get ``data`` instead of
+    the image.
     """
     return any(
         typing.get_origin(part) is Download and typing.get_args(part) != (types.NoneType,)

@@ -28,7 +28,10 @@ class Chunk:
 
 @dataclass(frozen=True, slots=True)
 class Audit:
-    """The result of checking the test guest's numbers for gaps, repetitions and wrong order."""
+    """The result of checking a counter for gaps, repetitions and wrong order.
+
+    The test guest prints this counter on its serial console.
+    """
 
     first: int
     last: int
@@ -44,10 +47,10 @@ class Audit:
 
 @dataclass(frozen=True, slots=True)
 class Leg:
-    """The measurements of one migration, which is one leg of the guest's round trip through the nodes.
+    """The measurements of one migration in the guest's round trip through the nodes.
 
-    They include its duration, the downtime according to QEMU, and the longest time without a UDP echo from
-    the guest.
+    ``downtime_ms`` is the downtime according to QEMU. ``longest_gap_ms`` is the longest time without a UDP
+    echo from the guest.
     """
 
     source: str

@@ -206,7 +206,7 @@ class NetworkChange:
 async def _pause(confirmed: asyncio.Event) -> None:
     """Wait until the next reachability check is due.
 
-    The wait ends early if the client confirms the network change during it.
+    If the client confirms the network change in the meantime, the wait ends early.
     """
     if confirmed.is_set():
         await asyncio.sleep(POLL_INTERVAL_S)

@@ -52,9 +52,9 @@ def seal(key: bytes, attempt: Attempt, now: float) -> str:
 
 
 def unseal(key: bytes, state: str, now: float) -> Attempt:
-    """Decrypt a ``state`` parameter, and return the attempt in it.
+    """Decrypt OpenID Connect's ``state`` parameter, and return the data of the login attempt.
 
-    Raises ``AuthenticationError`` if the state was not encrypted with ``key`` or is too old.
+    Raises ``AuthenticationError`` if ``state`` is too old or was not encrypted with ``key``.
     """
     try:
         data = _cipher(key).decrypt_at_time(state.encode("utf-8", "replace"), LIFETIME_S, int(now))

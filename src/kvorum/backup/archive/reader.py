@@ -90,7 +90,7 @@ class ArchiveReader:
 
 
 class _ClusterBitmap:
-    """A bitmap of a device's clusters that shows which ones have been read from the archive so far.
+    """Records which 64 KiB pieces (clusters) of a device have been read from the archive so far.
 
     The bitmap is allocated in pages on demand. So it stays small even if an archive falsely declares a huge
     device.

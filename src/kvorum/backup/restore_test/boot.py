@@ -26,7 +26,10 @@ from kvorum.interface import TaskLog
 AGENT_DEADLINE_S = 600.0
 READ_DEADLINE_S = 180.0
 SETTLE_S = 20.0
-"""A VM without a guest agent must read ``LEAST_READ_BYTES``, and then keep running for this many seconds."""
+"""How long a VM without a guest agent must keep running to count as booted, in seconds.
+
+The time starts when the VM has read ``LEAST_READ_BYTES`` from its disks.
+"""
 LEAST_READ_BYTES = 4 << 20
 """The number of bytes that a VM must read from its disks to show that it has found an operating system.
 

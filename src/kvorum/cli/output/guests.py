@@ -75,7 +75,11 @@ def command_line(value: object, presentation: Presentation) -> str:
 
 
 def pending(value: object, presentation: Presentation) -> str:
-    """``qm pending``: ``cur``, ``new`` and ``del`` lines for the current and the pending values."""
+    """``qm pending``: a guest's settings and their pending changes.
+
+    A line starts with ``cur`` for a current value, ``new`` for a pending value, or ``del`` for a pending
+    deletion.
+    """
     rows = [row for row in value if isinstance(row, dict)] if isinstance(value, list) else []
     text = ""
     for row in sorted(rows, key=lambda r: str(r.get("key"))):

@@ -65,9 +65,9 @@ async def waiting_for(ctx: Context, p: NoParameters) -> str:
 @method("POST", "/kvorum/cluster/adopt", permission=RootOnly(), protected=True, task=True,
         commands=(Command("pvecm adopt"),))  # fmt: skip
 async def adopt(ctx: Context, p: Adopt) -> Work:
-    """Make /etc/pve writable again without the offline nodes that may have newer changes. Until then, the
-    online nodes stay read-only and wait for them, despite having a majority. Changes that
-    only the offline nodes have are lost, even if these nodes come back.
+    """Stop waiting for offline nodes, and make /etc/pve writable again. If offline nodes may have newer
+    changes, /etc/pve stays read-only even though a majority of the nodes is online. This call gives up those
+    changes. They are lost even if the offline nodes come back.
     """
     reason, who, store = _read_only_reason(ctx.store.membership), ctx.identity.name, ctx.store
     if not p.yes:

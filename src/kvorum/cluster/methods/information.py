@@ -90,8 +90,9 @@ async def join_information(ctx: Context, p: JoinInfoOf) -> dict[str, object]:
 
 @method("GET", "/cluster/status", permission=_AUDIT, protected=True)
 async def status(ctx: Context, p: NoParameters) -> list[StatusRow]:
-    """Get whether the cluster has quorum, and each node's address and whether it is online. A node that is in
-    no cluster returns only its own row.
+    """Get the status of the cluster and its nodes. The cluster's row says whether it has quorum. Each node's
+    row has the node's address and says whether the node is online. Outside a cluster, the only row is this
+    node's.
     """
     membership = ctx.store.membership
     rows = []
@@ -126,7 +127,9 @@ async def status(ctx: Context, p: NoParameters) -> list[StatusRow]:
 
 @method("GET", "/kvorum/quorum", permission=_AUDIT, protected=True)
 async def quorum(ctx: Context, p: NoParameters) -> QuorumRow:
-    """Explain the quorum: how many votes are needed, which nodes are missing, and what may still fail."""
+    """Explain the quorum: how many votes are needed, which nodes are missing, and how many more failures the
+    cluster can survive.
+    """
     membership = ctx.store.membership
     shape, quorate = await present_shape(ctx.store)
     access = StoreAccess(membership.quorate, membership.reason)

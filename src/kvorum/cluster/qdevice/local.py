@@ -140,7 +140,8 @@ class LocalDevice:
     def forget(self) -> None:
         """Remove the certificate database if ``import_bundle`` made it.
 
-        If ``import_bundle`` has set aside an earlier database, ``restore`` will no longer put it back.
+        Also forget where ``import_bundle`` has moved an earlier database, so that ``restore`` can no longer
+        put that database back.
         """
         self._remove_imported()
         durable.remove(self._backup_record)

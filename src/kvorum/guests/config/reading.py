@@ -64,7 +64,7 @@ class Fault:
 
 @dataclass(frozen=True, slots=True)
 class Reading:
-    """The result of reading the main part or one section of a configuration: its settings and its faults."""
+    """The settings and the errors that ``read`` has found in one part of a guest's configuration."""
 
     settings: dict[str, str]
     """The settings that are in effect, normalized."""

@@ -29,16 +29,21 @@ class Ending(Enum):
     """How a migration to this node has ended, judging by the guest's configuration in the store."""
 
     COMMITTED = auto()
-    """One transaction has moved the configuration here and removed the lock. Only the source does that."""
-    UNLOCKED = auto()
-    """The configuration is on this node and no longer has the lock ``migrate``.
+    """The source has completed the migration.
 
-    Either the source has committed, or somebody has moved the configuration and then removed the lock.
+    In a single transaction, it has moved the guest's configuration here and removed the lock ``migrate``.
+    Nobody else does both in one transaction.
+    """
+    UNLOCKED = auto()
+    """The guest's configuration is on this node and no longer has the lock ``migrate``.
+
+    Either the source has completed the migration, or somebody else has moved the configuration and then
+    removed the lock.
     """
     MOVED = auto()
     """The guest's configuration has arrived on this node, but still has the lock ``migrate``.
 
-    The source's commit would have removed the lock, so somebody else has moved the configuration.
+    The source would have removed the lock, so somebody else must have moved the configuration.
     """
     CANCELLED = auto()
     """The source has cancelled the migration. It has kept the configuration and removed the lock.

@@ -44,14 +44,13 @@ log = logging.getLogger(__name__)
 STORE_GRACE_S = 0.5
 """How long to wait for the source's ``resume`` call after the configuration has arrived on this node.
 
-The wait is needed when the store doesn't show whether the source or somebody else has moved the
-configuration.
+A live migration needs no wait if the store shows that the source itself has moved the configuration.
 """
 ORPHAN_S = 180.0
 """The interval at which the target checks whether the source has abandoned a migration.
 
 If two checks in a row find the migration abandoned, the target ends the QEMU that waits for the guest. The
-interval is longer than a commit takes.
+interval is long enough for a working source to move the guest's configuration to the target.
 """
 
 
@@ -98,9 +97,9 @@ class Incoming:
         return answer
 
     async def resume(self, vmid: int, token: str) -> None:
-        """Resume the guest after the source has committed the migration. Returns as soon as the guest runs.
+        """Resume the guest after the source has moved the guest's configuration to this node.
 
-        The clean-up continues in the background. Raises ``GuestError``.
+        Returns as soon as the guest runs. The clean-up continues in the background. Raises ``GuestError``.
         """
         if self._completed_tokens.get(vmid) == token:
             return
@@ -140,7 +139,7 @@ class Incoming:
     async def close(self) -> None:
         """Wait until completed migrations have been cleaned up, and stop watching the unfinished migrations.
 
-        The next daemon recovers the unfinished ones.
+        The daemon recovers the unfinished migrations at its next start.
         """
         await asyncio.gather(*self._cleanup_tasks, return_exceptions=True)
         tasks = [s.watcher for s in self._sessions.values() if s.watcher]
@@ -162,10 +161,10 @@ class Incoming:
         return session
 
     async def _resume_once(self, session: Session, *, memory_sent: bool) -> bool:
-        """Resume the guest after the commit. Returns ``False`` if another call has already resumed it.
+        """Resume the guest. Returns ``False`` if another call has already resumed it.
 
-        If several calls overlap, the later ones wait for the first. Set ``memory_sent`` if the source has
-        certainly sent all memory.
+        The guest's configuration must already be on this node. If several calls overlap, the later ones wait
+        for the first. Set ``memory_sent`` if the source has certainly sent all memory.
         """
         async with session.resuming:
             if session.resumed:
@@ -385,7 +384,8 @@ class Incoming:
     async def _is_orphaned(self, session: Session) -> bool:
         """Returns whether the source has abandoned the migration while a QEMU here is waiting for the guest.
 
-        That is the case if the source is offline, or if it has sent all memory but has not committed.
+        The migration counts as abandoned if the source is offline. It also counts as abandoned if the source
+        has sent all memory but has not moved the guest's configuration to this node.
         """
         guest, request = session.guest, session.request
         if guest is None or guest.process.ended.is_set():

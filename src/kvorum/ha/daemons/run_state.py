@@ -22,9 +22,9 @@ from kvorum.ha.heartbeat import Incarnation
 BOOTS = "ha-boots.json"
 """The file with the latest boot number. It is in the node's state directory, so it survives a reboot."""
 BALLOTS = "ha-ballots.json"
-"""The file with the nodes' votes, by which this node counts majorities (see ``ha.ballots``).
+"""The file that records how many votes each node has (see ``ha.ballots``).
 
-It is in the node's state directory, so it survives a reboot.
+The file is in the node's state directory, so it survives a reboot.
 """
 RUN = "ha-lrm.json"
 """The file with the daemon's latest ``Run`` record. It is in /run, so it is lost at a reboot."""
@@ -87,15 +87,18 @@ def save_run(run_dir: Path, record: Run) -> None:
 
 
 def ballots(state_dir: Path, current: Ballot) -> list[Ballot]:
-    """Returns the saved ballots (distributions of votes) that are older than ``current``."""
+    """Returns the saved ballots that are older than ``current``.
+
+    A ballot says how many votes each node has in one version of corosync.conf.
+    """
     saved = _read(state_dir / BALLOTS, list[Ballot]) or []
     return [ballot for ballot in saved if ballot.version < current.version]
 
 
 def save_ballots(state_dir: Path, active: Sequence[Ballot]) -> None:
-    """Save the ballots (distributions of votes) that some node may still use.
+    """Save the ballots that some node may still use. Errors, such as a full disk, are ignored.
 
-    Errors, such as a full disk, are ignored.
+    A ballot says how many votes each node has in one version of corosync.conf.
     """
     with contextlib.suppress(OSError):
         durable.write(state_dir / BALLOTS, msgspec.json.encode(active))

@@ -50,7 +50,7 @@ class View:
     quorate: bool
     since: float
     by_device: bool = False
-    """Whether these members need the quorum device's vote to have quorum."""
+    """Whether the nodes in ``members`` need the quorum device's vote to have quorum."""
 
 
 Answer = Callable[[bool], None]

@@ -19,8 +19,10 @@ from kvorum.store.replica_driver import ReplicaDriver
 BLOCK = 4096
 _CACHE_SECONDS = 3600.0
 _CACHE_MAX = 8192
-"""The maximum number of paths whose attributes are cached. The cache speeds up directory listings, which need
-the attributes of every file, although few files change between two listings.
+"""The maximum number of paths whose attributes are cached.
+
+A directory listing needs the attributes of every file. Few files change between two listings, so the cache
+makes listings faster.
 """
 
 

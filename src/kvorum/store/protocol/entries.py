@@ -49,16 +49,17 @@ class Refused(msgspec.Struct, frozen=True):
 
 
 class Entries:
-    """The replicated state, whose parts are always updated together.
+    """One node's copy of the store.
 
-    The parts are the tree, its version, its checksums and the table of applied requests (``origins``).
+    It consists of the file tree, the tree's version and checksums, and the table of applied requests
+    (``origins``). These parts are always updated together.
     """
 
     def __init__(self, stored: Stored) -> None:
         self.tree = stored.tree
         self.version = stored.version
         self.last_view = stored.last_view
-        """The number of the view in which the history's last entry was made."""
+        """The number of the cluster membership (view) in which the store's latest entry was made."""
         self.origins = dict(stored.origins)
         self.checksums = Checksums(self.tree)
 
@@ -73,7 +74,7 @@ class Entries:
         return origin is not None and change.request_number <= origin.request_number
 
     def apply(self, change: messages.Change) -> Applied | Refused:
-        """Apply or refuse a request. Either outcome is recorded, so that a duplicate can be ignored."""
+        """Apply or refuse a change. Either outcome is recorded, so that a duplicate can be ignored."""
         try:
             check_operations(change.operations)
             changes, before = self.tree.apply(change.operations, change.expect, self.version + 1, change.time)
@@ -87,10 +88,10 @@ class Entries:
         return Applied(changes, before)
 
     def sync_from_leader(self, leader: messages.State, fetched: Fetched | None) -> Applied:
-        """Replace this member's history by the leader's. ``leader`` is the leader's ``State``.
+        """Make this node's copy of the store equal to the leader's copy.
 
-        ``fetched`` is the difference between this member's tree and the leader's, or ``None`` if the trees
-        are equal. Raises ``AssertionError`` if the trees still differ afterwards.
+        ``fetched`` is the difference between the two file trees, or ``None`` if they are equal. Raises
+        ``AssertionError`` if the trees still differ after ``fetched`` has been applied.
         """
         changes, before = fetched.patch(self.tree, leader.version) if fetched else ((), ())
         self.checksums.update(changes)
