@@ -147,10 +147,10 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
 async def _end_earlier_operations(
     manager: GuestManager, hibernator: Hibernator, points: PointsInTime
 ) -> None:
-    """Clean up what an earlier daemon's interrupted operations have left in the running QEMUs.
+    """Clean up the running QEMUs after a restart of pvedaemon, which may have interrupted operations.
 
     Removes point-in-time exports, cancels the mirror jobs of clones, and resumes guests that were left
-    paused. Skips guests whose QEMU does not answer. ``_recover_guest`` handles those later.
+    paused. If a guest's QEMU does not answer, ``_recover_guest`` cleans it up later.
     """
     responsive = [guest for guest in manager.all_running() if guest.responsive.is_set()]
     for guest in responsive:
@@ -160,7 +160,7 @@ async def _end_earlier_operations(
 
 
 async def _recover_operations(recoverers: Iterable[Recoverer]) -> None:
-    """Finish or undo the operations that an earlier daemon recorded. Failed clean-ups are retried later."""
+    """Finish or undo the operations that pvedaemon's restart interrupted. Failures are retried later."""
     for recoverer in recoverers:
         await _log_errors(recoverer.label, recoverer.recover_interrupted(), SETTLE_DEADLINE_S)
 
@@ -178,7 +178,7 @@ def _kill_leftover_processes() -> None:
 async def _recover_guest(
     manager: GuestManager, hibernator: Hibernator, points: PointsInTime, guest: RunningGuest
 ) -> None:
-    """Wait until a guest's QEMU answers, then clean up after an earlier daemon's operations on the guest."""
+    """Wait until a guest's QEMU answers, then clean up operations that pvedaemon's restart interrupted."""
     if not guest.responsive.is_set():
         if not await guest.wait_until_responsive() or await stop_if_half_started(manager, guest):
             return

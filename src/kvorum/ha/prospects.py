@@ -88,7 +88,7 @@ class Prospects:
         }
 
     def _nodes(self) -> dict[str, Node]:
-        """Returns the nodes as the manager would see them. A node without an LRM counts as offline."""
+        """Returns the nodes as the CRM would see them. A node without an LRM report counts as offline."""
         lrm_reports, nodes = reports.lrm_reports(self._store), {}
         for member in self._store.membership.members:
             node, report = Node(member.name, member=False), lrm_reports.get(member.name)

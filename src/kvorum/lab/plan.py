@@ -57,7 +57,7 @@ PACKAGES = (
     "procps",
     "sqlite3",
 )
-"""The Debian packages of a node besides Kvorum. A plain machine has PLAIN_PACKAGES."""
+"""The Debian packages that a node has in addition to Kvorum. Other machines have ``PLAIN_PACKAGES``."""
 PLAIN_PACKAGES = ("systemd", "systemd-sysv", "dbus", "openssh-server", "iproute2", "iputils-ping", "procps")
 OFFERED = ("corosync-qdevice", "ifupdown2")
 """The packages that apt can install on a node without network access.
@@ -225,7 +225,7 @@ class MachinePlaces:
 
     @property
     def lossy_mount(self) -> Path:
-        """The mount point of the node's /var/lib/pve-cluster (``--lossy``)."""
+        """The mount point of the node's /var/lib/pve-cluster, if the lab runs with ``--lossy``."""
         return self.base / "lossy"
 
     @property

@@ -75,7 +75,10 @@ def due(candidates: Iterable[Job], results: Mapping[str, Result], now: float) ->
 
 
 def read_results(store: Store) -> dict[str, Result]:
-    """Returns a mapping from job id to the last boot test's result, as published by the jobs' targets."""
+    """Returns the result of each job's last boot test, by job id.
+
+    Each job's target node publishes the result in the store.
+    """
     results: dict[str, Result] = {}
     for data in store.published(KEY).values():
         try:

@@ -141,10 +141,12 @@ class Replicas:
         return [replica for _, replica in read_all(self._folder, Replica) if isinstance(replica, Replica)]
 
     async def is_ready(self, blank: Replica, disks: Mapping[str, Disk]) -> bool:
-        """Returns whether the replica's volumes already fit ``disks``, so that ``begin`` won't change them.
+        """Returns whether a replica already has one volume of the right size for each of ``disks``.
 
-        If so, the volumes may stay open during ``begin``. ``blank`` is an empty replica record that
-        identifies the job and its guest.
+        The volumes of a ready replica may stay open during ``begin``, because ``begin`` won't change them.
+        The result is ``False`` if the replica may have leftover volumes or snapshots.
+
+        ``blank`` is an empty replica record, which only identifies the job and its guest.
         """
         stored = await self.current(blank.job)
         if stored is None or blank.job not in self._tidied or not _is_same_guest(stored, blank):
@@ -324,7 +326,7 @@ class Replicas:
             await self._write(msgspec.structs.replace(replica, volumes=volumes))
 
     async def remove(self, job: str) -> None:
-        """Remove a job's volumes and its record. Raises ``KvorumError``, and can be repeated."""
+        """Remove a job's volumes and its record. Raises ``KvorumError``. A failed call can be repeated."""
         if self.is_held(job):
             raise ReplicationError(f"replication job {job}: a restore point is being read; try again later")
         replica = await self.current(job)

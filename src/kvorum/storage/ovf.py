@@ -169,7 +169,7 @@ def _has_uefi(system: Element) -> bool:
 
 
 def _system_names(system: Element) -> Iterator[str]:
-    """Yields the texts that name the guest OS: VMware's identifier, VirtualBox's, and the description."""
+    """Yields the guest OS's names in the descriptor: its VMware id, VirtualBox id and description."""
     for section in (element for element in system.children if element.name == "OperatingSystemSection"):
         yield section.attributes.get("osType", "")
         yield section.child("OSType")

@@ -14,7 +14,10 @@ LEASE_SECONDS_MAX = 60.0
 
 
 def check_path(path: str) -> None:
-    """Raise ``ParameterError`` unless ``path`` is relative, normalized and storable."""
+    """Raise ``ParameterError`` unless ``path`` is a normalized relative path, such as ``a/b/c``.
+
+    The path must also be valid UTF-8, and stay within the limits on length and depth.
+    """
     parts = path.split("/")
     try:
         size = len(path.encode())

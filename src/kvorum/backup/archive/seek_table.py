@@ -36,7 +36,8 @@ class SeekTable:
 def read(file: BinaryIO) -> array[int] | None:
     """Returns the file offset of each frame, followed by the offset at which the last frame ends.
 
-    Returns ``None`` if the file has no valid table.
+    The offsets come from the seek table at the end of the file. Returns ``None`` if that table is missing or
+    invalid.
     """
     size = file.seek(0, io.SEEK_END)
     if size < _HEAD.size + _FOOT.size:

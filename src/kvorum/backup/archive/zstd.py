@@ -25,10 +25,9 @@ _LEVEL = 1
 _BLOCK_BYTES = 128 << 10
 """The maximum size of a decompressed block."""
 _MAX_BLOCKS = 32
-"""The number of blocks of a long frame that are decompressed at a time.
+"""A long frame is decompressed in steps of this many blocks.
 
-A short frame is decompressed in one step. A frame is short if its header declares a decompressed size of at
-most ``_MAX_BYTES``.
+A frame counts as long unless its header declares a decompressed size of at most ``_MAX_BYTES``.
 """
 _MAX_BYTES = _MAX_BLOCKS * _BLOCK_BYTES
 _SKIPPABLE = b"\x2a\x4d\x18"
@@ -64,8 +63,8 @@ def reader_of(file: BinaryIO, threads: int = THREADS) -> Iterator[ZstdReader]:
 class ZstdReader:
     """Decompresses a Zstandard file.
 
-    Short frames are decompressed in parallel. A long frame is split into pieces, which one thread
-    decompresses in order.
+    Frames that declare a decompressed size of at most ``_MAX_BYTES`` are decompressed in parallel. Any other
+    frame is split into pieces, which one thread decompresses in order.
     """
 
     def __init__(
@@ -123,8 +122,8 @@ class ZstdReader:
 def _pieces(file: BinaryIO) -> Iterator[_Piece]:
     """Split a file into pieces that are each decompressed in one step.
 
-    A short frame is one piece. A long frame is split after every ``_MAX_BLOCKS`` blocks. Raises ``EOFError``
-    if the file ends within a frame.
+    A frame is one piece if its header declares a decompressed size of at most ``_MAX_BYTES``. Any other frame
+    is split after every ``_MAX_BLOCKS`` blocks. Raises ``EOFError`` if the file ends within a frame.
     """
     while start := file.read(1):
         magic = start + _read_exactly(file, len(MAGIC) - 1)

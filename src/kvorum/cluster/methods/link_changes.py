@@ -117,8 +117,9 @@ async def add_link(ctx: Context, p: Addition) -> Work:
 async def set_link(ctx: Context, p: Move) -> Work:
     """Change a node's addresses on existing links. The links are changed and tested one after another.
 
-    A new address on link 0 takes the node out of the cluster for some seconds. Its guests keep running, and
-    its /etc/pve is read-only. To change a node's address on link 0, run this command on another node.
+    A new address on link 0 takes the node out of the cluster for some seconds. During that time, the node's
+    /etc/pve is read-only, but its guests keep running. To change a node's address on link 0, run this command
+    on another node.
     """
     relinker = _relinker(ctx)
     links = p.links()

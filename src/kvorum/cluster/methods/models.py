@@ -45,7 +45,7 @@ class Links(Parameters):
     link7: str | None = Field(None, description="The node's IP address on link 7, written like 'link0'.")
 
     def links(self) -> dict[int, Link]:
-        """Returns the given links by number.
+        """Parses the parameters ``link0``, ``link1``, … into a mapping from link number to link.
 
         Raises ``ParameterError`` with a message for each invalid link.
         """
@@ -246,7 +246,10 @@ class ChoiceRow(TypedDict):
 
 
 class CautionRow(TypedDict):
-    """A warning that the cluster's votes or links are less safe than they look."""
+    """A warning about the cluster's votes or links.
+
+    For example, a cluster with two nodes and two votes becomes read-only if either node fails.
+    """
 
     kind: str
     sentence: str

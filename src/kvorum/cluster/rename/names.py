@@ -46,7 +46,8 @@ def read_former(text: str) -> tuple[FormerName, ...]:
 def with_former(text: str, former: FormerName) -> str:
     """Returns the text of ``renamed-nodes.json`` with the entry ``former`` added.
 
-    If the node takes a name that the file lists as a former name, the older entry is dropped.
+    Existing entries are dropped if their old name is ``former.old`` or ``former.new``. For example, renaming
+    a node back from b to a drops the entry for the rename from a to b.
     """
     rows = [row for row in read_former(text) if row.old not in (former.old, former.new)]
     return json.dumps([asdict(row) for row in [*rows, former][-MAX_FORMER_NAMES:]], indent=1) + "\n"
@@ -164,7 +165,8 @@ def _json(text: str, old: str, new: str) -> str:
 def _rename_in_json(value: object, old: str, new: str, field: str = "") -> object:
     """Rename the node in a JSON value, but only in fields that are known to hold node names.
 
-    Replacing every occurrence would be wrong, because a node may have a name such as ``node`` or ``online``.
+    Replacing every occurrence could damage other data. For example, if the node is called ``online``, every
+    status ``online`` would be replaced too.
     """
     if isinstance(value, dict) and field in _BY_NODE:
         return {new if key == old else key: item for key, item in value.items()}

@@ -41,7 +41,8 @@ async def update(ctx: Context, p: GuestPath) -> None:
 async def dump(ctx: Context, p: DumpParameters) -> str:
     """Get the user, network or meta data that a VM's settings produce for cloud-init.
 
-    The hash of ``cipassword`` is masked. If ``cicustom`` names a file for this type, you get that file.
+    The hash of ``cipassword`` is masked. If ``cicustom`` names a file for the requested ``type`` of data, you
+    get that file instead.
     """
     config = masked(ctx.service(GuestManager).registry.config(p.vmid))
     return (await CloudInit(ctx.service(Storages)).texts(config))[p.type]

@@ -54,7 +54,7 @@ async def leftovers(ctx: Context, p: LeftoversParameters) -> list[dict[str, obje
 @method("POST", "/kvorum/nodes/{node}/leftovers", permission=RootOnly(), where=Where.NODE, protected=True,
         task=True, commands=(Command("qm disk cleanup"),))  # fmt: skip
 async def cleanup(ctx: Context, p: CleanupParameters) -> Work:
-    """Clean up after a node's interrupted operations now, instead of at its next attempt."""
+    """Clean up after a node's interrupted operations now, without waiting for the automatic clean-up."""
     from kvorum.guests.volumes.leftovers import Leftovers
 
     service = ctx.service(Leftovers)
@@ -82,10 +82,10 @@ class RescanParameters(Parameters):
 @method("POST", "/kvorum/nodes/{node}/rescan", permission=RootOnly(), where=Where.NODE, protected=True,
         task=True, commands=(Command("qm disk rescan", aliases=("qm rescan",)),))  # fmt: skip
 async def rescan(ctx: Context, p: RescanParameters) -> Work:
-    """Compare the configurations of a node's VMs with the storages, and correct them.
+    """Correct the configurations of a node's VMs to match the volumes on the storages.
 
-    Wrong disk sizes are replaced, and a VM's volumes that its configuration lacks become unused disks. Locked
-    or busy VMs are skipped.
+    Wrong disk sizes are corrected. If a VM owns a volume that is missing from its configuration, the volume
+    is added as an unused disk. Locked or busy VMs are skipped.
     """
     from kvorum.guests.disk_move.rescan import Rescan
 

@@ -66,8 +66,8 @@ async def find(binary: str, cache: Path) -> Accelerator:
 async def probe(binary: str, accelerator: str = "kvm", deadline_s: float = DEADLINE_S) -> Accelerator:
     """Test an accelerator by running a tiny guest with it.
 
-    Returns that accelerator if it works, or else ``tcg`` and the reason for the failure. The KVM test may
-    take longer than ``deadline_s`` on a busy node.
+    Returns that accelerator if it works, or else ``tcg`` and the reason for the failure. The guest has
+    ``deadline_s`` seconds to finish. On a busy node, a KVM guest gets up to ``BUSY_S`` seconds more.
     """
     if accelerator == "kvm" and not os.access("/dev/kvm", os.R_OK | os.W_OK):
         return Accelerator("tcg", "this node has no /dev/kvm, or QEMU may not open it")

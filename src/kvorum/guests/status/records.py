@@ -68,7 +68,7 @@ class Records:
         return [(record.vmid, self._rows.of(record.vmid, record)) for record in records]
 
     def measure(self) -> None:
-        """Measure the resource usage of each running guest. Records show these values until the next call."""
+        """Measure each running guest's resource usage. The status records use the latest measurement."""
         for vmid, guest in self._running.items():
             sample = usage(guest.record.pid)
             if sample is not None:

@@ -264,7 +264,7 @@ class Lrm:
         return self._liveness
 
     async def _connect(self, cluster: Cluster) -> None:
-        """Resolve the nodes' host names and open the heartbeat sockets, where this is not done yet."""
+        """Resolve the nodes' host names and open the heartbeat sockets. Resolved names are cached."""
         named_routes = cluster.routes(self._store.node)
         for host in {host for route in named_routes for host in route}:
             self._addresses[host] = self._addresses.get(host) or await _resolve(host)
@@ -314,7 +314,11 @@ class Lrm:
         self._needs_lease |= self._guard.is_resetting
 
     def _choose_times(self) -> None:
-        """Use the short timeouts if datacenter.cfg asks for them and the network and watchdog allow them."""
+        """Choose between the usual and the short timeouts for the lease and the watchdog.
+
+        The short timeouts require ``ha: timing=fast`` in datacenter.cfg, a suitable network and a suitable
+        watchdog. They are not used if a quorum device has a vote.
+        """
         reason = "datacenter.cfg no longer has 'ha: timing=fast'."
         if wants_fast := wants_short_times(self._store):
             reason = self._guard.slow_reason or self._qdevice_obstacle() or self._jitter.obstacle()

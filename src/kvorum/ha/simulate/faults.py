@@ -120,12 +120,12 @@ def partition(world: World, host: Host) -> None:
 
 
 def corosync_partition(world: World, host: Host) -> None:
-    """Corosync's network is partitioned, while direct heartbeats still reach all nodes."""
+    """Corosync's network is partitioned. Heartbeats that bypass Corosync still reach all nodes."""
     _split(world, corosync=True, direct=False)
 
 
 def heartbeat_partition(world: World, host: Host) -> None:
-    """The network for direct heartbeats is partitioned, while Corosync still works."""
+    """A partition blocks the heartbeats that nodes send directly to each other. Corosync still works."""
     _split(world, corosync=False, direct=True)
 
 

@@ -64,13 +64,13 @@ class SpiceShellParameters(ShellParameters):
 
 @method("POST", "/nodes/{node}/vncshell", permission=_CONSOLE, where=Where.NODE, protected=True)
 async def vnc_shell(ctx: Context, p: VncShellParameters) -> ConsoleOffer:
-    """Request a node's shell over VNC, which Kvorum always refuses. Use ``termproxy`` instead."""
+    """Always fails, because Kvorum has no node shell over VNC. Use ``termproxy`` instead."""
     raise _unsupported_error("VNC", p.node)
 
 
 @method("POST", "/nodes/{node}/spiceshell", permission=_CONSOLE, where=Where.NODE, protected=True)
 async def spice_shell(ctx: Context, p: SpiceShellParameters) -> ConsoleOffer:
-    """Request a node's shell over SPICE, which Kvorum always refuses. Use ``termproxy`` instead."""
+    """Always fails, because Kvorum has no node shell over SPICE. Use ``termproxy`` instead."""
     raise _unsupported_error("SPICE", p.node)
 
 

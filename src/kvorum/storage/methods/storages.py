@@ -44,7 +44,10 @@ from kvorum.store import Operation
 
 _ALLOCATE = Privilege("/storage", "Datastore.Allocate")
 _FIXED = frozenset({"path", "type"})
-"""The settings that can't be changed once a storage exists. Each kind can add more in ``fixed_keys``."""
+"""The settings that can't be changed once a storage exists.
+
+Each kind of storage can list further such settings in its ``fixed_keys``.
+"""
 
 
 class IndexParameters(Parameters):

@@ -52,8 +52,8 @@ class OpenFiles:
     async def finish(self) -> None:
         """Refuse new changes, and wait until all data written to open files is committed.
 
-        The wait lasts at most ``_FINISH_SECONDS``. It is needed because close(2) fails once the store has
-        stopped. A shell ignores that error, so its last output would be lost silently.
+        Once the store has stopped, close(2) fails, and shells ignore that error. Without the wait, a shell's
+        last writes to a file would therefore be lost silently. The wait lasts at most ``_FINISH_SECONDS``.
         """
         self._transactions.stopping = True
         try:
@@ -68,7 +68,7 @@ class OpenFiles:
             )
 
     def open(self, inode: int, flags: int, ctx: RequestContext) -> FileInfo:
-        """Open a file. For a virtual file, the handle keeps a snapshot of the current content."""
+        """Open a file. For a generated file such as ``.members``, the handle keeps the current content."""
         if inode in self._cache.removed and not flags & _WRITING:
             return self._register(Handle(inode))
         path = self._inodes.require_path(inode)
@@ -257,7 +257,7 @@ class OpenFiles:
 def _only_writes(flags: int) -> bool:
     """Returns whether the file is opened write-only, which rules out writes through mmap(2).
 
-    ``Handle.sole_writer`` needs this guarantee. It assumes that the kernel drops a file's cached attributes
-    at each write, but the kernel does not always do so after a write through mmap.
+    Only a write-only handle may be a ``Handle.sole_writer``. The code for sole writers expects the kernel to
+    drop a file's cached attributes at each write. After a write through mmap, the kernel may keep them.
     """
     return flags & os.O_ACCMODE == os.O_WRONLY

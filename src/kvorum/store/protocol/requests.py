@@ -66,7 +66,7 @@ class InFlightMessage:
 
     message: Propose
     multicast: bool = False
-    """Whether the message was sent by multicast. Within a view, a multicast message is never lost."""
+    """Whether the message was sent by multicast. A multicast can be lost only if the membership changes."""
     seqno: int | None = None
     """The message's sequence number, or ``None`` until the sequencer has assigned one."""
 
@@ -81,7 +81,7 @@ class Requests:
         self._unsent: deque[int] = deque()
         self._in_flight: deque[InFlightMessage] = deque()
         self._after = 0
-        """The request number of the last request that was sent in this view, or 0 if none was sent."""
+        """The number of the last request sent since the membership last changed, or 0 if none was sent."""
 
     def __len__(self) -> int:
         return len(self._pending)
@@ -232,7 +232,8 @@ class Requests:
 def note_applied(origins: Mapping[str, Origin], change: Change, version: int) -> dict[str, Origin]:
     """Returns a copy of ``origins`` in which ``change`` is recorded as applied at ``version``.
 
-    If the table then has more than ``_MAX_ORIGINS`` origins, the one with the lowest version is dropped.
+    ``origins`` has one entry for each daemon process that has sent changes. If the copy has more than
+    ``_MAX_ORIGINS`` entries, the entry with the lowest version is dropped.
     """
     old = origins.get(change.origin)
     failed = (
