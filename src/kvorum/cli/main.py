@@ -27,7 +27,10 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.paths import Paths
 
 ROOT_VARIABLE = "KVORUM_ROOT"
-"""The environment variable that makes commands talk to ``kvorum serve``. It names that server's directory."""
+"""The environment variable that holds the directory of a ``kvorum serve`` instance.
+
+If the variable is set, commands connect to that instance.
+"""
 
 
 def main(prog: str | None = None, argv: Sequence[str] | None = None) -> int:

@@ -63,9 +63,10 @@ def resolve(table: Table, verb: str, path: str) -> tuple[MethodEntry, dict[str, 
 
 
 def _bind(template: list[str], parts: list[str]) -> dict[str, str] | None:
-    """Returns the value of each placeholder in a template, or ``None`` if the path does not match.
+    """Match an API path against a template such as ``/nodes/{node}``. Both are given as lists of segments.
 
-    A ``{volume}`` at the end takes the rest of the path, since the ids of volumes contain slashes.
+    Returns the value of each placeholder, or ``None`` if the path does not match. Volume ids contain slashes,
+    so a final ``{volume}`` takes the rest of the path.
     """
     if template[-1:] == ["{volume}"] and len(parts) > len(template):
         parts = [*parts[: len(template) - 1], "/".join(parts[len(template) - 1 :])]

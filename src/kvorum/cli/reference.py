@@ -18,7 +18,7 @@ lists what is below a path, and `pvesh usage PATH --verbose` explains the parame
 
 
 def page(table: Table) -> str:
-    """Returns the command reference as Markdown. It lists the commands of each program in a table."""
+    """Returns the command reference as Markdown, with one section for each program."""
     parts = [_HEAD]
     for program in table.programs:
         rows = [_row(table.entry(program, name)) for name in table.names(program)]

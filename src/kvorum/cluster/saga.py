@@ -34,7 +34,7 @@ class Unfinished(KvorumError):
 
 @dataclass(frozen=True, slots=True)
 class Step(Generic[C]):
-    """One step of a plan, with its action and an optional undo action. The journal records it by name."""
+    """One step of a plan: an action and an optional undo action. The journal records the step's name."""
 
     name: str
     do: Callable[[C], Awaitable[None]]

@@ -43,7 +43,10 @@ class Paths(NamedTuple):
 
     @classmethod
     def under(cls, root: Path) -> Paths:
-        """Returns paths under one directory, for ``kvorum serve`` as an ordinary user and for tests."""
+        """Returns paths that all lie under ``root``.
+
+        Tests use these paths. So does ``kvorum serve`` when an ordinary user runs it.
+        """
         return cls(
             etc_pve=root / "pve",
             corosync=root / "corosync",
@@ -61,7 +64,10 @@ class Paths(NamedTuple):
 
     @property
     def daemon_socket(self) -> Path:
-        """The socket on which pvedaemon serves pveproxy and root's commands (HTTP, root:www-data, 0660)."""
+        """The socket of pvedaemon (HTTP, root:www-data, 0660).
+
+        Its clients are pveproxy and the commands that root runs.
+        """
         return self.run / "pvedaemon.sock"
 
     @property

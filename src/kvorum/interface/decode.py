@@ -184,7 +184,7 @@ def _error_messages(errors: Iterable[ErrorDetails]) -> dict[str, str]:
 
 
 def _error_message(error: ErrorDetails) -> str:
-    """Converts a pydantic error to a message in the API's established wording."""
+    """Converts a pydantic error to the message that the API returns for an invalid parameter."""
     kind, value, context = error["type"], error.get("input"), error.get("ctx", {})
     match kind:
         case "missing":

@@ -39,7 +39,8 @@ class _CachedResult(msgspec.Struct, frozen=True):
 def runs_guests() -> bool:
     """Returns whether KVM can run guests on this host.
 
-    KVM is assumed to work, unless a node's KVM test has failed since the host booted.
+    Each node of a test cluster checks KVM when it boots. The result is ``True`` unless such a check has
+    failed since the host's last reboot.
     """
     try:
         cached = msgspec.json.decode(_cache_file().read_bytes(), type=_CachedResult)

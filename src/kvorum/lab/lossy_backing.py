@@ -19,8 +19,8 @@ from kvorum.lab.lossy_disk import Change, Inode
 def load(folder: Path) -> tuple[dict[int, Inode], dict[int, bytes]]:
     """Returns the synced inodes and the synced content of each file, both by inode number.
 
-    A file that was never synced is empty. If no directory entry refers to a file any more, its content is
-    deleted from ``folder``. Otherwise, a new file with the same inode number would inherit that content.
+    A file that was never synced is empty. Files without a directory entry are deleted from ``folder``, so
+    that a new file with the same inode number does not inherit their content.
     """
     names_file = folder / "names"
     serialized = json.loads(names_file.read_text()) if names_file.exists() else {}

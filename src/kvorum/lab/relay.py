@@ -11,7 +11,10 @@ _CHUNK_BYTES = 1 << 16
 
 
 async def serve(listener: socket.socket, host: str, port: int) -> asyncio.Server:
-    """Accept connections on the host's socket ``listener``, and relay them to ``host:port`` in the lab."""
+    """Accept connections on ``listener``, and relay each one to a node of the test cluster.
+
+    ``host`` and ``port`` are the node's address and port.
+    """
 
     async def relay_connection(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         try:

@@ -54,7 +54,10 @@ class Failovers:
         self._copies: MemoEach[str, Replica, Copy | None] = MemoEach(lambda job, replica: _copy(replica))
 
     async def run(self) -> None:
-        """Publish the replicas and complete pending failovers, until cancelled."""
+        """Complete pending failovers, and tell the other nodes which replicas this node has.
+
+        Runs until it is cancelled.
+        """
         wake = self._receiver.replicas.changed
         watcher = asyncio.create_task(self._watch(wake), name="failovers")
         next_publish = 0.0
@@ -82,7 +85,10 @@ class Failovers:
             wake.set()
 
     async def _publish(self) -> None:
-        """Publish this node's replicas if they have changed, or if ``PUBLISH_INTERVAL_S`` has passed."""
+        """Tell the other nodes which replicas this node has.
+
+        An unchanged list is sent again only after ``PUBLISH_INTERVAL_S``, and only if it is not empty.
+        """
         replicas = await asyncio.to_thread(self._receiver.replicas.all)
         self._copies.keep_only({replica.job for replica in replicas})
         data, (published_at, published) = (
@@ -131,9 +137,9 @@ class Failovers:
                 await self._remove_replica(record, task_log)
 
     async def _finish(self, record: Failover) -> bool:
-        """Remove what is left of a replica after its guest has failed over to it.
+        """After a failover, remove the parts of the replica that the guest does not use.
 
-        Normally ``settle`` has already done this. Returns ``False`` if the removal must be retried later.
+        Normally, ``settle`` has already removed them. Returns ``False`` if the removal must be retried later.
         """
         replicas, job = self._receiver.replicas, jobs(self._store).get(record.job)
         if record.target != self._store.node or (job is not None and job.target == record.target):

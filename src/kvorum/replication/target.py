@@ -35,7 +35,10 @@ log = logging.getLogger(__name__)
 BLOCK_BYTES = 64 << 10
 CLOSE_S = 10.0
 KEEP_OPEN_S = 20.0
-"""How long the volumes stay open after a run, so that the next run need not start new processes."""
+"""How long a replica's volumes stay open after a replication run.
+
+If the next run begins within this time, it reuses the processes that serve the volumes.
+"""
 BUSY_CHECKS = 600
 """How many times a run checks, 0.1 s apart, whether another operation still uses the guest on this node."""
 DIGEST_BYTES = 16
@@ -43,7 +46,7 @@ DIGEST_BYTES = 16
 
 
 class Request(msgspec.Struct, frozen=True, kw_only=True):
-    """The source's request to begin a run, with the disks that it wants to send."""
+    """The source node's request to begin a replication run. It lists the disks to be sent."""
 
     job: str
     vmid: int
@@ -82,7 +85,10 @@ class Receiver:
         self._server_stacks: dict[str, contextlib.AsyncExitStack] = {}
         self._served: dict[str, Served] = {}
         self._opened = set[str]()
-        """The jobs whose current run has opened the volumes for writing. Their data may not be synced yet."""
+        """The jobs whose current run has opened the volumes for writing.
+
+        These volumes may have data that is not yet synced to disk.
+        """
         self._cleanup_tasks: dict[str, asyncio.Task[None]] = {}
         """Each job's background task, which cleans up after the last run and later closes the volumes."""
         self._completed_at: dict[str, float] = {}
@@ -256,7 +262,8 @@ class Receiver:
     async def exclusive(self, job: str, *, while_served: bool = False) -> AsyncIterator[None]:
         """Get exclusive access to a job's replica: hold its lock, and stop serving its volumes.
 
-        With ``while_served``, the volumes stay open if they are being served to the source for writing.
+        There is one exception: with ``while_served``, volumes that are open for the source node's writes stay
+        open.
         """
         async with self._lock(job):
             self._cancel_delayed_close(job)

@@ -59,7 +59,7 @@ class StorageEntry:
 
     @property
     def content(self) -> tuple[str, ...]:
-        """The allowed types of content, sorted. The default depends on the kind."""
+        """The allowed types of content, sorted. Each type of storage has its own default."""
         return tuple(sorted(words(self.options.get("content", self.kind.default_content))))
 
     @property
@@ -95,7 +95,7 @@ def flag(text: str | None) -> bool:
 def is_on(text: str | None) -> bool:
     """Returns the value of a boolean option, or ``False`` if the value is invalid.
 
-    Unlike ``flag``, this never raises. An invalid value is reported in ``StorageEntry.error``.
+    This never raises, because ``StorageEntry.error`` already reports invalid values.
     """
     try:
         return flag(text)

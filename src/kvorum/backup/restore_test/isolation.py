@@ -18,7 +18,7 @@ from kvorum.storage import Volume, prune
 FIRST_ID, IDS = 999_990_000, 10_000
 """The range of VM ids for test VMs, as its first id and its length. Users rarely choose ids this high."""
 RESERVE_BYTES = 1 << 30
-"""The space that a test leaves free in the node's memory and on each storage."""
+"""The number of bytes that a restore test leaves free in the node's memory and on each storage."""
 _EXTERNAL_KEYS = re.compile(
     r"(net|hostpci|usb|parallel|virtiofs)\d+|args|hookscript|ivshmem|onboot|protection|startup|tags"
 )
@@ -27,10 +27,10 @@ _EMPTY_DRIVE = "none,media=cdrom"
 
 
 def has_external_effects(key: str, value: str) -> bool:
-    """Returns whether a setting has effects outside the VM, so that a test VM must not have it.
+    """Returns whether a setting has effects outside the VM. A test VM must not have such settings.
 
-    Such a setting gives access to the host or the network (``hostpci0``, ``net0``), or changes how the node
-    treats the VM (``onboot``, ``protection``).
+    For example, ``hostpci0`` gives access to the host and ``net0`` to the network. ``onboot`` and
+    ``protection`` change how the node treats the VM.
     """
     return bool(_EXTERNAL_KEYS.fullmatch(key)) or (key.startswith("serial") and value != "socket")
 

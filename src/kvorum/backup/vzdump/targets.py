@@ -28,7 +28,7 @@ class Target(ABC):
     name: str
     """The backup's path, or its volume id if the backup is not a file."""
     log: Path
-    """The backup's log file, which gets the guest's part of the task log."""
+    """The backup's log file. The task log's lines about this guest are copied into it."""
     unfinished: str = ""
     """The file to remove after an interruption."""
     tracker: str = ""

@@ -11,11 +11,14 @@ from kvorum.cli.output.formats import encode
 
 _NO_SETTINGS = frozenset({"type", "digest", "kvorum-trouble"})
 _NAMES = ("sid", "rule", "group")
-"""The keys that can hold an entry's name. The first one that the entry has is used."""
+"""The keys that hold the name of an HA resource, rule or group.
+
+If a row has several of these keys, the first one in this list is used.
+"""
 
 
 def status(value: object, presentation: Presentation) -> str:
-    """``ha-manager status``: one line ``TYPE STATUS`` for each part of HA."""
+    """``ha-manager status``: one line ``TYPE STATUS`` for each status row, such as ``quorum OK``."""
     rows = [row for row in value if isinstance(row, dict)] if isinstance(value, list) else []
     text = ""
     for row in rows:

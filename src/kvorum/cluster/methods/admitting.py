@@ -114,9 +114,10 @@ async def admit_node(ctx: Context, request: Admission, who: str, secret: str | N
 
 
 def _import_operations(store: Store, request: Admission) -> tuple[list[Operation], list[Expect]]:
-    """Returns the store operations that import the node's guests and storages, and their preconditions.
+    """Returns the store operations that import the joining node's guests and storages.
 
-    Raises ``Conflict`` if a guest or storage clashes with one that the cluster already has.
+    Also returns the transaction's precondition: storage.cfg must not have changed. Raises ``Conflict`` if a
+    guest or storage clashes with one that the cluster already has.
     """
     try:
         imported = read_import(request.guest_import)

@@ -10,16 +10,19 @@ from kvorum.tasks.cluster_tasks import cluster_rows
 from kvorum.tasks.record import kind, record_of
 
 TASK = "noderename"
-"""The task type of a rename. In the task's UPID, ``node`` is the old name and ``id`` is the new name."""
+"""The type of the task that renames a node.
+
+In the task's UPID, ``node`` is the old name and ``id`` is the new name.
+"""
 MAX_RENAME_S = 300
 """If the result of a rename task is unknown, the task counts as running until it is this many seconds old."""
 
 
 def running_rename(store: Store) -> Upid | None:
-    """Returns the task of a running rename, or ``None``.
+    """Returns the UPID of a task that is renaming a node, or ``None`` if there is none.
 
-    The task list can have two rows for one rename. The node publishes the first row under its old name, and
-    the result in that row stays unknown. It publishes the real result in a second row, under its new name.
+    Such a task can appear twice in the cluster's task list, because the node publishes it under both its old
+    and its new name. Only the row under the new name gets the task's result.
     """
     tasks = [record_of(row) for row in cluster_rows(store) if row["type"] == TASK]
     ended = {task.upid for task in tasks if kind(task) not in ("running", "unknown")}

@@ -22,7 +22,7 @@ _LIBRARIES = {
     "cmap": ("libcmap.so.4", "libcmap4"),
     "cfg": ("libcfg.so.7", "libcfg7"),
 }
-"""Maps each service to the file name and the Debian package of its library.
+"""Maps each Corosync service to its client library: the file name and the Debian package.
 
 The file name includes the ABI version.
 """
@@ -42,7 +42,10 @@ __all__ = [
 
 @cache
 def library(service: str) -> Any:
-    """Returns the loaded library of a service. Raises ``CorosyncMissing`` if it is not installed."""
+    """Load and return the client library of a Corosync service, such as ``cpg``.
+
+    Raises ``CorosyncMissing`` if the library is not installed.
+    """
     file, package = _LIBRARIES[service]
     try:
         return ffi.dlopen(file)

@@ -157,8 +157,8 @@ class Reassigner:
     async def _free_name(self, kind: StorageKind, volume: VolumeId, vmid: int) -> VolumeId:
         """Returns the first free volume id of the form ``vm-VMID-disk-N`` for the target guest ``vmid``.
 
-        An id counts as taken if its file exists, or if a configuration names it. In the second case, an
-        earlier reassignment may still have to rename its volume to this id.
+        An id is free if its file does not exist and no guest's configuration uses it. Checking the file is
+        not enough, because an earlier reassignment may not have renamed its file yet.
         """
         await kind.activate()
         for number in range(MAX_DISKS):

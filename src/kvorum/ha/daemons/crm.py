@@ -64,7 +64,11 @@ class Crm:
         on_event: Callable[[Event], None] = lambda event: None,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
-        """Create the manager. ``on_event`` is called with each event, once its round is stored."""
+        """Create the CRM.
+
+        The CRM calls ``on_event`` for each event. If a decision causes the event, the CRM first writes that
+        decision to the store.
+        """
         self._store, self._socket, self._on_event, self._clock = store, socket, on_event, clock
         self._timing = timing or Timing()
         self._facts = GuestFacts(store)
@@ -77,7 +81,10 @@ class Crm:
         self._reported_at = 0.0
         self._last_report = CrmReport(0)
         self._waiting: Mapping[str, Wait] = {}
-        """Maps the id of each waiting resource to the reason for its wait, as of the latest round."""
+        """The HA resources that had to wait in the latest round of decisions.
+
+        Maps each resource's id to what it waits for.
+        """
         self._last_inputs: object = None
         self._again_at: float | None = None
         self._device = DeviceVote()
@@ -103,7 +110,10 @@ class Crm:
                         await self._changed.wait()
 
     def _next_round_delay(self) -> float:
-        """Returns the seconds until the next round. The pause is shorter while a node is being fenced."""
+        """Returns the delay in seconds until the next round of decisions.
+
+        The delay is shorter while a node is being fenced.
+        """
         lost = records.versions(self._store)
         return min(FENCING_INTERVAL_S, self._timing.interval) if lost else self._timing.interval
 
@@ -143,10 +153,10 @@ class Crm:
             self._reported_at, self._last_report = self._clock(), report
 
     def _lost_nodes(self) -> dict[str, Lost]:
-        """Returns the last heartbeat time and the reset deadline of each node that has a fencing record.
+        """Returns two times for each node that the store marks as lost, both in Unix seconds.
 
-        The deadline is the time by which the node is certain to be reset, or ``None`` if that is not known
-        yet. Both times are in Unix seconds.
+        The first is the time of the node's last heartbeat. The second is the time by which the node is
+        certain to be reset, or ``None`` if that is not known yet.
         """
         members, now, unix_now = self._members(), self._clock(), time.time()
         lost = {}
@@ -231,7 +241,10 @@ class Crm:
             self._link.send(LogText(f"HA: {sentence(event)}", LOGGED[event.kind]))
 
     def _read_state(self, file: File | None) -> StoredState:
-        """Returns HA's state in the store. Raises ``KvorumError`` if the status ``file`` is invalid."""
+        """Read the HA state from the store.
+
+        ``file`` is ha/manager_status. Raises ``KvorumError`` if that file is invalid.
+        """
         status = self._status.of(file)
         configs = self._facts.configs(status.resources)
         return StoredState(

@@ -27,8 +27,8 @@ def command(user: str) -> list[str]:
 async def shell(socket: WebSocket, user: str) -> str:
     """Run a shell for a user until the shell exits or the websocket closes.
 
-    A console handler returns the reason why its console ended. This one always returns "". Raises
-    ``KvorumError`` if the shell does not start.
+    Always returns "", so the client is not told why the console ended. Raises ``KvorumError`` if the shell
+    does not start.
     """
     home = {"HOME": os.environ["HOME"]} if "HOME" in os.environ else {}
     environment = {"TERM": "xterm-256color", "LANG": "C.UTF-8", "PATH": os.defpath, **home}

@@ -11,7 +11,7 @@ ROOT = 1
 
 
 class Inodes:
-    """Maps paths to numbers and back. A number is never reused while the file system is mounted."""
+    """Maps paths to inode numbers and back. No number is reused while the file system is mounted."""
 
     def __init__(self) -> None:
         self._paths: dict[int, str] = {ROOT: ""}
@@ -30,9 +30,9 @@ class Inodes:
         return number
 
     def find_number(self, path: str) -> int | None:
-        """Returns the inode number of a path, or ``None`` if the path has none.
+        """Returns the inode number of a path, or ``None`` if the path has none. Never assigns a new number.
 
-        The kernel does not know a path that has no number.
+        ``None`` also means that the kernel does not know the path.
         """
         return self._numbers.get(path)
 
@@ -53,7 +53,7 @@ class Inodes:
 
     @property
     def by_path(self) -> Mapping[str, int]:
-        """Maps each path that the kernel may know to its inode number. Callers must not change it."""
+        """The inode number of each path that the kernel may know. Callers must not change this mapping."""
         return self._numbers
 
     def looked_up(self, *numbers: int) -> None:
@@ -77,7 +77,7 @@ class Inodes:
     def removed(self, path: str) -> None:
         """Record that the path no longer exists.
 
-        If a file is created at this path later, it gets a new number.
+        A file that is later created at this path gets a new inode number.
         """
         number = self._numbers.pop(path, None)
         if number is not None and number != ROOT:

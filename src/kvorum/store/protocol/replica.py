@@ -54,7 +54,10 @@ QUEUE_MAX = 4096
 
 
 class Replica:
-    """One member's copy of the store. Pass each event to ``step``, and carry out its effects in order."""
+    """One node's copy of the store.
+
+    Pass each event to ``step``, which returns a list of effects. Carry out these effects in order.
+    """
 
     def __init__(
         self,
@@ -78,8 +81,9 @@ class Replica:
         self._view_change = ViewChange(state, ballot, self._begin_view, self._end_view)
         self._withdrawal = Withdrawal(state, self._view_change)
         self._replication: Replication | None = None
-        """The object that replicates changes in the current view, or ``None`` if no writable view
-        is active.
+        """The object that replicates changes among the connected nodes.
+
+        It is ``None`` while the store is not writable.
         """
         self._refusing = False
         """Whether new requests are refused at once, because the store has been read-only for too long."""
@@ -161,21 +165,25 @@ class Replica:
     # Views
 
     def _begin_view(self, members: frozenset[int], endpoints: dict[int, bytes]) -> None:
-        """Start replicating in a new view, and resume the pending requests.
+        """Start replicating in a new view (a set of connected nodes), and resume the pending requests.
 
-        Called once all members have written the leader's history and the new view to disk.
+        Before this call, every node in the view has written two things to disk: the leader's history of
+        changes, and the view itself.
         """
         self._refusing = False
         self._replication = Replication(self._state, self._requests, members, endpoints)
         self._requests.resume(self._state.entries.origins.get(self._requests.origin), self.version)
 
     def _end_view(self) -> None:
-        """Stop replicating and fail the pending claims, because the members or votes have changed."""
+        """Stop replicating and fail the pending lease requests.
+
+        Called when the cluster's members or votes have changed.
+        """
         self._replication = None
         self._claims.give_up()
 
     def _on_membership_lost(self, event: Left | Moved | DiskFailed) -> None:
-        """Handle an event that takes this node out of the group.
+        """Handle an event that removes this node from the group of nodes that replicate the store.
 
         If the event is a change of address (``Moved``), the node leaves the group and then rejoins it.
         """
