@@ -158,7 +158,10 @@ class CorosyncConfiguration:
             _logger.info("corosync.conf changed, but the change can't be confirmed: %s", error)
 
     async def apply_and_publish(self) -> None:
-        """Apply the store's configuration if it is newer, and publish the running version. Logs errors."""
+        """Apply the store's corosync.conf if it is newer than this node's copy.
+
+        Then publish the config_version that Corosync runs. Errors are logged, not raised.
+        """
         await _logging_errors(self._apply, self._publish_running)
 
     async def _apply(self) -> None:

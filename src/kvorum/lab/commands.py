@@ -169,7 +169,10 @@ def _strip_double_dash(words: tuple[str, ...]) -> tuple[str, ...]:
 @click.pass_obj
 @_report_errors
 def exec_(client: Lab, machine: str, command: tuple[str, ...]) -> None:
-    """Run COMMAND in MACHINE. The machine `switch` has this host's files and the lab's network."""
+    """Run COMMAND in MACHINE.
+
+    To run one of this host's programs in the lab's network, give `switch` as MACHINE.
+    """
     argv = _strip_double_dash(command)
     if not argv:
         raise click.UsageError("Missing argument 'COMMAND...'.")
@@ -248,7 +251,10 @@ def thaw(client: Lab, machine: str) -> None:
 @click.pass_obj
 @_report_errors
 def partition(client: Lab, sides: str, link: int | None) -> None:
-    """Cut the network between sides ('n1,n2|n3') or in one direction ('n1>n3'). Earlier cuts stay."""
+    """Cut the network between machines. Earlier cuts stay in effect.
+
+    If SIDES is 'n1,n2|n3', n1 and n2 are cut off from n3. 'n1>n3' blocks only the packets from n1 to n3.
+    """
     client.partition(sides, link)
 
 

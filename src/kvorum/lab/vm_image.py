@@ -36,9 +36,9 @@ PACKAGES = (
     "ksmbd-tools",
 )
 UNUSED = ("systemd", "udev", "initramfs-tools", "linux-image-cloud-amd64", "dracut", "perl", "python3")
-"""Dependencies that are not unpacked.
+"""Name prefixes of the packages that are skipped when ``PACKAGES`` and their dependencies are unpacked.
 
-Nodes already have some of them. The others are needed only to install packages.
+The lab's nodes already have some of the skipped packages. The others are needed only during an installation.
 """
 EARLY_MODULES = ("virtio_blk", "ext4", "overlay")
 OVERRIDES_DIR = "instead"
@@ -132,9 +132,10 @@ def _make_kernel(apt: Apt, folder: Path, log: Log, *, zfs: bool) -> None:
 
 
 def _add_zfs(apt: Apt, root: Path, modules_tree: Path, log: Log) -> None:
-    """Add ZFS's kernel modules and programs to ``root``. The programs replace those of the node's zfs-fuse.
+    """Add ZFS's kernel modules and programs to ``root``.
 
-    The caller must have the cache's exclusive lock (``exclusive_lock``).
+    A lab node then uses these programs instead of the ones from the package zfs-fuse. The caller must have
+    the cache's exclusive lock (``exclusive_lock``).
     """
     packages = [
         package for package in apt.closure(vm_zfs.PROGRAMS) if package.partition("=")[0] in vm_zfs.PROGRAMS

@@ -147,7 +147,7 @@ class Interfaces:
         return self._without_auto(name)._drop(self.stanzas(name))
 
     def with_automatic(self, name: str, automatic: bool) -> Interfaces:
-        """Returns a copy in which the interface is started at boot if ``automatic`` is true, else not."""
+        """Returns a copy in which ``automatic`` determines whether the interface is started at boot."""
         if automatic == self.automatic(name):
             return self
         if not automatic:

@@ -76,7 +76,10 @@ class Connections:
 
     @contextlib.asynccontextmanager
     async def connect(self, endpoint: Endpoint, job: str) -> AsyncIterator[Path]:
-        """Yield a socket path for the target's disks, like ``connect_nbd``. Reuses an open connection."""
+        """Yield the path of a local socket that gives NBD access to the disks on the target node.
+
+        Unlike ``connect_nbd``, this method reuses the job's open connection to ``endpoint``, if there is one.
+        """
         async with self._lock(job):
             connection = self._cancel_delayed_close(job)
             if connection is None or connection.endpoint != endpoint:

@@ -39,7 +39,7 @@ class Connection(ssl.SSLObject):
     """A client's connection, which either speaks TLS or is plain HTTP and gets a redirect to HTTPS."""
 
     buffers: tuple[ssl.MemoryBIO, ssl.MemoryBIO] | None = None
-    """The incoming and the outgoing buffer, which hold the bytes as they are on the network."""
+    """Two buffers: the raw bytes received from the client, and the raw bytes to send to the client."""
     http_error: ssl.SSLError | None = None
     """The handshake's error, once OpenSSL has recognised a plain HTTP request."""
     head = b""

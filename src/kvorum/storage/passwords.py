@@ -39,7 +39,10 @@ def put_password(storage: str, password: str, setting: str = "password") -> list
 
 
 def drop_passwords(store: Store, storage: str, *secrets: str) -> list[Operation]:
-    """Returns the store operations that remove the storage's passwords named in ``secrets``, if set."""
+    """Returns the store operations that remove the storage's passwords named in ``secrets``.
+
+    Passwords that are not set are skipped.
+    """
     paths = (path for setting in secrets for path in _paths(storage, setting))
     return [Delete(path) for path in paths if store.read(path) is not None]
 

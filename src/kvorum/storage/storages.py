@@ -102,7 +102,7 @@ class Storages:
         return storage
 
     async def try_secrets(self, entry: StorageEntry, secrets: Mapping[str, str], *, is_new: bool) -> None:
-        """Check that new passwords open a storage, before they replace the stored ones.
+        """Check that a storage accepts the new passwords in ``secrets``. Call this before saving them.
 
         Does nothing if this node does not use the storage. See ``StorageKind.try_secrets``.
         """

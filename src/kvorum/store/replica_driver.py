@@ -82,7 +82,11 @@ disk.
 
 
 class ReplicaDriver:
-    """A running replica. ``run`` keeps it in the group. Call all methods from the event loop's thread."""
+    """Runs this node's replica of the store.
+
+    The method ``run`` keeps the replica connected to the other nodes. Call all methods from the event loop's
+    thread.
+    """
 
     def __init__(self, database: Path, group: Group, *, node: str, nodeid: int, ballot: Ballot) -> None:
         stored = load(database)
@@ -159,7 +163,10 @@ class ReplicaDriver:
         self.feed(BallotChanged(ballot))
 
     def adopt(self) -> None:
-        """Continue with this partition's history, after an administrator declared the missing nodes lost."""
+        """Let this partition continue with its own data, without the missing nodes.
+
+        An administrator requests this with ``pvecm adopt``, which declares the missing nodes lost.
+        """
         log.warning(
             "an administrator allowed this partition to continue without the missing nodes (pvecm adopt)"
         )
@@ -271,7 +278,10 @@ class ReplicaDriver:
         self.feed(PublishLocal(key, value, ttl))
 
     def feed(self, event: Event) -> None:
-        """Pass an event to the replica, preceded by a ``Clock`` event if the last one is too old."""
+        """Pass an event to the replica.
+
+        If the replica has had no ``Clock`` event for ``CLOCK_SECONDS``, it gets a ``Clock`` event first.
+        """
         now = time.clock_gettime(time.CLOCK_BOOTTIME)
         if now - self._clock_sent_at >= CLOCK_SECONDS:
             self._clock_sent_at = now
@@ -286,7 +296,10 @@ class ReplicaDriver:
             await asyncio.sleep(CLOCK_SECONDS)
 
     def _step(self, event: Event) -> None:
-        """Pass an event to the replica and carry out its effects, starting with datagrams and disk writes."""
+        """Pass an event to the replica, and carry out the effects that the replica returns.
+
+        Datagrams and disk writes are handled first.
+        """
         old_members = self._replica.status.members
         effects = self._replica.step(event)
         for effect in effects:

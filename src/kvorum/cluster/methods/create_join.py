@@ -80,9 +80,9 @@ async def create_cluster(ctx: Context, p: Create) -> Work:
     commands=(Command("pvecm add", "hostname"),),
 )
 async def join_cluster(ctx: Context, p: Join) -> Work:
-    """Join this node to an existing cluster. Give an address for each link of the cluster. If the cluster
-    only has link 0, the default is the address that this node's name resolves to, or else the node's only
-    address.
+    """Join this node to an existing cluster. Give this node's address for each link of the cluster. If the
+    cluster has only link 0, you may omit the address. The node then uses the local address that its name
+    resolves to. Failing that, a node with only one address uses that address.
     """
     cluster = ctx.service(Cluster)
     check_no_cluster_change(cluster)
@@ -146,8 +146,8 @@ async def join_cluster(ctx: Context, p: Join) -> Work:
 
 @method("GET", "/kvorum/cluster/fingerprint", permission=RootOnly(), protected=True)
 async def certificate_fingerprint(ctx: Context, p: Peer) -> str:
-    """Get the SHA-256 fingerprint of the certificate that another node presents. Before you join through that
-    node, compare it with the fingerprint that the node itself shows.
+    """Connect to another node and get the SHA-256 fingerprint of its certificate. Before you join that node's
+    cluster, check that the same fingerprint is shown locally on that node.
     """
     return await peer_fingerprint(p.hostname)
 

@@ -180,7 +180,10 @@ async def _fetch_config(renaming: Renaming, node: str) -> str:
 
 
 def _newest_config(texts: Sequence[str], notes: dict[str, str]) -> str:
-    """Returns the newest corosync.conf in ``texts`` that lists this node under its new name, or else ""."""
+    """Returns the newest corosync.conf in ``texts`` that lists this node under its new name.
+
+    Returns "" if there is none.
+    """
     candidates = []
     for text in texts:
         try:

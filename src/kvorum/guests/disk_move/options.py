@@ -36,7 +36,10 @@ def disk_of(config: GuestConfig, key: str) -> Disk:
 
 
 def volume_of(config: GuestConfig, key: str) -> VolumeId:
-    """Returns the volume to move. Raises ``GuestError`` for a CD drive or a path."""
+    """Returns the volume of the drive ``key``, which is to be moved.
+
+    Raises ``GuestError`` if the drive is a CD drive, or if it refers to a path instead of a volume.
+    """
     disk = disk_of(config, key)
     volume = disk.volume
     if volume is None or disk.is_cdrom:

@@ -39,7 +39,7 @@ class TargetNode:
         self._token = token
 
     async def prepare(self, request: Request) -> Answer:
-        """Have the target create disks and start a QEMU that waits (``incoming_prepare``)."""
+        """Have the target create the disks and start a QEMU to receive the guest (``incoming_prepare``)."""
         parameters = {"request": msgspec.json.encode(request).decode()}
         return msgspec.convert(await self._call("prepare", parameters, PREPARE_DEADLINE_S), Answer)
 

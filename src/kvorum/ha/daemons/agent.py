@@ -104,7 +104,7 @@ class GuestAgent:
         guests.on_change(self._changed.set)
 
     async def run(self) -> None:
-        """Carry out the manager's decisions until cancelled. The agent is idle while pve-ha-lrm is down."""
+        """Carry out the HA manager's decisions until cancelled. Does nothing while pve-ha-lrm is down."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self._watch("ha"))
             group.create_task(self._watch("nodes"))
@@ -147,9 +147,9 @@ class GuestAgent:
     # One step
 
     async def _step(self, link: Link) -> None:
-        """Compare the guests with the manager's decisions, and start the jobs that are needed.
+        """Start the jobs that bring this node's guests into the states that the HA manager has chosen.
 
-        Also tell the LRM whether this node needs a lease, and publish this node's report for the manager.
+        Also tell pve-ha-lrm whether this node needs a lease, and publish a report for the HA manager.
         """
         try:
             status = read_status(self._store)
@@ -200,10 +200,10 @@ class GuestAgent:
         self._changed.set()
 
     def _has_grant(self) -> bool:
-        """Returns whether the LRM's grant allows actions on guests now.
+        """Returns whether the agent has a valid grant, which is pve-ha-lrm's permission to act on guests.
 
-        The grant must not have expired. It must also confirm the store version that ``_step`` has read, or a
-        later one. The store can't roll back a confirmed version.
+        A grant names the version up to which the store can't be rolled back. The grant is valid if it has not
+        expired and ``_step`` has not read a later version.
         """
         return time.monotonic() < self._grant.until and self._version <= self._grant.version
 

@@ -26,9 +26,10 @@ class WireBeat(msgspec.Struct, frozen=True, array_like=True):
     idle: bool = False
     fenced: float = 0.0
     reset_in_s: Mapping[str, float] = msgspec.field(default_factory=dict, name="certain")
-    """For each peer, the seconds until it is certainly reset if it gets no more echoes.
+    """For each peer, the seconds after which the peer's watchdog is certain to have reset the peer.
 
-    See ``Report.reset_in_s``.
+    This assumes that the peer gets no more echoes (confirmations of its heartbeats). See
+    ``Report.reset_in_s``.
     """
 
 

@@ -25,7 +25,7 @@ class Machine:
     lrm_exited: bool = False
     """Whether the node's LRM has exited cleanly, with no guest still running."""
     restarted: bool = False
-    """Whether the node was switched on after the manager had begun to fence it."""
+    """Whether the node was switched on after the HA manager had begun to fence it."""
     readable: bool = True
     consistent: bool = True
     mode: Mode = Mode.ACTIVE
@@ -33,7 +33,7 @@ class Machine:
     results: Mapping[str, Result] = field(default_factory=dict)
 
     def switch_on(self) -> None:
-        """Switch the power on. Both daemons start, and the network works."""
+        """Switch the power on. The CRM and the LRM start, and the network works."""
         if not self.power or self.agent is None:
             self.crm, self.agent = True, Agent(self.name)
             self.restarted, self.lrm_exited = True, False

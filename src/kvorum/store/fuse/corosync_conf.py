@@ -52,10 +52,10 @@ class CorosyncConfValidator:
         """
 
     def on_published(self, published: Published) -> None:
-        """Watch this node's published values, and clear its ``REFUSED`` message when that is out of date.
+        """Clear this node's ``REFUSED`` message once its Corosync runs a newer version of corosync.conf.
 
-        The message is out of date once this node's Corosync runs a newer version of corosync.conf. It does
-        not matter which node wrote that version.
+        It does not matter which node wrote that version. This method learns of refusals and new versions from
+        the values that this node publishes.
         """
         if published.node != self._driver.node:
             return
