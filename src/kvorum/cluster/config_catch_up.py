@@ -26,7 +26,10 @@ from kvorum.interface import Peers
 from kvorum.store import Store
 
 MAX_STARTS = 6
-"""The maximum number of attempts to start Corosync with a new, unconfirmed version of corosync.conf."""
+"""The maximum number of attempts to start Corosync with a version of corosync.conf that is on trial.
+
+A new version is on trial until the node decides to keep it or to roll it back.
+"""
 CUT_OFF_S = 10.0
 """Seconds without quorum before a node asks its peers for a newer corosync.conf.
 
@@ -52,7 +55,9 @@ class CatchingUp:
         self._store, self._host, self._corosync, self._peers = store, host, corosync, peers
         self._is_changing, self._local = is_changing, local
         self._starts = (0, 0)
-        """A pair: an unconfirmed config_version, and how often Corosync has been started with it."""
+        """A pair: a version of corosync.conf, and how often ``catch_up`` has retried to start Corosync with
+        that version.
+        """
         self._quorate_at = time.monotonic()
 
     def is_readdressing(self) -> bool:
@@ -95,8 +100,10 @@ class CatchingUp:
     async def catch_up(self) -> None:
         """Fetch a newer corosync.conf from a peer, and restart Corosync with it.
 
-        This is needed if Corosync has exited because its corosync.conf is outdated. The peers are also asked
-        if Corosync runs without quorum, because a newer version may give this node a different address.
+        This is needed in two cases:
+
+        - Corosync has exited because its corosync.conf is outdated.
+        - Corosync runs but has no quorum. A newer corosync.conf may give this node a different address.
         """
         cut_off = self._is_cut_off()
         if self._peers is None or not self._host.authkey.exists() or self._is_changing():
@@ -151,7 +158,8 @@ class CatchingUp:
     def _may_retry_start(self, current: Configuration) -> bool:
         """Returns whether to try again to start Corosync with the configuration ``current``.
 
-        Only an unconfirmed configuration is retried, and it gets at most ``MAX_STARTS`` attempts.
+        The start is retried at most ``MAX_STARTS`` times, and only while ``current`` is on trial. A new
+        configuration is on trial until the node decides to keep it or to roll it back.
         """
         return self._local.on_trial(current) and self._start_count(current) < MAX_STARTS
 

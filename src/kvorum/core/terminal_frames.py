@@ -55,7 +55,7 @@ class Frames:
         return frames
 
     def _next(self) -> tuple[int, Frame | None]:
-        """Returns (length, frame) for the first buffered message. The length is 0 if it is incomplete."""
+        """Returns (length, frame) for the first buffered message, or (0, None) if it is incomplete."""
         match self._rest[:1]:
             case b"2":
                 return 1, None
@@ -81,7 +81,10 @@ class Frames:
                 raise BadFrame(f"a frame that begins with {other!r}")
 
     def _parse_header(self, count: int) -> tuple[int, tuple[int, ...]] | None:
-        """Returns the header's length and its ``count`` numbers, or ``None`` if the header is incomplete."""
+        """Parse a header that contains ``count`` numbers after the message type.
+
+        Returns the header's length and those numbers, or ``None`` if the header is incomplete.
+        """
         head = self._rest[:_HEAD_BYTES]
         parts = head.split(b":", count + 1)
         if len(parts) < count + 2:

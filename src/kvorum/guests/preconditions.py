@@ -23,7 +23,11 @@ from kvorum.guests.volumes.creation import source_of
 from kvorum.storage import Storages, check_importable
 
 STORAGE_DEADLINE_S = 10.0
-"""How long a check waits for a storage. After that, the check is skipped and left to the task."""
+"""Seconds that a check waits for a storage to answer.
+
+If the storage takes longer, the check is skipped. The task that carries out the operation makes the check
+later.
+"""
 
 
 def check_start(manager: GuestManager, vmid: int, *, skiplock: bool = False) -> None:

@@ -25,7 +25,7 @@ from kvorum.ha.waits import Cause
 MAX_PASSES = 50
 """The maximum number of passes over the resources in one round. A round ends when a pass changes nothing."""
 IN_TRANSITION = frozenset({State.FENCE, State.RECOVERY, State.MIGRATE, State.RELOCATE})
-"""The states that delay the disarming of HA. Every resource must leave them first."""
+"""HA can't be disarmed completely while a resource is in one of these states."""
 
 
 def decide(status: ManagerStatus, facts: Facts) -> Decisions:
@@ -54,9 +54,10 @@ def decide(status: ManagerStatus, facts: Facts) -> Decisions:
 
 
 def survey(status: ManagerStatus, facts: Facts) -> tuple[Board, Mapping[str, Status]]:
-    """Returns a ``Board`` and the status of each resource, as a round of decisions would first see them.
+    """Returns a ``Board`` and the status of each resource, without moving, starting or stopping anything.
 
-    The board tracks which resources are on which nodes. It contains only the online nodes.
+    The result is what ``decide`` starts from while HA is armed. The board tracks which resources are on which
+    nodes. It contains only the online nodes.
     """
     round = Round(status, facts)
     _update_nodes(round)
@@ -144,7 +145,10 @@ def _drop(round: Round, sid: str, reason: str) -> None:
 
 
 def _handle_order(round: Round, order: Order) -> None:
-    """Accept or refuse an order. An accepted order for a resource is carried out later, by a transition."""
+    """Accept or refuse an order.
+
+    If an order for a resource is accepted, ``transitions.step`` carries it out later.
+    """
     match order:
         case ResourceOrder(sid, action):
             if sid not in round.statuses:
@@ -292,10 +296,10 @@ def _arm(round: Round) -> None:
 
 
 def _fence(round: Round) -> None:
-    """Begin fencing each node with a resource in the state ``fence``.
+    """Begin to fence each node that has a resource in the state ``fence``.
 
-    Once a node is fenced, its resources enter ``recovery``. A resource that no watchdog protected keeps
-    waiting until its node is known to be off.
+    Once a node is fenced, its resources enter the state ``recovery``. But if a resource was not protected by
+    a watchdog, it waits until its node is known to be off.
     """
     waiting: dict[str, list[str]] = {}
     for sid, status in round.statuses.items():

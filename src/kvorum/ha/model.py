@@ -155,7 +155,10 @@ class Move:
 
 @dataclass(frozen=True, slots=True)
 class Stop:
-    """An administrator's order to stop a resource within ``timeout`` seconds. 0 forces it off at once."""
+    """An administrator's order to stop a resource within ``timeout`` seconds.
+
+    A timeout of 0 forces the guest off at once.
+    """
 
     timeout: int
 
@@ -173,9 +176,10 @@ class Status:
     timeout: int | None = None
     order: Move | Stop | None = None
     seen: bool = False
-    """Whether HA protects the guest. Protection begins when an LRM with a lease reports on the guest.
+    """Whether HA protects the guest. An unprotected guest may be running on a node whose watchdog is not
+    armed.
 
-    An unprotected guest may be running on a node whose watchdog is not armed.
+    Protection begins when the node's LRM holds a lease and reports a result for the guest.
     """
     running: bool = False
     """Whether the LRM has reported that the guest runs."""
@@ -186,7 +190,7 @@ class Status:
     failed_moves: int = 0
     """The number of moves that have failed in a row."""
     retry_at: float = 0.0
-    """The earliest time at which the manager retries a failed move, in Unix seconds.
+    """The earliest time at which HA retries a failed move, in Unix seconds.
 
     This delay does not apply to a move that an administrator requests.
     """
@@ -207,7 +211,7 @@ class Disarm:
 
 @dataclass(frozen=True, slots=True)
 class ManagerStatus:
-    """Everything that the manager keeps from one round to the next (ha/manager_status)."""
+    """Everything that the HA manager remembers between its rounds of decisions (ha/manager_status)."""
 
     resources: Mapping[str, Status] = field(default_factory=dict)
     nodes: Mapping[str, NodeState] = field(default_factory=dict)

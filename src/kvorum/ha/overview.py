@@ -33,7 +33,7 @@ class Facts:
     nodes: tuple[str, ...]
     record: ManagerStatus = field(default_factory=ManagerStatus)
     master: str = ""
-    """The node whose CRM last wrote the manager's record (empty if there is no record)."""
+    """The node whose HA manager last wrote ``record`` (empty if no record has been written)."""
     written_at: int = 0
     """When the manager's record was last written, in Unix seconds."""
     crms: Mapping[str, CrmReport] = field(default_factory=dict)
@@ -51,7 +51,7 @@ class Facts:
 
 
 def overview(facts: Facts) -> list[Row]:
-    """Returns all status rows. A cluster without HA resources and daemons has only the quorum row."""
+    """Returns all status rows. If the cluster doesn't use HA, the only row is the one about quorum."""
     quorum: Row = {
         "id": "quorum",
         "type": "quorum",
@@ -177,7 +177,10 @@ def _add_wait(row: Row, sid: str, status: Status, facts: Facts) -> None:
 
 
 def shown_state(resource: Resource | None, status: Status | None) -> str:
-    """Returns a resource's state in one word, from its requested state and the manager's record."""
+    """Returns a resource's state in one word, such as ``starting``.
+
+    The word depends on the requested state (in ``resource``) and on the current state (in ``status``).
+    """
     if resource is None:
         return "deleting"
     if resource.request is Request.IGNORED:

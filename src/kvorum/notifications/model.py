@@ -19,13 +19,17 @@ class Event:
     type: str
     severity: Severity
     fields: Mapping[str, str] = field(default_factory=dict)
-    """The values that matchers can compare besides the event's type, such as ``hostname`` and ``job-id``."""
+    """Values such as ``hostname`` and ``job-id``. Matchers can compare these and the event's type."""
     data: Mapping[str, object] = field(default_factory=dict)
     """The values that templates can use."""
 
 
 class Notification(msgspec.Struct, frozen=True):
-    """The message about an event, ready to send. It is stored in the queue, so fields may only be added."""
+    """The message about an event, ready to send.
+
+    The queue may still hold notifications that an older version of Kvorum has stored. So never remove or
+    rename a field of this class.
+    """
 
     title: str
     message: str

@@ -67,7 +67,7 @@ class _SecretFile:
         return cls(secrets, tuple(unparsed), tuple(source))
 
     def _render(self, render_line: Callable[[str], str]) -> str:
-        """Returns the text of the file. ``render_line`` returns the line for a name."""
+        """Returns the text of the file. ``render_line`` returns the line of a given user or token."""
         if self.source:
             return merged(self.source, self.secrets, lambda names: map(render_line, names), lambda name: "")
         return "".join(f"{line}\n" for line in [*map(render_line, sorted(self.secrets)), *self.unparsed])

@@ -203,8 +203,8 @@ class Relinker:
     async def _finish(self, log: Log) -> None:
         """Finish or undo an interrupted link change.
 
-        Does nothing while this node is busy with another link change. The end of that work sets
-        ``_wake_recovery``, so this method is called again.
+        Does nothing while this node is busy with another link change. When that other change ends,
+        ``_wake_recovery`` is set, and this method is called again.
         """
         if self._store.membership.cluster is None or self._lock.locked():
             return

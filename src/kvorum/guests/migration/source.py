@@ -105,7 +105,7 @@ class Migration:
         self._request = self._outgoing.request(self._guest, self._token)
 
     async def run(self) -> None:
-        """Migrate the guest. If it stays on this node, raises ``MigrationFailed`` with the reason."""
+        """Migrate the guest. Raises ``MigrationFailed`` with the reason if the guest stays on this node."""
         cancelled = False
         vmid = self._options.vmid
         target_path = config_path(self._options.target, vmid)

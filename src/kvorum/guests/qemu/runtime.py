@@ -169,7 +169,7 @@ class RunFiles:
                         file.write(f"{tail}\n")
 
     def remove(self, vmid: int) -> None:
-        """Remove a guest's files, except the log with QEMU's last output."""
+        """Remove a guest's files from ``self.directory``, except the log with QEMU's last output."""
         for path in self.directory.glob(f"{vmid}.*"):
             if path.is_dir():
                 shutil.rmtree(path, ignore_errors=True)

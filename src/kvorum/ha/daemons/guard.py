@@ -81,13 +81,16 @@ class Guard:
             self.watchdog = None
 
     def leave_armed(self) -> None:
-        """Close the watchdog without disarming it. The node is reset unless a process resumes the feeding."""
+        """Close the watchdog without disarming it. It resets the node unless a process feeds it in time."""
         if self.watchdog is not None:
             self.watchdog.leave_armed()
             self.watchdog = None
 
     def shorten(self) -> None:
-        """Set the short timeout on an armed watchdog. If the driver refuses, set ``slow_reason``."""
+        """Shorten an armed watchdog's timeout to the value for ``timing=fast``.
+
+        If the watchdog's driver refuses, record the reason in ``slow_reason``.
+        """
         if self.watchdog is not None and self.watchdog.timeout > FAST.watchdog:
             with contextlib.suppress(OSError):
                 self.watchdog.shorten(round(FAST.watchdog))

@@ -17,7 +17,7 @@ RETRY_S = 5.0
 
 
 class PowerSwitch:
-    """Runs fence agents in background tasks for this node's manager."""
+    """Runs fence agents in background tasks for the HA manager on this node."""
 
     def __init__(self, store: Store, on_event: Callable[[Event], None], on_end: Callable[[], None]) -> None:
         """``on_event`` logs an event, and ``on_end`` is called after each power-off attempt."""
@@ -27,7 +27,11 @@ class PowerSwitch:
 
     @property
     def off(self) -> Mapping[str, int]:
-        """Maps each node that a fence agent has switched off to the version of its fencing record."""
+        """The nodes that a fence agent has switched off.
+
+        A node is switched off because a fencing record in the store marks it as lost. The result maps each
+        node's name to the version of that record.
+        """
         return self._power.off
 
     def reconcile(self, fencing_records: Mapping[str, Record], lost: Collection[str]) -> None:

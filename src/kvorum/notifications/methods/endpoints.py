@@ -257,7 +257,7 @@ def _declare(kind: _Kind) -> None:
 def shown(target: Entry) -> Row:
     """Returns a target as the API shows it.
 
-    Secrets are left out, but a webhook's secrets are listed by name.
+    The values of secrets are left out. For a webhook, the names of its secrets are listed.
     """
     result = row(target)
     if target.type == "webhook" and target.secrets():

@@ -65,7 +65,7 @@ class Sources:
         self._tasks: Mapping[str, bytes] = {}
 
     def request_compare(self) -> None:
-        """Trigger a comparison of the resource and task rows, for example because a client has connected."""
+        """Trigger a check for changed resources and tasks, for example because a client has connected."""
         self._compare_requested.set()
 
     async def run(self) -> None:
@@ -143,10 +143,10 @@ class Sources:
             self._on_event()
 
     def _compare_nodes(self) -> None:
-        """Add an event for each node whose basic row (name and status) has changed.
+        """Add an event for each node whose name or status has changed.
 
-        Every user may see these events. ``_compare`` adds the full rows, which only users with Sys.Audit on
-        the node receive.
+        Every user may see these events. The events with a node's full data come from ``_compare``, and only
+        users with Sys.Audit on the node receive them.
         """
         basic_rows = self._rows.bare_nodes()
         for name, row in basic_rows.items():

@@ -36,7 +36,10 @@ to run the notification thread.
 
 
 class Invalidation:
-    """A bounded queue of notifications. ``on_stalled`` is called once if the kernel stops accepting them."""
+    """A bounded queue of notifications that tell the kernel which cached data is out of date.
+
+    ``on_stalled`` is called once if the kernel stops accepting the notifications.
+    """
 
     def __init__(self, on_stalled: Callable[[], None]) -> None:
         self._queue: queue.SimpleQueue[Callable[[], None] | None] = queue.SimpleQueue()
@@ -61,11 +64,10 @@ class Invalidation:
         ``when_processed`` runs a new callback.
         """
         self._last_unawaited = 0
-        """The number of the last notification that may get stuck in the kernel because of a pending request.
-        Notifications are numbered by ``_queued_count``.
+        """The value of ``_queued_count`` after the last call of ``put`` with ``awaited=False``.
 
-        ``when_processed`` waits neither for that notification nor for those that are stuck behind it in the
-        queue.
+        The notification from that call may get stuck in the kernel. So ``when_processed`` waits neither for
+        it nor for the notifications that are stuck behind it in the queue.
         """
         self._waiting: list[tuple[int, Callable[[], None]]] = []
         self._wake_at: int | None = None
@@ -80,9 +82,9 @@ class Invalidation:
     def put(self, notify: Callable[[], None], awaited: bool = True) -> None:
         """Queue a notification. Never blocks.
 
-        Pass ``awaited=False`` if a pending request may block the notification in the kernel.
-        ``when_processed`` then does not wait for it, or for later notifications that are stuck behind it in
-        the queue.
+        The kernel may hold up a notification until a FUSE request on the same inode has been answered. Pass
+        ``awaited=False`` if that can happen. ``when_processed`` then waits neither for this notification nor
+        for those that are stuck behind it in the queue.
         """
         if self._queue.qsize() < QUEUE_MAX:
             self._queued_count += 1
@@ -99,8 +101,9 @@ class Invalidation:
     def when_processed(self, callback: Callable[[], None]) -> None:
         """Call ``callback`` once the kernel has processed the notifications queued so far.
 
-        The wait lasts at most ``WAIT_SECONDS``. Notifications that may be blocked are not waited for (see
-        ``put``). The callbacks run in the order in which they were registered.
+        The wait lasts at most ``WAIT_SECONDS``. It does not cover notifications that were queued with
+        ``awaited=False``, or those stuck behind them. The callbacks run in the order in which they were
+        registered.
         """
         if not self._waiting and self._processed_count >= self._last_awaited:
             callback()

@@ -40,7 +40,7 @@ class StoreClient(Store):
         self._node = ""
         self._version = 0
         self._mark = b""
-        """The checksum of the tree in the mirror, or empty bytes if the mirror needs a snapshot."""
+        """The checksum of this client's copy of the store. Empty if the client needs a whole new copy."""
         self._tree = Tree()
         self._membership = Membership(None, (), False, 0, "the store (pve-cluster) has not answered yet")
         self._membership_changed = asyncio.Event()
@@ -59,7 +59,10 @@ class StoreClient(Store):
         self._task: asyncio.Task[None] | None = None
 
     async def start(self, timeout: float = 30.0) -> None:
-        """Connect and fill the mirror. Raises ``Unreachable`` if pve-cluster doesn't answer in time."""
+        """Connect to pve-cluster, and fetch a copy of the store.
+
+        Raises ``Unreachable`` if pve-cluster doesn't answer in time.
+        """
         self._task = asyncio.get_running_loop().create_task(self._run())
         try:
             async with asyncio.timeout(timeout):
@@ -88,7 +91,7 @@ class StoreClient(Store):
 
     @property
     def connected(self) -> bool:
-        """Whether this client is connected to pve-cluster. Reads also work while it is not."""
+        """Whether this client is connected to pve-cluster. Reads work even without a connection."""
         return self._connected.is_set()
 
     @property
@@ -136,7 +139,8 @@ class StoreClient(Store):
     def _with_digest(self, expect: Expect) -> Expect:
         """Returns the precondition with the file's digest added, so that the content is checked too.
 
-        The digest is added only if it is missing and the mirror has the expected version of the file.
+        The digest comes from this client's copy of the file. The precondition is returned unchanged if it
+        already has a digest, or if the client lacks the expected version of the file.
         """
         if expect.digest:
             return expect
@@ -379,7 +383,7 @@ class StoreClient(Store):
                 queue.put_nowait(change)
 
     def _apply_snapshot(self) -> None:
-        """Replace the mirror with the received snapshot, and send the differences to the watchers."""
+        """Replace the client's copy of the store with the received snapshot. Tell watchers what changed."""
         last = self._snapshot[-1]
         files = {file.path: file for part in self._snapshot for file in part.files}
         directories = {path for part in self._snapshot for path in part.directories}

@@ -66,7 +66,7 @@ class CorosyncSequencer(Sequencer):
         self._seqno = 0
         """The sequence number of the last message that this member has received."""
         self._awaited: int | None = 0
-        """The sequence number that this member still has to acknowledge, or ``None`` if no member waits."""
+        """The sequence number that this member still has to acknowledge, or ``None`` if there is none."""
 
     def propose(self, flight: InFlightMessage) -> None:
         self._outbox.send(flight.message)
