@@ -158,10 +158,10 @@ class Authentication:
         self.keep_root_logout()
 
     def keep_root_logout(self) -> None:
-        """Remember the time of root's last logout, so that root's older tickets can't be renewed.
+        """Copy the time of root's last logout into memory, so that root's older tickets can't be renewed.
 
-        The time is recorded in the store's database, which a join or a leave replaces. Call this just before
-        the replacement. An earlier call would miss a logout that happens in between.
+        Joining or leaving a cluster replaces the store's database, which holds this time. Call this method
+        just before the database is replaced. An earlier call could miss a logout.
         """
         self._former_logout = max(self._former_logout, self._keys.logout_times.get(_ROOT, 0))
 
@@ -216,7 +216,7 @@ class Authentication:
         )
 
     def challenge_of(self, ticket: str, user: str) -> str | None:
-        """Returns the challenge in a user's second-factor ticket, or ``None`` if invalid or expired."""
+        """Returns the challenge in a second-factor ticket, or ``None`` for an invalid or expired ticket."""
         return challenge_of(self._keys.public, ticket, user, self._clock())
 
     def key_challenge(self, user: str) -> str:

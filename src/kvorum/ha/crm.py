@@ -57,7 +57,10 @@ class StoredState:
 
 @dataclass(frozen=True, slots=True)
 class Transaction:
-    """The changes to write atomically, and the file versions that the store must still have."""
+    """The changes to write to the store atomically.
+
+    The changes are only written if the files in the store still have the expected versions.
+    """
 
     status: ManagerStatus | None = None
     fence: Mapping[str, int] = field(default_factory=dict)

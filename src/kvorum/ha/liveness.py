@@ -30,10 +30,10 @@ from kvorum.ha.timing import Timing
 
 
 class Question(NamedTuple):
-    """Asks the LRM to send an empty transaction to the store.
+    """A request that the LRM send an empty transaction to the store.
 
-    The store's acknowledgement proves that all earlier changes are final. The fields say what the LRM needs
-    this proof for.
+    When the store acknowledges this transaction, all earlier changes in the store are final. The fields say
+    why the LRM needs the acknowledgement.
     """
 
     gaps: int
@@ -54,15 +54,16 @@ class Question(NamedTuple):
     beat: int = 0
     """The number of a heartbeat that needs the quorum device's vote, or 0 if none does.
 
-    If the number is not 0, the transaction must require that this node has no fencing record. The store's
-    acknowledgement then counts as the device's echo of this heartbeat and all earlier ones.
+    If the number is not 0, the transaction must have the precondition that this node has no fencing record.
+    When the store acknowledges the transaction, this heartbeat and all earlier ones count as confirmed by the
+    quorum device.
     """
 
 
 class Liveness:
-    """Combines a node's heartbeat echoes, its lease and its fencing decisions. Does no I/O.
+    """Uses heartbeats to decide whether this node holds its lease, and which other nodes are lost.
 
-    The class reads no clock, so the caller passes the time.
+    The class does no I/O and reads no clock, so the caller passes the time.
     """
 
     def __init__(
@@ -100,9 +101,10 @@ class Liveness:
         return [node for node in self.ballots.newest.votes if node != self._node]
 
     def apply_ballot(self, ballot: Ballot, now: float) -> None:
-        """Apply a change in the cluster's nodes or their votes.
+        """Apply a new ballot, which lists the cluster's nodes and their votes.
 
-        The caller must write ``ballots.active`` to disk before it sends the next heartbeat.
+        Before it sends the next heartbeat, the caller must save the ballots in use (``self.ballots.active``)
+        to disk.
         """
         self.ballots.add(ballot)
         self.ballots.mark_applied(self._node, self.ballots.newest.version)
@@ -137,9 +139,9 @@ class Liveness:
         self.judge.receive_beat(beat, now)
 
     def _note_new_lease(self, had_lease: bool, now: float) -> None:
-        """Count a gap (a period without a lease) if the node has just got a lease.
+        """If the node has just gained a lease, count the preceding time without a lease as one gap.
 
-        ``had_lease`` is whether the node had a lease before.
+        ``had_lease`` is whether the node had a lease before the latest heartbeat was processed.
         """
         if not had_lease and self.lease.holds(now):
             self._gaps += 1

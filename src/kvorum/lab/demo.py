@@ -118,7 +118,7 @@ class DemoCluster:
             self.run(self.nodes[0], "pvesm", "add", "dir", STORAGE, *options)
 
     def add_guest_route(self) -> None:
-        """Add a route from the lab's own network to the guest's addresses, which are in 198.19.0.0/16."""
+        """Add a route on the lab's switch to the guest network, 198.19.0.0/16."""
         route = ["ip", "route", "replace", "198.19.0.0/16", "dev", f"sw{plan.GUEST_NETWORK}"]
         self.lab.exec("switch", route, check=True)
 
@@ -228,7 +228,7 @@ class Watches:
         return [chunk for watch in self.serial.values() for chunk in list(watch.chunks)]
 
     def failures(self) -> list[str]:
-        """Returns an error message for each of these threads that ended with an exception."""
+        """Returns an error message for each watching thread that ended with an exception."""
         return [w.failure for w in (*self.serial.values(), self.echo, self.page) if w.failure]
 
 
@@ -368,7 +368,7 @@ def show(report: Report) -> None:
 
 
 def main(argv: Sequence[str], lab: Lab | None = None) -> int:
-    """``kvorum lab demo [--json] [--keep] [--start-only]``. Returns 0 if nothing was lost, else 1."""
+    """Run ``kvorum lab demo [--json] [--keep] [--start-only]``. Returns 0 on success, else 1."""
     parser = argparse.ArgumentParser(
         prog="kvorum lab demo", description="Live-migrate a guest between the nodes of the running lab."
     )

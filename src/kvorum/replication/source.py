@@ -36,7 +36,10 @@ COMPARED_BYTES = 256 << 20
 """The size of the disk range whose block digests are fetched from the target in one request."""
 CALL_S = 120.0
 STALE_CONNECTION_S = 10.0
-"""If a reused connection fails within this time, it counts as stale, and a new connection is tried."""
+"""The time limit for detecting that a reused connection is stale, in seconds.
+
+If a transfer over a reused connection fails this soon after its start, it is repeated on a new connection.
+"""
 MIB = 1 << 20
 
 
@@ -192,7 +195,7 @@ class Sender:
 
 
 def bitmap_prefix(id: str) -> str:
-    """Returns the prefix of the names of a job's dirty bitmaps, such as ``replication-100-0``."""
+    """Returns the name prefix of a job's dirty bitmaps: ``replication-100-0`` for the job ``100-0``."""
     return f"replication-{id}"
 
 
@@ -208,9 +211,10 @@ def replicated(config: GuestConfig, storages: Storages) -> dict[str, GuestDisk]:
 
 
 def differing(local: bytes, remote: bytes, offset: int, end: int) -> Iterable[Extent]:
-    """Yield the disk ranges in which two lists of block digests differ.
+    """Yield the ranges in which a local disk differs from its remote copy. Does no I/O.
 
-    Joins adjacent blocks. Does no I/O.
+    ``local`` and ``remote`` contain one digest per block, starting at ``offset``. Adjacent blocks that differ
+    are merged into one range.
     """
     last: Extent | None = None
     for number in range(len(local) // DIGEST_BYTES):

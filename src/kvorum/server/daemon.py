@@ -24,13 +24,13 @@ log = logging.getLogger(__name__)
 
 TRIM_EVERY_S = 30.0
 GROWN_BYTES = 4 << 20
-"""Free memory is released to the kernel once the process has grown by more than this many bytes."""
+"""When the process has grown by more than this many bytes, it gives unused memory back to the kernel."""
 
 Running = Callable[[Store, Paths], AbstractAsyncContextManager[object]]
 
 
 def allow_many_connections() -> None:
-    """Raise this process's limit of open files to the maximum. The usual limit is 1,024 (getrlimit(2))."""
+    """Increase this process's limit on open files to the maximum. The default is 1,024 (getrlimit(2))."""
     _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))
 
@@ -51,7 +51,7 @@ def plain_errors() -> Iterator[None]:
 
 
 async def trim_memory_periodically() -> None:
-    """Release free memory to the kernel whenever this process has grown. Runs until cancelled."""
+    """Give unused memory back to the kernel whenever this process has grown. Runs until cancelled."""
     baseline = malloc_trim.resident_bytes()
     while True:
         await asyncio.sleep(TRIM_EVERY_S)  # poll, because no event reports a growing heap

@@ -56,7 +56,7 @@ class RoleRow(TypedDict):
 
 @method("GET", "/access/roles", permission=LoggedIn(), commands=(Command("pveum role list"),))
 async def list_roles(ctx: Context, p: NoParameters) -> list[RoleRow]:
-    """List the built-in roles and your own, each with its privileges."""
+    """List all built-in and custom roles, each with its privileges."""
     roles = all_roles(read_users(ctx.store))
     return [
         RoleRow(roleid=name, privs=",".join(sorted(privileges)), special=name in BUILT_IN)

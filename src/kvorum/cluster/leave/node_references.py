@@ -155,7 +155,7 @@ def _manager_status(text: str, names: Names) -> tuple[str, Notes]:
 
 
 def _joined(output: list[str], text: str) -> str:
-    """Join the lines. The result ends with a newline only if ``text`` did."""
+    """Join the lines in ``output``. The result ends with a newline only if the original ``text`` does."""
     new = "".join(output)
     return new if text.endswith("\n") else new.removesuffix("\n")
 

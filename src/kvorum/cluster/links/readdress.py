@@ -83,10 +83,10 @@ class Readdress(Change):
 
 
 def refusals(config: Configuration, change: Readdress, local_node: str, online_ids: Set[int]) -> list[str]:
-    """Returns why a node can't be taken out of corosync.conf temporarily to change its address.
+    """Check whether a node can be taken out of corosync.conf temporarily to change its address.
 
-    These checks are in addition to those of ``change.refusals``. ``local_node`` is the name of the node that
-    runs the checks, and ``online_ids`` contains the ids of the online nodes.
+    Returns the reasons against it, or an empty list. ``change.refusals`` makes further checks. ``local_node``
+    is the name of the node that runs the checks, and ``online_ids`` contains the ids of the online nodes.
     """
     node, other_ids = change.listed, online_ids - {change.listed.nodeid}
     others = [other.name for other in config.nodes if other.name != node.name and other.nodeid in online_ids]
@@ -117,16 +117,16 @@ def refusals(config: Configuration, change: Readdress, local_node: str, online_i
 def is_temporarily_removed(change: Change, node: str, config: Configuration) -> bool:
     """Returns whether ``change`` has temporarily removed ``node`` from corosync.conf.
 
-    The node must keep its Corosync stopped until it is listed again.
+    Corosync must stay stopped on that node until corosync.conf lists the node again.
     """
     return bool(change.removed_node) and change.removed_node == node and config.node(node) is None
 
 
 def counted_present(change: Change, new: Configuration, online: Mapping[str, int]) -> frozenset[int]:
-    """Returns the ids of the nodes that count as online when ``judge`` checks the corosync.conf ``new``.
+    """Returns the ids of the nodes that ``judge`` should count as online when it checks ``new``.
 
-    The node whose address changes is expected to return, so it counts as online whenever ``new`` lists it.
-    If ``new`` does not list that node, the node does not count.
+    ``new`` is the next version of corosync.conf. The node whose address changes counts as online only if
+    ``new`` lists it. Its real state is ignored, because it is expected to come back online.
     """
     ids = {nodeid for name, nodeid in online.items() if name != change.removed_node}
     entry = new.node(change.removed_node) if change.removed_node else None

@@ -26,7 +26,10 @@ ENDING_S = 5.0
 
 
 class DiskReconciler:
-    """Makes each running guest's QEMU and configuration use the same volumes after an interrupted move."""
+    """Repairs running guests after an interrupted disk move.
+
+    Afterwards, a guest's configuration names the volumes that its QEMU really uses.
+    """
 
     def __init__(self, manager: GuestManager, storages: Storages) -> None:
         self._manager = manager
@@ -35,9 +38,8 @@ class DiskReconciler:
     async def restore(self, vmid: int, recorded: Sequence[VolumeId]) -> None:
         """Complete or cancel every interrupted move of a guest's disks.
 
-        The caller must hold ``GuestManager.exclusive`` for the guest. ``recorded`` contains the volumes that
-        the interrupted operation recorded. If this raises ``KvorumError``, the caller must not remove any of
-        them yet.
+        The caller must hold ``GuestManager.exclusive`` for the guest. ``recorded`` lists the volumes of the
+        interrupted move. If this method raises ``KvorumError``, the caller must not remove these volumes yet.
         """
         guest = self._manager.running(vmid)
         if guest is None or guest.record.incoming:

@@ -64,8 +64,8 @@ def names_in(text: str) -> frozenset[str]:
 def deduplicated(volumes: Iterable[tuple[Volume, Path]], names: Container[str]) -> list[Volume]:
     """Returns the volumes without duplicates, so that each file appears only once. Does no I/O.
 
-    Storages that share a directory list the same file under different volume ids. Among such duplicates, an
-    id that is in ``names`` is preferred.
+    Storages that share a directory list the same file under different volume ids. ``names`` contains the ids
+    that guests' configurations use. Among duplicates, such an id is preferred.
     """
     by_path: dict[Path, Volume] = {}
     for volume, path in volumes:

@@ -43,9 +43,9 @@ def node(source: Source, *, read_only: bool = True) -> dict[str, object]:
 
 @contextlib.contextmanager
 def listening(path: Path) -> Iterator[socket.socket]:
-    """Create a listening Unix socket for ``serving``, and replace any old socket at ``path``.
+    """Create a listening Unix socket at ``path``, replacing any old one.
 
-    Only the current user can connect to it.
+    Only the current user can connect to the socket. Pass it to the function ``serving``.
     """
     _prepare_socket_path(path)
     with socket.socket(socket.AF_UNIX) as server:

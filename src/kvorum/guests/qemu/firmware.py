@@ -123,7 +123,7 @@ def machine_options(config: GuestConfig, accelerator: str) -> str:
 
 
 def uefi(config: GuestConfig, variables: dict[str, object] | None) -> list[str]:
-    """Returns the arguments for OVMF's code and variables; none for SeaBIOS."""
+    """Returns the QEMU arguments that load OVMF's code and variables, or an empty list for SeaBIOS."""
     if not config.efi:
         return []
     efidisk = config.disks.get("efidisk0")

@@ -122,9 +122,9 @@ class Leftovers:
                 log.line(leftover.why)
 
     async def forget(self, vmid: int, log: TaskLog) -> None:
-        """Remove the old data that services such as replication keep for a guest (see ``Keeper``).
+        """Remove the old data that services keep for a guest (see ``Keeper``). Raises ``KvorumError``.
 
-        Raises ``KvorumError``.
+        For example, replication keeps a guest's old disks after a failover.
         """
         for keeper in self.keepers:
             await keeper.remove(vmid, log)

@@ -51,7 +51,7 @@ CLOSING_S = 2.0
 KEEPALIVE_S = 60
 """Idle seconds before TCP keep-alive probes begin.
 
-A client that answers no probe is disconnected after 120 s of silence.
+If the client then answers no probe for another 60 s, it is disconnected.
 """
 CHUNK_BYTES = 64 << 10
 
@@ -163,8 +163,8 @@ class SpiceProxy:
     ) -> None:
         """Connect the client to a guest on this node, through a websocket to pvedaemon.
 
-        The CONNECT request is only granted once pvedaemon has accepted the ticket. This proxy then terminates
-        the client's TLS.
+        This proxy grants the CONNECT request only after pvedaemon has accepted the ticket. The proxy then
+        does the TLS handshake with the client, and relays the decrypted data.
         """
         path = f"/api2/json/kvorum/nodes/{self._cluster.node}/qemu/{ticket.vmid}/spicesocket"
         url = f"http://pvedaemon{path}?ticket={quote(connect.ticket, safe='')}"

@@ -204,7 +204,7 @@ def read_client_message(data: bytes) -> ClientMessage | Unknown:
 
 
 def read_server_message(data: bytes) -> ServerMessage | Unknown:
-    """Decode a server's message. Raises like ``read_client_message``."""
+    """Decode a server's message. Raises ``msgspec.MsgspecError`` or ``ValueError`` for invalid data."""
     try:
         return server_decoder.decode(data)
     except msgspec.ValidationError:
