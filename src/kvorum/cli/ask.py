@@ -59,7 +59,7 @@ def confirmed_values(
 
 
 def typed_password(option: str) -> str:
-    """Ask for the password of an option that was given without a value."""
+    """Prompt for a password. Used when an option such as ``--password`` is given without a value."""
     return _read(f"Enter {option.replace('-', ' ').title()}: ")
 
 

@@ -76,9 +76,10 @@ class MethodEntry(NamedTuple):
     """Whether the method also accepts parameters that are not listed."""
 
     def parameter(self, name: str) -> Parameter | None:
-        """Returns the parameter with this name, or ``None``. A name such as ``net3`` finds ``net[n]``.
+        """Returns the parameter with this name. A name such as ``net3`` finds ``net[n]``.
 
-        If the method is ``open``, any unlisted name gives a string parameter.
+        For an unknown name, the result is ``None``. But if the method accepts unlisted parameters (``open``),
+        the result is a new string parameter.
         """
         if name in self.parameters:
             return self.parameters[name]

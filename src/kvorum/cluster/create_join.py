@@ -46,7 +46,7 @@ class Peer(Protocol):
     """The node that admits this one."""
 
     async def admit(self) -> Mapping[str, str]:
-        """Ask the peer to admit this node. Returns the values to record in the join's journal.
+        """Ask the cluster to admit this node. Returns the values to record in the join's journal.
 
         The values are ``configuration`` (corosync.conf), ``key`` (Corosync's key in base64), and any secret
         that ``withdraw`` needs.
@@ -54,7 +54,7 @@ class Peer(Protocol):
         ...
 
     async def withdraw(self) -> None:
-        """Ask the peer to remove this node from its node list again, because the join has failed."""
+        """Undo ``admit`` after a failed join: ask the cluster to remove this node from the list of nodes."""
         ...
 
 

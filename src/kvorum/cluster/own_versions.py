@@ -31,7 +31,7 @@ class OwnVersions:
         """Set up the writer. ``log`` is a function that writes a sentence to the cluster's log."""
         self._store, self._log = store, log
         self._logged_reason, self._logged_config = b"", b""
-        """The last refusal written to the cluster's log, and the store's corosync.conf at that time."""
+        """The last logged reason for refusing a corosync.conf, and the file's content at that time."""
 
     async def replace(self, file: File, new: Configuration, reason: str) -> None:
         """Replace the store's corosync.conf after it was refused or rolled back, and publish the reason."""
@@ -39,10 +39,10 @@ class OwnVersions:
             await self._store.publish(REFUSED, reason.encode(), REFUSED_SECONDS)
 
     async def write(self, file: File, new: Configuration, reason: str) -> bool:
-        """Write ``new`` to the store in place of ``file``. Returns whether it was written.
+        """Replace the store's corosync.conf (``file``) with ``new``. Returns whether the file was replaced.
 
-        Nothing is written if Kvorum has already written too many automatic versions in a row, or if another
-        node has changed the file first.
+        Nothing is written if another node has changed the file first, or if Kvorum has already made too many
+        automatic changes in a row.
         """
         stored = readable(file.text)
         version = stored.config_version if stored is not None else 0

@@ -32,10 +32,13 @@ class Ballots:
     """The ballots (distributions of votes) that may still be in use on some node, oldest first."""
 
     def __init__(self, ballots: Sequence[Ballot]) -> None:
-        """Begin with ``ballots``: the current ballot, plus any older ones saved before a daemon restart."""
+        """Begin with the distributions of votes in ``ballots``.
+
+        Pass the current distribution, and any older ones that the daemon saved before it restarted.
+        """
         assert ballots, "a cluster has a ballot"
         self.active = tuple(sorted(ballots, key=lambda ballot: ballot.version))
-        """The ballots in use, oldest first.
+        """The ballots (distributions of votes) in use, oldest first.
 
         The caller must save them to disk, because other nodes may still use an old ballot after this daemon
         restarts.
@@ -44,19 +47,22 @@ class Ballots:
 
     @property
     def newest(self) -> Ballot:
-        """The newest ballot. It replaces the older ones as soon as all nodes know it."""
+        """The newest distribution of votes. It replaces the older ones once all nodes have applied it."""
         return self.active[-1]
 
     def add(self, ballot: Ballot) -> None:
-        """Add the ballot of a new corosync.conf.
+        """Add the distribution of votes from a new version of corosync.conf.
 
-        Older ballots stay in force until all nodes have applied the new one.
+        Older distributions stay in force until all nodes have applied the new one.
         """
         if ballot.version > self.newest.version:
             self.active = (*self.active, ballot)
 
     def mark_applied(self, node: str, version: int) -> None:
-        """Record that ``node`` has applied the ballot ``version``, and drop the ballots that no node uses."""
+        """Record that ``node`` has applied the distribution of votes from this version of corosync.conf.
+
+        An older distribution is dropped once all nodes have applied a newer one.
+        """
         if self._applied_versions.get(node, 0) >= version:
             return
         self._applied_versions[node] = version

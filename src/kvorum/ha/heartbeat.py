@@ -16,7 +16,10 @@ from typing import NamedTuple
 
 
 class Incarnation(NamedTuple):
-    """Identifies one run of a node's HA daemon. Echoes of heartbeats from an earlier run renew no lease."""
+    """Identifies one run of a node's HA daemon, from its start to its exit.
+
+    The daemon can renew its lease only with heartbeats that it has sent during its current run.
+    """
 
     boot: int
     """The boot number, which grows with each boot of the node."""
@@ -33,18 +36,18 @@ class Report(NamedTuple):
     silent_s: float
     """Seconds since the reporting node last received a heartbeat from the peer."""
     echo_age_s: float
-    """Seconds since the reporter last echoed a new heartbeat of the peer."""
+    """Seconds since the reporting node last confirmed (echoed) a new heartbeat from the peer."""
     record: int
-    """The version of the peer's fencing record as known to the reporter, or 0 if there is none.
+    """The version of the peer's fencing record, or 0 if the reporting node knows of no such record.
 
-    While this is not 0, the reporter echoes no new heartbeats of the peer.
+    While the reporting node knows of a record, it does not confirm new heartbeats from the peer.
     """
     idle: float = 0.0
     """The seconds for which the peer has been announcing in its heartbeats that it runs no HA guest."""
     reset_in_s: float | None = None
-    """Seconds until the peer is certain to be reset by its watchdog, if the peer gets no further echoes.
+    """Seconds within which the peer is reset by its watchdog, if none of its later heartbeats is confirmed.
 
-    ``None`` if the reporter runs an earlier version of Kvorum.
+    ``None`` if the reporting node runs an earlier version of Kvorum.
     """
 
 
@@ -69,7 +72,7 @@ class Beat(NamedTuple):
 
 
 class Echoes:
-    """Tracks the other nodes' heartbeats, and provides the echoes that this node sends back.
+    """Tracks the other nodes' heartbeats, and provides the confirmations (echoes) that this node sends back.
 
     The class reads no clock. The caller passes this node's monotonic time as ``now``.
     """
@@ -88,7 +91,8 @@ class Echoes:
         """
         self._default_wait = default_wait
         self._reset_deadlines = dict.fromkeys(others, now + default_wait)
-        """For each node, the time by which it has certainly been reset, if it gets no further echoes."""
+        """The latest time at which each node will be reset, if none of its later heartbeats is confirmed.
+        """
         self.numbers: dict[str, tuple[Incarnation, int]] = {}
         self._latest: dict[str, tuple[Incarnation, int]] = {}
         self._received_at = dict.fromkeys(others, now)
@@ -145,16 +149,20 @@ class Echoes:
         return {node: version for node, version in self._records.items() if node not in self._stored_records}
 
     def confirm_deletions(self, records: Mapping[str, int]) -> None:
-        """Resume echoing the nodes in ``records``, because the deletion of their fencing records is final.
+        """Record that the deletion of these fencing records is final. ``records`` is {node: record version}.
 
-        A node is skipped if it has a new fencing record by now.
+        This node then confirms those nodes' heartbeats again, except for a node that has a new fencing
+        record.
         """
         for node, version in records.items():
             if node not in self._stored_records and self._records.get(node) == version:
                 del self._records[node]
 
     def confirms(self, node: str) -> bool:
-        """Returns whether this node echoes new heartbeats of ``node``. A fencing record stops the echoes."""
+        """Returns whether this node confirms new heartbeats from ``node``.
+
+        The result is false while a fencing record for ``node`` is in effect.
+        """
         return node not in self._records
 
     def reports(self, now: float) -> dict[str, Report]:

@@ -29,7 +29,7 @@ log = logging.getLogger(__name__)
 async def running(services: Services, store: Store, paths: Paths) -> AsyncIterator[None]:
     """Register the package's services, and run their background tasks while the context is open.
 
-    The history is saved to disk when the context ends.
+    When the context ends, the recorded usage statistics (RRD) are saved to disk.
     """
     guests = services.find(GuestManager)
     sampler = Sampler(guests.starter.facts.accelerator if guests is not None else "")
@@ -60,7 +60,10 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
 
 
 async def _watch_files(services: Services, store: Store) -> None:
-    """Log the errors in the cluster's files. Only one node also writes the errors to the cluster log."""
+    """Watch the cluster's files for errors.
+
+    Every node writes the errors to its own log. One node also writes each new error to the cluster log.
+    """
 
     def on_new_error(message: str) -> None:
         if log := services.find(ClusterLog):

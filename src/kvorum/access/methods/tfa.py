@@ -175,7 +175,8 @@ async def read_factor(ctx: Context, p: FactorPath) -> Factor:
 @method("GET", "/access/users/{userid}/tfa", permission=_MAY_VIEW, protected=True)
 async def types_of(ctx: Context, p: TypesOf) -> dict[str, object]:
     """Find out which types of second factors a user has.
-    Without 'multiple', the answer only tells of TOTP: 'user' is 'oath' if the user has a generator.
+    With 'multiple', the result lists all of the user's types. Without it, the result is {"user": "oath"} if
+    the user has a TOTP generator, and is empty otherwise.
     """
     require_user(read_users(ctx.store), p.userid)
     types = sorted({row["type"] for row in _factor_rows(read_factors(ctx.store).of(p.userid))})
@@ -353,8 +354,8 @@ async def remove_factor(ctx: Context, p: RemovedFactor) -> None:
     commands=(Command("pveum user tfa unlock", "userid"),),
 )
 async def unlock(ctx: Context, p: UserPath) -> bool:
-    """Accept a user's TOTP codes again after too many wrong ones have locked them.
-    The result tells whether they were locked.
+    """Unlock TOTP for a user who has entered too many wrong codes.
+    The result is true if TOTP was locked.
     """
     require_root_for_root(ctx, p.userid)
 

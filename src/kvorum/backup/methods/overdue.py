@@ -14,7 +14,7 @@ Row = dict[str, object]
 
 @method("GET", "/kvorum/cluster/backups", permission=LoggedIn())
 async def backups(ctx: Context, p: NoParameters) -> list[Row]:
-    """List when the last good backup of each guest began, and whether a newer one is overdue."""
+    """List each guest with the start time of its last good backup, and whether a new backup is overdue."""
     states, overdue = last_backups(ctx.store), overdue_now(ctx.store, time.time())
     names = {guest.vmid: guest.name for guests in read_records(ctx.store).values() for guest in guests}
     rows = []

@@ -52,9 +52,10 @@ class GuestConfig:
     document: Document
     settings: Mapping[str, str]
     ignored: Mapping[str, str] = field(default_factory=dict)
-    """The invalid settings of the main part, with their original values. They have no effect."""
+    """The invalid settings before the file's first section, with their original values. They have no effect.
+    """
     faults: tuple[Fault, ...] = ()
-    """The errors that were found in the main part of the file and in the pending changes."""
+    """The errors in the guest's current settings and in its pending changes."""
     version: int | None = field(default=None, compare=False)
     """The version that the file had in the cluster's store when it was read. Edited copies inherit it."""
 

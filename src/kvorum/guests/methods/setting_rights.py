@@ -92,8 +92,8 @@ def check_host_resources(
 def check_cloned(ctx: Context, vmid: int, settings: Mapping[str, str]) -> None:
     """Check that the caller may copy these settings from a guest to its clone. Raises ``PermissionDenied``.
 
-    Only root may clone a guest that has a root-only setting other than ``hookscript``. A hook script is
-    allowed because root has chosen it, and because it gives the clone no access to the node.
+    If the guest has a root-only setting, only root may clone the guest. The exception is ``hookscript``: root
+    has chosen the script, and the script gives the clone no access to the node.
     """
     paths = {key for key, disk in parse_drives(settings).items() if disk.file.startswith("/")}
     for key, value in sorted(settings.items()):

@@ -178,15 +178,15 @@ class Preparation:
         return Answer(address=address, memory_port=ports[0], disk_port=disk_port, volumes=volumes)
 
     async def _open_unused(self, guest: RunningGuest, key: str, disk: Disk) -> None:
-        """Have QEMU open an unused volume of the guest, so that the source can write to it over NBD."""
+        """Have QEMU open a detached volume (``unusedN``), so that the source node can copy to it over NBD."""
         drive = await self._manager.starter.drive(guest.vmid, key, disk)
         assert drive is not None
         await self._manager.starter.add_drive(guest, key, disk, drive)
 
     async def _export_disks(self, session: Session, address: str) -> int:
-        """Start an NBD server with TLS, through which the source writes the guest's disks.
+        """Start an NBD server with TLS, and return its port.
 
-        Returns its port.
+        The migration's source node copies the guest's disks to this server.
         """
         assert session.guest is not None
         monitor = session.guest.monitor
@@ -221,7 +221,10 @@ class Preparation:
 
 
 def moved_config(vmid: int, text: str, volumes: dict[str, str]) -> GuestConfig:
-    """Returns the configuration for the target: without the lock, and with the new names of copied disks."""
+    """Returns the guest's configuration for the migration's target node.
+
+    The setting ``lock`` is removed, and each copied disk refers to its new volume.
+    """
     config = GuestConfig.parse(vmid, text)
     changes = {}
     for key, volid in volumes.items():

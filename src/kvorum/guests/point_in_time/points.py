@@ -37,7 +37,7 @@ QEMU_EXIT_WAIT_S = 0.5
 _BEGIN_PREFIX = "begin to read the disks for "
 DiskFilter = Callable[[str, Disk], bool]
 READER_GRACE_S = 5.0
-"""How long the reader of a point in time gets to finish when another operation needs the guest's disks."""
+"""How long to wait for a reader to finish with a guest's disks when another operation needs the disks."""
 WATCH_S = 1.0
 END_TRIES = 3
 MIN_FREE_FRACTION = 0.05
@@ -61,7 +61,7 @@ class PointDisk:
 
     key: str
     socket: Path
-    """The NBD server's socket, which only root can use. The export's name is ``key``."""
+    """The NBD server's socket, which only root can use. The field ``key`` holds the name of the export."""
     record: str = ""
     by_blocks: bool = False
     """If true, readers must request one block at a time (see ``running.mixes_blocks``)."""
@@ -70,7 +70,8 @@ class PointDisk:
     def incremental(self) -> bool:
         """Whether ``NbdClient.extents`` reports only the changed blocks of this disk, instead of all data.
 
-        The changes are those since an earlier point in time, which was passed to ``take`` as ``base``.
+        A block counts as changed if it was written after an earlier ``PointInTime``. The caller of ``take``
+        selects that ``PointInTime`` with the argument ``base``.
         """
         return bool(self.record)
 
@@ -105,11 +106,14 @@ class PointInTime:
     """Why the disks can't be read any more; empty while they can."""
     ended: asyncio.Event = field(default_factory=asyncio.Event)
     scratch_bytes: int = 0
-    """The space that overwritten blocks take in the scratch files. It is measured once a second."""
+    """The space that the scratch files occupy, measured once a second.
+
+    These files keep the old content of the blocks that the guest overwrites.
+    """
 
 
 class _ActivePoint:
-    """An active point in time, with the resources to release when it ends."""
+    """A ``PointInTime`` that is in use, and the resources that must be released afterwards."""
 
     def __init__(self, point: PointInTime, guest: RunningGuest | None) -> None:
         self.point = point
@@ -119,9 +123,9 @@ class _ActivePoint:
         self._closing = asyncio.Lock()
 
     async def close(self, reason: str = "") -> None:
-        """End the point in time. It is safe to call this more than once.
+        """End the ``PointInTime`` and release its resources. It is safe to call this more than once.
 
-        ``reason`` is the error message for readers that have not finished yet.
+        Callers that are still reading the disks get an error with the message ``reason``.
         """
         async with self._closing:
             if not self.point.ended.is_set():
@@ -131,7 +135,7 @@ class _ActivePoint:
 
 
 class PointsInTime:
-    """Manages the points in time of this node's guests. Each guest has at most one at a time."""
+    """Provides frozen views of the disks of this node's guests (``PointInTime``), at most one per guest."""
 
     def __init__(self, manager: GuestManager, storages: Storages, scratch: Path) -> None:
         self._manager = manager
@@ -139,7 +143,7 @@ class PointsInTime:
         self._scratch = scratch
         self._active: dict[int, _ActivePoint] = {}
         self._with_stale_nodes: set[int] = set()
-        """The ids of guests whose QEMU still has block nodes of an earlier point in time."""
+        """The ids of guests whose QEMU still has block nodes left over from a ``PointInTime``."""
         self._uses: Counter[int] = Counter()
         manager.on_hold(self._release_disks)
 
@@ -150,7 +154,7 @@ class PointsInTime:
     def use_count(self, vmid: int) -> int:
         """Returns how many operations have needed a guest's disks since the daemon started.
 
-        Starting the guest counts as a use, but taking a point in time does not.
+        Starting the guest counts as such an operation. Reading the disks through ``take`` does not.
         """
         return self._uses[vmid]
 
@@ -219,7 +223,10 @@ class PointsInTime:
             await running.forget(guest.monitor, list(guest.config.disks), tracker)
 
     async def remove_stale_nodes(self, guest: RunningGuest) -> None:
-        """Remove an earlier daemon's point-in-time block nodes from QEMU. Raises ``KvorumError``."""
+        """Remove the QEMU block nodes of any ``PointInTime`` that an earlier run of the daemon left behind.
+
+        Raises ``KvorumError``.
+        """
         if not guest.record.incoming:
             await self._end(guest)
 
@@ -321,9 +328,9 @@ class PointsInTime:
                 del self._active[active.point.vmid]
 
     async def _end(self, guest: RunningGuest) -> None:
-        """Remove the block nodes of a point in time from QEMU.
+        """Remove the block nodes that were added to QEMU for a ``PointInTime``.
 
-        If this fails, it is tried again before the next operation on the guest's disks.
+        If the removal fails, it is tried again before the next operation on the guest's disks.
         """
         self._with_stale_nodes.add(guest.vmid)
         for tries_left in reversed(range(END_TRIES)):
@@ -339,10 +346,10 @@ class PointsInTime:
         self._with_stale_nodes.discard(guest.vmid)
 
     async def _release_disks(self, vmid: int, purpose: str) -> None:
-        """Make a guest's disks available to another operation by ending the point in time that uses them.
+        """End the guest's ``PointInTime``, because another operation needs the guest's disks.
 
-        If the guest has the lock ``backup``, the point is left alone. If the operation starts the guest, the
-        point ends at once. In all other cases, the reader first gets ``READER_GRACE_S`` to finish.
+        A caller that is still reading the disks gets ``READER_GRACE_S`` seconds to finish, unless the other
+        operation starts the guest. While the guest has the lock ``backup``, the ``PointInTime`` is not ended.
         """
         if purpose in _DISKLESS_PURPOSES or (purpose.startswith(_BEGIN_PREFIX) and vmid in self._active):
             return
@@ -359,7 +366,7 @@ class PointsInTime:
             await self._end(guest)
 
     async def _watch(self, active: _ActivePoint) -> None:
-        """Watch the free space for the scratch files, and end the point in time before the space runs out."""
+        """End the ``PointInTime`` if the file system that holds its scratch files is about to fill up."""
         while active.scratch:
             await asyncio.sleep(WATCH_S)
             files = [file.fileno() for file in active.scratch]

@@ -98,7 +98,9 @@ class NodeOutlook(TypedDict):
     commands=(Command("ha-manager outlook"),),
 )
 async def outlook(ctx: Context, p: NoParameters) -> list[NodeOutlook]:
-    """Get what would happen to the VMs of each node if it failed now, was switched off, or rebooted."""
+    """Predict what would happen to a node's VMs if the node failed, shut down or rebooted now.
+    The result has one entry for each node.
+    """
     prospects = _prospects(ctx)
     by_node = {prediction.node: prediction for prediction in prospects.outlooks()}
     running, situation = prospects.running(), prospects.situation()
@@ -141,7 +143,10 @@ def _to_node_outlook(loss: Loss) -> NodeOutlook:
 
 
 def _prospects(ctx: Context) -> Prospects:
-    """Returns this daemon's ``Prospects``, which caches its answers."""
+    """Returns the object that predicts the effects of node failures.
+
+    All requests to this daemon share one object, because the object caches its predictions.
+    """
     prospects = ctx.services.find(Prospects)
     if prospects is None:
         prospects = Prospects(ctx.store)

@@ -138,7 +138,7 @@ async def read_options(ctx: Context, p: NoParameters) -> Row:
     """Get the options that apply to the whole cluster, from datacenter.cfg.
 
     Without Sys.Audit on /, you get only 'console', 'consent-text', 'description', 'keyboard', 'language' and
-    'tag-style'. Without Sys.Modify on /, 'http_proxy' lacks its user and password.
+    'tag-style'. Without Sys.Modify on /, you don't see the user name and password in 'http_proxy'.
     """
     file = ctx.store.read(datacenter.FILE)
     text = file.text if file else ""

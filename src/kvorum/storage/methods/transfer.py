@@ -119,7 +119,7 @@ class UrlMetadata(TypedDict):
     upload=True,
 )
 async def upload(ctx: Context, p: UploadParameters) -> Work:
-    """Upload an ISO image, a container template or a file to import to a storage.
+    """Upload a file to a storage: an ISO image, a container template, or a file for a later import.
     An existing file is not overwritten.
     """
     p.check_checksum_pair()

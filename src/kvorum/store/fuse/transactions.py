@@ -82,7 +82,8 @@ class Transactions:
 def requester(ctx: RequestContext) -> str:
     """Returns a description of the process that sent a request, such as ``uid 0 pid 123 vi``.
 
-    The history records it as the author. The program's name is missing if the process has already ended.
+    The store's history shows this description as the author of the change. The program's name is missing if
+    the process has already ended.
     """
     name = ""
     with contextlib.suppress(OSError):  # the process has ended

@@ -91,8 +91,10 @@ class ViewChange:
         self._ballot = ballot
         self._ballots: dict[int, Ballot] = {}
         self._kept_quorum = False
-        """Whether this node has had quorum without interruption since the start of the newest view that it
-        knows. False if this node was not a member of that view.
+        """Whether this node has had quorum ever since the last view began.
+
+        The last view is the newest one that this node knows of. The value is false if this node was not a
+        member of that view.
         """
         self._endpoint = b""
         """This node's datagram address and encryption key, valid until the next membership change."""
@@ -158,9 +160,9 @@ class ViewChange:
         self._start_round(ViewChangeRound(Tag(ring, tuple(sorted(members)), 0), ids))
 
     def persist_connected(self) -> None:
-        """Record on disk that all members of the writable view are still connected at this time.
+        """Save the current time to disk as the last time at which all members of the view were connected.
 
-        If this node later starts alone, its status shows the time as "last seen together".
+        If this node later starts alone, its status shows the saved time as "last seen together".
         """
         if self.phase is not Phase.ACTIVE or len(self._round.ids) == 1:
             return

@@ -113,8 +113,8 @@ class Disk:
     def parse(cls, text: str) -> Disk:
         """Parse ``FILE,key=value,…``. Raises ``ValueError`` only if ``FILE`` is missing or invalid.
 
-        The options are validated separately by ``check``, so that a drive with invalid options still has a
-        known volume.
+        The options are validated separately, by ``check``. This way, callers can find a drive's volume even
+        if an option is invalid.
         """
         file, options = "", {}
         for key, value in property_string.parts(text):
