@@ -74,7 +74,7 @@ class DeviceVote:
 
     def __init__(self) -> None:
         self.since: float | None = None
-        """The time since which this partition has had the quorum device's vote without interruption.
+        """The time when this node learned that no other partition can count the quorum device's vote.
 
         ``None`` if this partition does not need the vote, or can't use it yet.
         """
