@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import base64
+import gc
 import json
+import socket
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager
+from contextlib import ExitStack, asynccontextmanager, closing, suppress
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -39,29 +41,36 @@ ConnectionHandler = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Await
 
 @asynccontextmanager
 async def socket_server(path: Path, on_connect: ConnectionHandler) -> AsyncIterator[AgentChannel]:
-    """Serves a socket with ``on_connect``, and yields a channel to it."""
-    connections: set[asyncio.Task[Any]] = set()
+    """Serves a socket with ``on_connect``, and yields a channel to it.
 
-    async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        task = asyncio.current_task()
-        assert task is not None
-        connections.add(task)
-        try:
+    asyncio's server is not used, because it leaks a connection that it accepts just before it is closed.
+    """
+    loop = asyncio.get_running_loop()
+    tasks: set[asyncio.Task[None]] = set()
+
+    async def serve(connection: socket.socket) -> None:
+        reader, writer = await asyncio.open_unix_connection(sock=connection)
+        with closing(writer), suppress(ConnectionError):
             await on_connect(reader, writer)
-        except ConnectionError:
-            pass
-        finally:
-            writer.close()
 
-    server = await asyncio.start_unix_server(serve, path)
-    try:
-        yield AgentChannel(path)
-    finally:
-        server.close()
-        for task in connections:
-            task.cancel()
-        await asyncio.gather(*connections, return_exceptions=True)
-        await asyncio.sleep(0)
+    def accept() -> None:
+        connection = sockets.enter_context(listener.accept()[0])
+        tasks.add(asyncio.create_task(serve(connection)))
+
+    with ExitStack() as sockets:
+        listener = sockets.enter_context(socket.socket(socket.AF_UNIX))
+        path.unlink(missing_ok=True)
+        listener.bind(str(path))
+        listener.listen()
+        loop.add_reader(listener, accept)
+        try:
+            yield AgentChannel(path)
+        finally:
+            loop.remove_reader(listener)
+            for task in tasks:
+                task.cancel()
+            await asyncio.gather(*tasks, return_exceptions=True)
+            await asyncio.sleep(0)
 
 
 @asynccontextmanager
@@ -96,6 +105,24 @@ async def fake_agent(
 async def test_an_agent_answers(tmp_path: Path) -> None:
     async with fake_agent(tmp_path / "qga", lambda name, _: {"asked": name}) as channel:
         assert await channel.execute("guest-ping") == {"asked": "guest-ping"}
+
+
+def test_a_command_that_is_cancelled_at_any_moment_leaves_no_socket_open(tmp_path: Path) -> None:
+    """The garbage collector warns of an open socket, and the warning fails the test."""
+
+    async def cancel_after(turns: int) -> None:
+        async with fake_agent(tmp_path / f"qga{turns}", lambda name, _: name) as channel:
+            command = asyncio.create_task(channel.execute("guest-ping"))
+            for _ in range(turns):
+                await asyncio.sleep(0)
+            command.cancel()
+            with suppress(asyncio.CancelledError):
+                await command
+
+    for turns in range(16):
+        with asyncio.Runner(loop_factory=asyncio.new_event_loop) as runner:
+            runner.run(cancel_after(turns))
+    gc.collect()
 
 
 async def test_stale_output_of_an_earlier_command_is_skipped(tmp_path: Path) -> None:
