@@ -18,9 +18,9 @@ MINUTES = 10
 MAX_S = 0.7
 """The longest delay of a heartbeat's echo that is acceptable for short HA timeouts, in seconds.
 
-A node may run HA guests only while it has a lease, which each echo renews. With short timeouts, the lease
-lasts 2 s, and heartbeats are sent every 0.5 s. Even if one heartbeat is lost, the lease is renewed in time,
-after at most 0.5 + 0.5 + 0.7 = 1.7 s.
+A node may run HA guests only while it has a lease. The lease is renewed when a majority echoes a heartbeat.
+With short timeouts, the lease lasts 2 s, and heartbeats are sent every 0.5 s. Even if one heartbeat is lost,
+the lease is renewed in time, after at most 0.5 + 0.5 + 0.7 = 1.7 s.
 """
 OUTAGE_S = 5.0
 """If a heartbeat's echo is more than this many seconds late, the delay counts as an outage and is ignored.
@@ -30,7 +30,7 @@ An outage is no reason to avoid short HA timeouts, because the default timeouts 
 
 
 class Jitter:
-    """Tracks how late the other nodes echo this node's heartbeats.
+    """Tracks how late a majority echoes this node's heartbeats.
 
     It keeps the longest delay in each of the last ``MINUTES`` minutes.
     """

@@ -4,8 +4,8 @@ Each node publishes its newest entries to the other nodes, which keep them in me
 format of ``/etc/pve/.clusterlog`` and ``GET /cluster/log``.
 
 The store daemon (pve-cluster) loses the published entries when it restarts, for example during an upgrade. So
-the daemon that writes the log also saves this node's entries to a file when it stops (``save``). It reads the
-file at its next start.
+the daemon that writes the log also saves this node's entries to a file when it stops (``save``). The file has
+the format of ``/etc/pve/.clusterlog``. That daemon reads the file at its next start.
 """
 
 from __future__ import annotations

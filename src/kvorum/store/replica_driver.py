@@ -298,7 +298,7 @@ class ReplicaDriver:
     def _step(self, event: Event) -> None:
         """Pass an event to the replica, and carry out the effects that the replica returns.
 
-        Datagrams and disk writes are handled first.
+        Datagrams and disk writes start first, as ``Replica`` allows. The other effects follow in order.
         """
         old_members = self._replica.status.members
         effects = self._replica.step(event)

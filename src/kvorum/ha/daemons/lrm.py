@@ -6,8 +6,9 @@ every network link and through the store. The lease is renewed whenever a majori
 While the node runs HA guests, this daemon feeds the watchdog, but only as long as the lease is valid (see the
 module ``guard``). So a node that loses its lease is reset before its guests start on another node.
 
-pvedaemon starts and stops the guests. To start one, it needs a time-limited permission from this daemon (see
-the module ``link``). If the cluster has no HA guests, this daemon sleeps until the store changes.
+pvedaemon starts and stops the guests. While the node needs a lease, pvedaemon does so only with a
+time-limited permission from this daemon (see the module ``link``). If the cluster has no HA guests, this
+daemon sleeps until the store changes.
 """
 
 from __future__ import annotations

@@ -4,8 +4,9 @@ A datagram is cheaper than a multicast message, which costs processor time in Co
 datagram can be lost, and a firewall may block all of them. So after a node has missed a datagram, it gets its
 messages by multicast for a period.
 
-At first, the period lasts for 8 messages. Its length doubles if another datagram is lost during the period or
-in the 8 messages after it. The maximum is ``FALLBACK_MAX``. This module does no I/O.
+The period is measured in sequence numbers (``seqno``), not in time. Its length is 8 at first. The length
+doubles if another datagram is lost during the period or within 8 sequence numbers of its end. The maximum is
+``FALLBACK_MAX``. This module does no I/O.
 """
 
 from __future__ import annotations
@@ -13,9 +14,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 FALLBACK_LENGTH = 8
-"""After a member first misses a datagram, it gets this many messages by multicast instead."""
+"""After a member first misses a datagram, it gets multicast instead for this many sequence numbers."""
 FALLBACK_MAX = 1024
-"""The maximum number of messages that a member gets by multicast before datagrams are tried again.
+"""A member gets multicast for at most this many sequence numbers before datagrams are tried again.
 
 This maximum is reached if datagrams never get through.
 """

@@ -11,8 +11,8 @@ are connected to each other. Three rules protect the invariant:
 - A node owns the lease only after every member has confirmed the claim, and only if the view may write.
 - The lease always expires first for its owner. The owner counts the duration from the moment when it sent the
   claim or renewal. Every other node counts from the moment when it received that message, and adds a margin.
-- If two claims compete, only the first succeeds. All members receive the claims in the same order. Each
-  successful claim gets a grant number, and the next claim for that lease must name this number.
+- If two claims compete, only the first succeeds. All members receive the claims in the same order. Each grant
+  gets a number. A claim must name the number of the grant that it replaces, or 0 if there is none.
 
 When a new view begins, all members copy the leases from one member, the leader. The leader belonged to the
 latest of the earlier views, so it knows every lease that was granted there.
@@ -62,7 +62,8 @@ class Leases:
         self._paused_until = seconds_max + MARGIN_SECONDS
         """The time until which no leases are granted.
 
-        A restart makes this node forget all leases, so it must wait until they have expired.
+        A restart makes this node forget all leases, so it must wait until they have expired. The methods
+        ``pause_grants`` and ``replace_all`` also set this time.
         """
 
     @property

@@ -226,9 +226,10 @@ class Held(msgspec.Struct, frozen=True, array_like=True, tag=11):
 
 
 class AckRequest(msgspec.Struct, frozen=True, array_like=True, tag=12):
-    """Asks all members to acknowledge the sequence number ``seqno`` by multicast.
+    """Asks all members to acknowledge the sequence number ``seqno``.
 
-    A member sends this when an ``Ack`` is overdue, because the datagram may have been lost.
+    A member multicasts this request when an ``Ack`` is overdue, because the datagram with that ``Ack`` may
+    have been lost. A receiver that has the message ``seqno`` on disk then multicasts its ``Ack``.
     """
 
     view: int

@@ -56,7 +56,9 @@ QUEUE_MAX = 4096
 class Replica:
     """One node's copy of the store.
 
-    Pass each event to ``step``, which returns a list of effects. Carry out these effects in order.
+    Pass each event to ``step``, which returns a list of effects. Carry out these effects in order, with
+    one exception: datagrams (``SendDatagram``) and disk writes (``Persist``) may start before the other
+    effects. The disk writes must keep their order among themselves.
     """
 
     def __init__(
@@ -124,7 +126,7 @@ class Replica:
         return self._view_change.phase
 
     def step(self, event: Event) -> list[Effect]:
-        """Take one event; returns the effects to carry out, in order."""
+        """Take one event, and return the effects to carry out. The class's docstring gives their order."""
         self._outbox.effects = []
         self._dispatch(event)
         if self._replication is not None:
