@@ -173,9 +173,12 @@ class Receiver:
         """Export a restore point for reading, until ``end`` is called or the next replication run begins.
 
         The guest must be off, because this method may roll the replica's volumes back to the restore point.
-        For a running guest, the next run would send only the blocks in the dirty bitmap, and the replica
-        would stay partly outdated. A stopped guest has no bitmap, so the next run compares all blocks and
-        brings the volumes up to date again. Raises ``KvorumError``.
+        The rollback changes blocks of the replica. The dirty bitmap on the source node doesn't list these
+        changes, because it records only the guest's writes. For a running guest, the next run would send only
+        the blocks in that bitmap, so the other rolled-back blocks would stay outdated. A stopped guest has no
+        bitmap, so the next run compares all blocks and brings the volumes up to date again.
+
+        Raises ``KvorumError``.
         """
         async with self.exclusive(job):
             await self._check_replica(job)

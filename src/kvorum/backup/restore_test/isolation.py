@@ -1,7 +1,8 @@
 """Defines the rules for restore tests, which restore a backup as a test VM and start it. Does no I/O.
 
 The functions isolate a test VM, check that the node has enough memory and disk space for it, and select the
-next backup to test. The same rules apply when a test VM is started from a guest's replicated disks.
+next backup to test. The rules for isolation and memory also apply when a test VM is started from a guest's
+replicated disks.
 """
 
 from __future__ import annotations

@@ -28,7 +28,7 @@ class Pending:
 
     changes: Mapping[str, str] = field(default_factory=dict)
     delete: Mapping[str, bool] = field(default_factory=dict)
-    """Maps the key of each setting to be deleted to whether its volume is to be destroyed too."""
+    """The settings to delete, by key. The value ``True`` means that the setting's volume is destroyed too."""
     ignored: Mapping[str, str] = field(default_factory=dict)
     """Pending changes that are invalid. They have no effect, and stay until they are replaced or reverted."""
 

@@ -33,7 +33,10 @@ class CleanupAction(Enum):
     DISCARD_MEMORY = auto()
     """The guest runs although it is recorded as hibernated. Discard its outdated saved memory."""
     ABORT = auto()
-    """The hibernation did not finish. Remove the lock, and resume the guest if its QEMU still exists."""
+    """The hibernation stopped before the guest was recorded as hibernated.
+
+    Remove the lock, and resume the guest if its QEMU still exists.
+    """
     RESUME = auto()
     """An interrupted operation has left the guest paused. Resume it."""
 

@@ -1,8 +1,8 @@
 """Closes network connections inside QEMU, so that nothing waits for a peer that is gone.
 
 The QMP commands ``yank`` and ``query-yank`` run out-of-band, so they work even while QEMU's main loop is
-blocked by a write to the peer. They need an existing QMP connection, because a blocked QEMU doesn't accept a
-new one.
+blocked by a write to the peer (see QEMU's QMP reference). They need an existing QMP connection, because a
+blocked QEMU doesn't accept a new one.
 """
 
 from __future__ import annotations

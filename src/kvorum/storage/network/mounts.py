@@ -1,7 +1,8 @@
 """Mounts file servers' directories on this node, and unmounts them when no storage needs them any more.
 
-The class ``Mounts`` records each mount that it makes, so that it never unmounts an administrator's own
-mounts. It looks up mounts in the kernel's mount table, which can be read even while a server is down.
+The class ``Mounts`` records each mount that it makes, so that ``release`` leaves an administrator's own
+mounts alone. The class looks up mounts in the kernel's mount table, which can be read even while a server is
+down.
 
 Its methods block and may hang, so call them in a separate thread, for example with ``storage.probe``.
 """
