@@ -88,8 +88,8 @@ class Keys:
     def may_call(self, node: str, call: NodeCall) -> bool:
         """Returns whether ``node`` may make this call.
 
-        Only cluster members may call, with one exception: a renamed node may use its old name to ask for its
-        new name (see ``kvorum.access.listed``).
+        Only cluster members may call, with one exception: any node with a valid signature may ask for
+        corosync.conf. A renamed node learns its new name this way (see ``kvorum.access.listed``).
         """
         return may_call(self._store, node, call)
 

@@ -20,10 +20,10 @@ _FORMER = "authkey.pub.old"
 
 
 async def renew_keys(store: Store, who: str) -> list[str]:
-    """Renew the keys that sign login tickets, the CA's key, and the nodes' keys. This logs out all users.
+    """Renew the keys that sign login tickets and CSRF tokens, the CA's key, and the nodes' keys.
 
-    Returns the nodes that have a new certificate. Raises ``NoQuorum`` without quorum, and ``Conflict`` if
-    someone else changes a key or a certificate at the same time.
+    This logs out all users. Returns the nodes that have a new certificate. Raises ``NoQuorum`` without
+    quorum, and ``Conflict`` if someone else changes a key or a certificate at the same time.
     """
     now = datetime.datetime.now(datetime.UTC)
     tickets, authority = certificates.make_rsa(), certificates.make_authority(now)

@@ -91,8 +91,8 @@ def free_ids(clashing: Collection[str], taken: Collection[str]) -> dict[str, str
 async def draft(storages: Storages, configs: Mapping[str, str], taken: Collection[str]) -> Renumbering:
     """Returns new ids and volume names for the node's guests whose ids are in ``taken``. Changes nothing.
 
-    ``configs`` maps the guests' ids to their configurations. The new ids avoid every id that appears in the
-    name of an existing volume.
+    ``configs`` maps the guests' ids to their configurations. The new ids avoid every id that already has a
+    disk image on a reachable storage.
 
     Raises ``Conflict`` with all reasons why the guests can't be renumbered. For example, a guest is a
     template, or has a disk on a storage that does not answer or can't rename volumes.

@@ -225,7 +225,10 @@ async def _read_head(reader: asyncio.StreamReader, status: int, message: str) ->
     """Read the header of an HTTP request or response, and return it without the final blank line.
 
     Raises ``Refused`` if the header is late, incomplete or too long. ``status`` and ``message`` are the HTTP
-    status and the error message to use if the header is late.
+    status and the error message to use if the header is late or incomplete.
+
+    The status 408 is special. With it, an incomplete header gets the status 400, and a connection that ends
+    before its first byte raises ``asyncio.IncompleteReadError``.
     """
     try:
         async with asyncio.timeout(HANDSHAKE_DEADLINE_S):
