@@ -23,7 +23,7 @@ from kvorum.core.ids import Upid
 FIRST_PAUSE_S = 0.02
 LONGEST_PAUSE_S = 0.5
 DAEMON_RESTART_S = 30.0
-"""How many seconds the command waits for an unreachable daemon.
+"""The command waits this many seconds for an unreachable daemon.
 
 The daemon restarts when Kvorum is upgraded, and when the node joins a cluster.
 """

@@ -22,9 +22,9 @@ from enum import Enum
 from kvorum.corosync import Configuration
 
 ROLLBACK_AFTER_S = 20.0
-"""How long to wait for quorum before a new version of corosync.conf is rolled back, in seconds."""
+"""A node rolls a new corosync.conf back after it has waited this many seconds for quorum."""
 JOIN_S = 90.0
-"""How long to wait for quorum if a new version of corosync.conf adds a node, in seconds.
+"""This longer wait replaces ``ROLLBACK_AFTER_S`` if the new corosync.conf adds a node.
 
 Within this time, the new node either starts its Corosync or withdraws its join.
 """

@@ -72,7 +72,7 @@ class ClusterView:
     local: VoteInfo
     members: tuple[StatusNode, ...]
     shape: Shape
-    """What determines the quorum: the configured nodes with their votes, the QDevice, and quorum options."""
+    """The settings that determine quorum: the nodes and their votes, the QDevice, and quorum options."""
     other_nodes: tuple[tuple[int, str], ...] = ()
     """The ids and names of the other configured nodes."""
     links: tuple[int, ...] = ()

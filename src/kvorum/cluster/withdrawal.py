@@ -19,12 +19,12 @@ from kvorum.core.errors import AuthenticationError, KvorumError
 from kvorum.corosync import Configuration, DocumentError
 
 RETRY_FOR_S = 86_400.0
-"""How many seconds this node keeps trying to ask the peer to undo a failed join.
+"""After a failed join, this node asks the peer to undo the join for at most this many seconds.
 
 The peer is the cluster node that was asked to admit this node. It keeps the join's secret at least this long.
 """
 MAX_QUEUED_S = 150.0
-"""How many seconds this node retries a withdrawal that the peer rejects as an unknown join.
+"""If the peer doesn't know the join, this node retries the withdrawal for this many seconds.
 
 The peer is the cluster node that was asked to admit this node. The join request may still be queued there
 behind other joins. If the peer has already answered the join request, a rejection is final.

@@ -38,7 +38,7 @@ def merged(
     """Returns the text of a file that contains ``records``, reusing the unchanged lines in ``source``.
 
     ``records`` maps each record's key to its current text, which is used to detect changes. ``render_lines``
-    takes the keys of the records that must be written anew, and returns their lines. ``kind_of`` takes a key
+    takes the keys of the new or changed records, and returns their lines. ``kind_of`` takes a key
     and returns the record's kind, such as "user". A new record is added after the last line of the same kind.
     """
     groups: list[list[str]] = []

@@ -59,7 +59,7 @@ class _Summary(msgspec.Struct):
     restic reports it since version 0.17.
     """
     warned: bool = False
-    """Whether restic exited with warnings. Kvorum sets this field from the exit status."""
+    """True if restic's exit status reports warnings."""
 
 
 def save(job: Save, report: SendReport) -> Packed:

@@ -26,7 +26,7 @@ from kvorum.interface import TaskLog
 AGENT_DEADLINE_S = 600.0
 READ_DEADLINE_S = 180.0
 SETTLE_S = 20.0
-"""How long a VM without a guest agent must keep running to count as booted, in seconds.
+"""A VM without a guest agent counts as booted after it has run for this many seconds.
 
 The time starts when the VM has read ``LEAST_READ_BYTES`` from its disks.
 """

@@ -23,9 +23,9 @@ from kvorum.guests.point_in_time import PointInTime
 from kvorum.guests.qemu.qmp import Monitor
 
 WORK_S = 0.2
-"""How long the backup runs before the throttle next decides whether to pause it, in seconds.
+"""The length of a work period, in seconds.
 
-This time is called a work period.
+The backup runs for one work period. The throttle then decides whether to pause the backup.
 """
 BUSY = 0.2
 """A guest counts as busy if it spends at least this fraction of the time on writes and flushes.

@@ -45,7 +45,7 @@ class Explanation:
     needed: int
     """The number of votes that are needed for quorum."""
     may_fail: int
-    """How many voters can fail together without ending quorum, in the worst case.
+    """The cluster keeps quorum if this many voters fail, whichever voters they are.
 
     The number is 0 if the cluster has no quorum.
     """

@@ -33,7 +33,7 @@ class Answer:
 
 @dataclass(frozen=True, slots=True)
 class Offset:
-    """How far another node's clock is ahead of this one's. ``error_s`` is the possible error."""
+    """Another node's clock is ``ahead_s`` seconds ahead of this node's clock, give or take ``error_s``."""
 
     ahead_s: float
     error_s: float
