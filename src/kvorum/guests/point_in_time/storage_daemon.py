@@ -104,7 +104,7 @@ async def serving(
         try:
             process = await asyncio.create_subprocess_exec(
                 *_DIE_WITH_PARENT, PROGRAM, *arguments, stdin=asyncio.subprocess.DEVNULL,
-                pass_fds=[options.fileno() for options in inherited],
+                pass_fds=[passed_socket.fileno() for passed_socket in inherited],
                 stdout=output, stderr=output, env={**os.environ, **_ENVIRONMENT},
             )  # fmt: skip
         except OSError as error:
