@@ -47,6 +47,11 @@ def pytest_configure() -> None:
         os.environ.setdefault("PYTEST_DEBUG_TEMPROOT", str(memory_folder.PATH))
 
 
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    """Keeps ``make unit`` from importing the slow modules, whose tests it wouldn't run anyway."""
+    return True if config.getoption("markexpr") == "not slow" and collection_path in _SLOW else None
+
+
 @pytest.hookimpl(wrapper=True)
 def pytest_collection() -> Generator[None, object, object]:
     """Hides the modules and the collected tests from the garbage collector, since they are never freed."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import base64
+import functools
 import hashlib
 import time
 from collections.abc import AsyncIterator
@@ -19,11 +20,17 @@ from joserfc.jwk import KeySet, RSAKey
 CLIENT, SECRET = "kvorum", "client: secret"
 
 
+@functools.cache
+def _key(key_id: str) -> RSAKey:
+    """Returns a signing key. All providers share their keys, because generating one takes 0.1 s."""
+    return RSAKey.generate_key(2048, {"kid": key_id})
+
+
 class OpenIdProvider:
     """The provider. A test can change the user's details and the claims in the tokens."""
 
     def __init__(self) -> None:
-        self.keys = KeySet([RSAKey.generate_key(2048, {"kid": "a"}), RSAKey.generate_key(2048, {"kid": "b"})])
+        self.keys = KeySet([_key("a"), _key("b")])
         self.signing_key = self.keys.keys[1]
         self.issuer = ""
         self.claims: dict[str, Any] = {"sub": "4711"}
