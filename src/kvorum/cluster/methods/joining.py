@@ -1,4 +1,4 @@
-"""API methods that create a cluster and join one.
+"""Implements ``pvecm add`` and ``pvecm create``, which make this node join a cluster or start a new one.
 
 A joining node first asks the cluster whether it can join (``cluster.peer``). Then it runs the steps in
 ``cluster.create_join``. One of these steps sends the join request to a member of the cluster. The member
