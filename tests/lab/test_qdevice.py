@@ -17,8 +17,9 @@ import pytest
 from depth import thorough
 from lab_cluster import FINGERPRINT, Cluster, _links, address, join
 
-from kvorum.cluster.qdevice.changes import REMOVE, SETUP
 from kvorum.cluster.qdevice.qnetd import QnetdHost
+from kvorum.cluster.qdevice.removal import REMOVE
+from kvorum.cluster.qdevice.setup import SETUP
 from kvorum.lab import Lab
 from kvorum.lab.plan import Plan
 

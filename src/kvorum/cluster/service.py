@@ -18,11 +18,11 @@ from kvorum.cluster.leave.steps import recover_leave
 from kvorum.cluster.links.changer import Relinker
 from kvorum.cluster.local_corosync import running_version
 from kvorum.cluster.node_files import ensure_node_files
-from kvorum.cluster.qdevice.changes import Changer
-from kvorum.cluster.qdevice.changes import recover as recover_device
+from kvorum.cluster.qdevice.changer import Changer
 from kvorum.cluster.qdevice.corosync import CorosyncVote
 from kvorum.cluster.qdevice.follower import DeviceFollower
 from kvorum.cluster.qdevice.local import LocalDevice
+from kvorum.cluster.qdevice.recovery import recover as recover_device
 from kvorum.cluster.rename.local import LocalName
 from kvorum.cluster.rename.restart_daemon import restart_daemon
 from kvorum.cluster.rename.steps import Renaming, recover_rename

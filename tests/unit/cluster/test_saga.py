@@ -7,7 +7,8 @@ import pytest
 
 from kvorum.cluster.create_join import CREATE, JOIN
 from kvorum.cluster.leave.steps import LEAVE
-from kvorum.cluster.qdevice.changes import REMOVE, SETUP
+from kvorum.cluster.qdevice.removal import REMOVE
+from kvorum.cluster.qdevice.setup import SETUP
 from kvorum.cluster.rename.steps import RENAME
 from kvorum.cluster.saga import (
     Do,

@@ -18,13 +18,7 @@ from kvorum.cluster.qdevice.by_hand import (
     kept_request,
 )
 from kvorum.cluster.qdevice.certificate import Request, Signed, parse_signed
-from kvorum.cluster.qdevice.changes import (
-    HOST_KEY_FILE,
-    Changer,
-    Host,
-    remove,
-    setup,
-)
+from kvorum.cluster.qdevice.changer import Changer
 from kvorum.cluster.qdevice.device import (
     QNETD_PORT,
     Device,
@@ -37,7 +31,9 @@ from kvorum.cluster.qdevice.follower import DeviceFollower, DeviceState
 from kvorum.cluster.qdevice.guests import guest_at
 from kvorum.cluster.qdevice.local import LocalDevice, cannot_run
 from kvorum.cluster.qdevice.qnetd import QnetdHost
+from kvorum.cluster.qdevice.removal import remove
 from kvorum.cluster.qdevice.secure_shell import PORT, SecureShell, changed_key, host_key
+from kvorum.cluster.qdevice.setup import HOST_KEY_FILE, Host, setup
 from kvorum.core.errors import Conflict, KvorumError, NoQuorum, ParameterError
 from kvorum.interface import (
     Boolean,

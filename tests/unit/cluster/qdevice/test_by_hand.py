@@ -7,7 +7,7 @@ import pytest
 from stand_ins import Lines
 
 from kvorum.cluster.methods.qdevice import Setup, set_up
-from kvorum.cluster.qdevice.changes import Changer
+from kvorum.cluster.qdevice.changer import Changer
 from kvorum.interface import Context
 
 COMMAND = "/bin/sh -c 'ping -c 1 $GATEWAY'"

@@ -10,8 +10,11 @@ import pytest
 from qnetd_authority import Authority
 
 from kvorum.cluster.qdevice.certificate import AUTHORITY_FILE, BUNDLE_FILE, Request, Signed
-from kvorum.cluster.qdevice.changes import HOST_KEY_FILE, REMOVE, SETUP, Changer, recover, remove, setup
+from kvorum.cluster.qdevice.changer import Changer
 from kvorum.cluster.qdevice.device import Device
+from kvorum.cluster.qdevice.recovery import recover
+from kvorum.cluster.qdevice.removal import REMOVE, remove
+from kvorum.cluster.qdevice.setup import HOST_KEY_FILE, SETUP, setup
 from kvorum.cluster.saga import Journal, SequenceFailed, Unfinished
 from kvorum.cluster.service import finish_device
 from kvorum.core import recovery
