@@ -24,11 +24,11 @@ if TYPE_CHECKING:
     from kvorum.storage.half_made import IncompleteVolumes
     from kvorum.storage.images import Progress, convert, make_durable
     from kvorum.storage.inspection import check_importable, inspect
-    from kvorum.storage.kind import (
+    from kvorum.storage.kind import StorageKind
+    from kvorum.storage.model import (
         Capabilities,
         SnapshotBy,
         Source,
-        StorageKind,
         StorageStatus,
         Verification,
         Volume,
@@ -96,7 +96,8 @@ __getattr__ = lazy_getattr(
         "half_made": "IncompleteVolumes",
         "images": "Progress convert make_durable",
         "inspection": "check_importable inspect",
-        "kind": "Capabilities SnapshotBy Source StorageKind StorageStatus Verification Volume snapshot_name",
+        "kind": "StorageKind",
+        "model": "Capabilities SnapshotBy Source StorageStatus Verification Volume snapshot_name",
         "ova": "Part part read_appliance=read",
         "ovf": "Appliance machine_settings=settings",
         "protocol": "protocol_of",

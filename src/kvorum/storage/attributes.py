@@ -14,7 +14,7 @@ import msgspec
 
 from kvorum.core.ids import VolumeId
 from kvorum.storage.errors import StorageError
-from kvorum.storage.kind import Verification
+from kvorum.storage.model import Verification
 
 SUFFIXES = frozenset((".notes", ".protected", ".verified", ".log", ".part"))
 """The suffixes of the auxiliary files in a backup folder. These files are not listed as backups."""

@@ -22,14 +22,8 @@ from kvorum.storage.disk_names import DiskName
 from kvorum.storage.disks import not_a_base_error
 from kvorum.storage.entry import flag
 from kvorum.storage.errors import StorageError
-from kvorum.storage.kind import (
-    Capabilities,
-    OnReserve,
-    SnapshotBy,
-    Source,
-    ignore_reservation,
-    snapshot_name,
-)
+from kvorum.storage.kind import OnReserve, ignore_reservation
+from kvorum.storage.model import Capabilities, SnapshotBy, Source, snapshot_name
 
 _DISK_FILE = "disk.raw"
 

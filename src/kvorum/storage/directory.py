@@ -35,15 +35,14 @@ from kvorum.storage.disks import (
 )
 from kvorum.storage.entry import StorageEntry, flag
 from kvorum.storage.errors import StorageError
-from kvorum.storage.kind import (
+from kvorum.storage.kind import OnReserve, ignore_reservation
+from kvorum.storage.model import (
     Capabilities,
     InvalidSetting,
-    OnReserve,
     Source,
     StorageStatus,
     Verification,
     Volume,
-    ignore_reservation,
     snapshot_name,
 )
 

@@ -1,29 +1,41 @@
 """Defines ``StorageKind``, the interface that every kind of storage implements.
 
-``Capabilities`` describes what a storage can do, so that callers don't depend on specific kinds. A method
-that accesses the storage may take a long time, and hangs if the storage hangs. Callers must therefore set
-deadlines.
+To add a kind, write a subclass and list it in ``kinds.KINDS``. "How to add" in CONTRIBUTING.md has all steps.
+The module ``model`` defines the values that a kind works with:
+
+- ``Capabilities`` and ``SnapshotBy`` say what a storage can do, so that callers don't depend on its kind.
+- ``Volume`` describes a volume, and ``Verification`` describes the last restore test of a backup.
+- ``StorageStatus`` holds the free and used space.
+- ``Source`` tells qemu-img where to read a volume.
+- ``InvalidSetting`` reports an error in storage.cfg.
+- ``snapshot_name`` checks the name of a new snapshot.
+
+A method that accesses the storage may take a long time, and hangs if the storage hangs. Callers must
+therefore set deadlines.
 """
 
 from __future__ import annotations
 
 import asyncio
-import os
-import re
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass, field
-from enum import Enum
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, ClassVar, Literal, NamedTuple, Self, TypeAlias, TypeVar
-
-import msgspec
+from typing import TYPE_CHECKING, Any, ClassVar, Self, TypeAlias, TypeVar
 
 from kvorum.core.ids import VolumeId
 from kvorum.storage.entry import StorageEntry
 from kvorum.storage.errors import StorageError
 from kvorum.storage.images import Progress
+from kvorum.storage.model import (
+    Capabilities,
+    InvalidSetting,
+    Source,
+    StorageStatus,
+    Verification,
+    Volume,
+)
 from kvorum.storage.ova import Part
 
 if TYPE_CHECKING:
@@ -41,138 +53,6 @@ block.
 
 def ignore_reservation(volume: VolumeId | None) -> None:
     """Does nothing. This is the default ``OnReserve`` callback, for callers that keep no record."""
-
-
-class SnapshotBy(Enum):
-    """The component that takes the snapshot of a volume while a running guest uses it."""
-
-    QEMU = "qemu"
-    """QEMU takes the snapshot, inside the image.
-
-    ``StorageKind.snapshot`` works only while no QEMU has the volume open.
-    """
-    STORAGE = "storage"
-    """The storage takes the snapshot. The caller must first pause and flush the guest's writes."""
-
-
-@dataclass(frozen=True, slots=True)
-class Capabilities:
-    """The capabilities of a storage."""
-
-    shared: bool
-    """Whether all nodes see the same data, so that moving a guest copies nothing."""
-    formats: tuple[str, ...]
-    """The image formats, the default first."""
-    snapshots: frozenset[str] = frozenset()
-    """The formats for which the storage supports snapshots."""
-    snapshots_by: SnapshotBy = SnapshotBy.QEMU
-    """Whether QEMU or the storage takes the snapshots of a volume that is in use.
-
-    Rollbacks are always done by the storage, while no QEMU has the volume open.
-    """
-    copied_snapshots: frozenset[str] = frozenset()
-    """The image formats for which the storage takes a snapshot by copying the volume's file.
-
-    Only small volumes are copied, such as the state of a TPM.
-    """
-    clones: frozenset[str] = frozenset()
-    """The formats that a template's disk may have if the storage is to make linked clones of it."""
-    snapshot_clones: bool = False
-    """Whether linked clones can be made from snapshots, as well as from templates' disks."""
-    thin: bool = False
-    """Whether space is allocated when data is written, and not when the volume is created."""
-    owners: bool = True
-    """Whether the storage's files can be owned by a guest's uid. If not, only root can open them."""
-
-    def snapshots_of(self, format: str, *, small: bool = False) -> SnapshotBy | None:
-        """Returns who takes the snapshots of a running guest's volume: QEMU or the storage.
-
-        Returns ``None`` if the storage has no snapshots for the volume's ``format``. Set ``small`` if the
-        volume is small enough to be snapshotted by copying its file (see ``copied_snapshots``).
-        """
-        if format in self.snapshots:
-            return self.snapshots_by
-        return SnapshotBy.STORAGE if small and format in self.copied_snapshots else None
-
-
-@dataclass(frozen=True, slots=True)
-class Source:
-    """The path, format and internal snapshot that qemu-img reads in order to copy a volume."""
-
-    path: Path
-    format: str
-    snapshot: str = ""
-    """The name of the internal snapshot to copy, or "" to copy the image's current content."""
-
-
-_SNAPSHOT_NAME = re.compile(r"[A-Za-z][A-Za-z0-9_-]{1,39}")
-
-
-def snapshot_name(text: str) -> str:
-    """Checks a snapshot name and returns it. Raises ``ValueError`` if it is invalid."""
-    if not _SNAPSHOT_NAME.fullmatch(text):
-        raise ValueError(
-            f"'{text}' is not a snapshot name; use 2 to 40 letters, digits, '_' and '-', starting with a "
-            "letter"
-        )
-    return text
-
-
-class StorageStatus(msgspec.Struct, frozen=True, kw_only=True):
-    """The space of a storage, in bytes."""
-
-    total: int
-    used: int
-    avail: int
-
-    @classmethod
-    def of(cls, directory: Path) -> StorageStatus:
-        """Returns the free and used space of a directory's file system.
-
-        This call blocks. Raises ``OSError``.
-        """
-        info = os.statvfs(directory)
-        total, free, avail = (count * info.f_frsize for count in (info.f_blocks, info.f_bfree, info.f_bavail))
-        return cls(total=total, used=total - free, avail=avail)
-
-
-class Verification(msgspec.Struct, frozen=True, kw_only=True):
-    """The result of a backup's last restore test, which checks whether the restored guest starts."""
-
-    state: Literal["ok", "failed"]
-    time: int
-    """The end of the test, in Unix seconds."""
-    text: str
-    """A text that says what the restore test observed, or why it failed."""
-
-
-class Volume(msgspec.Struct, frozen=True, kw_only=True):
-    """One volume of a storage.
-
-    ``size`` is the size that the guest sees, and ``used`` is the allocated space. Both are in bytes.
-    """
-
-    volid: str
-    content: str
-    format: str
-    size: int
-    used: int = 0
-    vmid: int | None = None
-    ctime: int = 0
-    parent: str | None = None
-    """The base of a linked clone."""
-    notes: str | None = None
-    protected: bool | None = None
-    """Whether a backup is protected against removal."""
-    verification: Verification | None = None
-
-
-class InvalidSetting(NamedTuple):
-    """An error in the settings of a storage."""
-
-    key: str
-    cause: str
-    allowed: str
 
 
 @dataclass(frozen=True, slots=True)

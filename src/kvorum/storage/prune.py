@@ -19,7 +19,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
 from kvorum.core import property_string
-from kvorum.storage.kind import Volume
+from kvorum.storage.model import Volume
 
 _PERIODS: Mapping[str, Callable[[datetime.datetime], tuple[int, ...]]] = {
     "keep-hourly": lambda at: (at.year, at.month, at.day, at.hour),

@@ -16,8 +16,9 @@ from kvorum.storage import ova
 from kvorum.storage.config import FILE, StorageConfig
 from kvorum.storage.entry import StorageEntry
 from kvorum.storage.errors import StorageConfigError, StorageError
-from kvorum.storage.kind import NodeResources, StorageKind, StorageStatus, Volume
+from kvorum.storage.kind import NodeResources, StorageKind
 from kvorum.storage.kinds import KINDS
+from kvorum.storage.model import StorageStatus, Volume
 from kvorum.storage.network.mounts import Mounts
 from kvorum.storage.ova import Part
 from kvorum.storage.passwords import password_of

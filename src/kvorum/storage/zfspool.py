@@ -29,15 +29,14 @@ from kvorum.storage.disks import (
 )
 from kvorum.storage.entry import StorageEntry, flag
 from kvorum.storage.errors import NoVolume, StorageError
-from kvorum.storage.kind import (
+from kvorum.storage.kind import OnReserve, ignore_reservation
+from kvorum.storage.model import (
     Capabilities,
     InvalidSetting,
-    OnReserve,
     SnapshotBy,
     Source,
     StorageStatus,
     Volume,
-    ignore_reservation,
     snapshot_name,
 )
 

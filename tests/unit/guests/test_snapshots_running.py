@@ -25,7 +25,7 @@ from kvorum.guests.snapshots.quiesce import resume_if_left_paused
 from kvorum.guests.volumes.references import own_volumes
 from kvorum.storage import StorageError, copied_snapshots, directory
 from kvorum.storage.directory import DirectoryStorage
-from kvorum.storage.kind import Capabilities, SnapshotBy
+from kvorum.storage.model import Capabilities, SnapshotBy
 
 CONF = "nodes/n1/qemu-server/100.conf"
 FACTS: Any = None

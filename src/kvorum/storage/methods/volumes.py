@@ -31,7 +31,6 @@ from kvorum.interface import (
 from kvorum.storage import images
 from kvorum.storage.errors import StorageError
 from kvorum.storage.half_made import IncompleteVolumes
-from kvorum.storage.kind import Volume
 from kvorum.storage.methods.models import (
     AUDIT,
     ContentTypes,
@@ -42,6 +41,7 @@ from kvorum.storage.methods.models import (
     may_access_volume,
     volume_id,
 )
+from kvorum.storage.model import Volume
 from kvorum.storage.storages import Storages
 
 _CONTENT = "/nodes/{node}/storage/{storage}/content"

@@ -17,7 +17,8 @@ from kvorum.core.ids import VolumeId
 from kvorum.storage.directory import FOLDER_KEYS, DirectoryStorage
 from kvorum.storage.entry import StorageEntry
 from kvorum.storage.errors import StorageError
-from kvorum.storage.kind import Capabilities, InvalidSetting, OnReserve, ignore_reservation
+from kvorum.storage.kind import OnReserve, ignore_reservation
+from kvorum.storage.model import Capabilities, InvalidSetting
 from kvorum.storage.network.directory import NetworkStorage
 from kvorum.storage.network.mounts import Mount
 from kvorum.storage.network.settings import host, options_error, server_error

@@ -22,15 +22,8 @@ from kvorum.storage.directory import DirectoryStorage
 from kvorum.storage.entry import StorageEntry, flag
 from kvorum.storage.errors import StorageError
 from kvorum.storage.images import Progress
-from kvorum.storage.kind import (
-    NodeResources,
-    OnReserve,
-    Source,
-    StorageStatus,
-    Verification,
-    Volume,
-    ignore_reservation,
-)
+from kvorum.storage.kind import NodeResources, OnReserve, ignore_reservation
+from kvorum.storage.model import Source, StorageStatus, Verification, Volume
 from kvorum.storage.network import client
 from kvorum.storage.network.mounts import Mount, Mounts
 from kvorum.storage.network.worker import Call

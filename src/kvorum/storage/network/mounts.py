@@ -23,7 +23,7 @@ import msgspec
 
 from kvorum.storage.disk_files import make_traversable_dir
 from kvorum.storage.errors import StorageError
-from kvorum.storage.kind import StorageStatus
+from kvorum.storage.model import StorageStatus
 from kvorum.storage.network import programs
 from kvorum.storage.network.programs import ProgramFailed, ProgramTimedOut
 

@@ -8,7 +8,7 @@ from typing import ClassVar
 
 from kvorum.storage.directory import FOLDER_KEYS, DirectoryStorage
 from kvorum.storage.entry import StorageEntry
-from kvorum.storage.kind import InvalidSetting
+from kvorum.storage.model import InvalidSetting
 from kvorum.storage.network.directory import NetworkStorage
 from kvorum.storage.network.mounts import Mount
 from kvorum.storage.network.settings import host, options_error, server_error

@@ -6,7 +6,7 @@ import re
 from collections.abc import Collection
 
 from kvorum.storage.entry import StorageEntry
-from kvorum.storage.kind import InvalidSetting
+from kvorum.storage.model import InvalidSetting
 
 _SERVER = re.compile(r"[A-Za-z0-9]([A-Za-z0-9._-]*[A-Za-z0-9])?|\[?[0-9A-Fa-f:]*:[0-9A-Fa-f:.]*(%\w+)?\]?")
 

@@ -33,7 +33,7 @@ from kvorum.storage import images, kind
 from kvorum.storage.directory import DirectoryStorage
 from kvorum.storage.entry import StorageEntry
 from kvorum.storage.errors import StorageError
-from kvorum.storage.kind import Source
+from kvorum.storage.model import Source
 from kvorum.storage.ova import Part
 
 LENGTH = struct.Struct("!I")

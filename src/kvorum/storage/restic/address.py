@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import re
 
-from kvorum.storage.kind import InvalidSetting
+from kvorum.storage.model import InvalidSetting
 
 _HOST = r"(?:[A-Za-z0-9][A-Za-z0-9._-]*|\[[0-9A-Fa-f:.]+\])"
 _PORT = r"(?::[0-9]{1,5})?"

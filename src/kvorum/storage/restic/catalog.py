@@ -21,7 +21,7 @@ from urllib.parse import quote, unquote
 import msgspec
 
 from kvorum.storage import prune
-from kvorum.storage.kind import Verification
+from kvorum.storage.model import Verification
 
 _DATA_PREFIX, _RECORD_PREFIX = "kvorum-data=", "kvorum-record="
 

@@ -15,17 +15,8 @@ from kvorum.storage import prune, silence
 from kvorum.storage.entry import StorageEntry
 from kvorum.storage.errors import StorageError
 from kvorum.storage.images import Progress
-from kvorum.storage.kind import (
-    Capabilities,
-    InvalidSetting,
-    NodeResources,
-    OnReserve,
-    StorageKind,
-    StorageStatus,
-    Verification,
-    Volume,
-    ignore_reservation,
-)
+from kvorum.storage.kind import NodeResources, OnReserve, StorageKind, ignore_reservation
+from kvorum.storage.model import Capabilities, InvalidSetting, StorageStatus, Verification, Volume
 from kvorum.storage.ova import Part
 from kvorum.storage.restic.address import address_error
 from kvorum.storage.restic.catalog import Backup, Catalog, Record
