@@ -155,20 +155,20 @@ class Caller:
 
 
 @functools.cache
-def _root_only_parameters(parameters: type[Parameters]) -> tuple[str, ...]:
+def _root_only_parameters(model: type[Parameters]) -> tuple[str, ...]:
     """Returns the parameters that only root may use."""
-    fields = parameters.model_fields.items()
+    fields = model.model_fields.items()
     return tuple(
         name for name, field in fields if any(isinstance(marker, ForRoot) for marker in field.metadata)
     )
 
 
-def _path_variables(path: Mapping[str, str], pairs: Pairs) -> Mapping[str, str]:
+def _path_variables(path_values: Mapping[str, str], pairs: Pairs) -> Mapping[str, str]:
     """Returns the values for the variables of a permission path, such as ``vmid`` in ``/vms/{vmid}``.
 
     A value in the URL's path overrides a query or body parameter of the same name.
     """
-    return {**dict(pairs), **path} if pairs else path
+    return {**dict(pairs), **path_values} if pairs else path_values
 
 
 def _parsed_values(parameters: Parameters) -> Mapping[str, str]:

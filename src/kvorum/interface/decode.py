@@ -97,14 +97,16 @@ class Decoder:
             field.alias or name for name, field in model.model_fields.items() if not field.is_required()
         } - _SELECTIONS
         self._has_delete = "delete" in model.model_fields
-        unset = {field.alias or name for name, field in model.model_fields.items() if field.default is None}
+        none_by_default = {
+            field.alias or name for name, field in model.model_fields.items() if field.default is None
+        }
         self._omitted_if_empty = (
-            frozenset() if clears or self._has_delete else frozenset(self._optional & unset)
+            frozenset() if clears or self._has_delete else frozenset(self._optional & none_by_default)
         )
         """The parameters that count as omitted if their value is empty."""
         self._empty_parameters = model() if not model.model_fields else None
 
-    def decode(self, path: Mapping[str, str], pairs: Pairs = ()) -> Parameters:
+    def decode(self, path_values: Mapping[str, str], pairs: Pairs = ()) -> Parameters:
         """Build the parameter model from the values in the URL's path and the query or body (``pairs``).
 
         An empty value for an optional parameter is handled by the first rule that applies:
@@ -119,9 +121,9 @@ class Decoder:
         Raises ``ParameterError`` with a message for each parameter that is unknown, missing, wrong, or given
         twice with different values.
         """
-        if self._empty_parameters is not None and not pairs and not path:
+        if self._empty_parameters is not None and not pairs and not path_values:
             return self._empty_parameters
-        values = self._gather(path, pairs)
+        values = self._gather(path_values, pairs)
         try:
             return self._model.model_validate(values)
         except ValidationError as error:
@@ -135,10 +137,10 @@ class Decoder:
         }
         if other_errors or not blank or self._has_delete:
             raise ParameterError(_error_messages(other_errors) | (delete_hints if self._has_delete else {}))
-        return self.decode(path, [(name, text) for name, text in pairs if name not in blank])
+        return self.decode(path_values, [(name, text) for name, text in pairs if name not in blank])
 
-    def _gather(self, path: Mapping[str, str], pairs: Iterable[tuple[str, str]]) -> dict[str, object]:
-        values: dict[str, object] = dict(path)
+    def _gather(self, path_values: Mapping[str, str], pairs: Iterable[tuple[str, str]]) -> dict[str, object]:
+        values: dict[str, object] = dict(path_values)
         errors: dict[str, str] = {}
         for name, text in pairs:
             if not text and name in self._omitted_if_empty:
@@ -150,7 +152,7 @@ class Decoder:
             elif name not in values:
                 values[name] = text
             elif values[name] != text:
-                errors[name] = _given_twice(name, str(values[name]), text, in_path=name in path)
+                errors[name] = _given_twice(name, str(values[name]), text, in_path=name in path_values)
         if errors:
             raise ParameterError(errors)
         return values

@@ -37,10 +37,10 @@ class SchemaPattern:
         self, schema: CoreSchema, handler: GetJsonSchemaHandler
     ) -> JsonSchemaValue:
         json_schema = handler(schema)
-        for part in json_schema.get("anyOf", [json_schema]):
-            item_schema = part.get("items", part)
-            if item_schema.get("type") == "string":
-                item_schema["pattern"] = f"^(?:{self.expression})$"
+        for alternative in json_schema.get("anyOf", [json_schema]):
+            value_schema = alternative.get("items", alternative)
+            if value_schema.get("type") == "string":
+                value_schema["pattern"] = f"^(?:{self.expression})$"
         return json_schema
 
 

@@ -158,8 +158,8 @@ def describe_requirement(requirement: Requirement) -> str:
             return "any logged-in user; the result may depend on the user's privileges"
         case RootOnly():
             return "only root@pam, and not with an API token"
-        case Privilege(path, names, any_of, required):
-            where = f"{path} (the parameter '{required}' must be given)" if required else path
+        case Privilege(path, names, any_of, require_param):
+            where = f"{path} (the parameter '{require_param}' must be given)" if require_param else path
             return f"{' or '.join(names) if any_of else ' and '.join(names)} on {where}"
         case OwnUser():
             return "the caller is the user in 'userid', and uses no API token"
@@ -185,9 +185,9 @@ def describe_requirement(requirement: Requirement) -> str:
 
 
 def _operation(method: Method) -> Schema:
-    schema = method.parameters.model_json_schema(by_alias=True, mode="validation")
-    required = set(schema.get("required", ()))
-    properties = {n: _tidy(part, schema) for n, part in schema.get("properties", {}).items()}
+    model_schema = method.parameters.model_json_schema(by_alias=True, mode="validation")
+    required = set(model_schema.get("required", ()))
+    properties = {n: _tidy(part, model_schema) for n, part in model_schema.get("properties", {}).items()}
     in_path = _IN_PATH.findall(method.path)
     operation: Schema = {
         "operationId": _operation_id(method.verb, method.path),
@@ -207,7 +207,7 @@ def _operation(method: Method) -> Schema:
             _parameter(name, "query", part, name in required) for name, part in properties.items()
         ]
     elif properties:
-        body = _body(properties, required - set(in_path), bool(schema.get("additionalProperties")))
+        body = _body(properties, required - set(in_path), bool(model_schema.get("additionalProperties")))
         if method.upload:
             body["properties"]["filename"] = {
                 "type": "string",
@@ -216,7 +216,9 @@ def _operation(method: Method) -> Schema:
             }
         operation["requestBody"] = {
             "required": "required" in body,
-            "content": {kind: {"schema": body} for kind in (_UPLOAD if method.upload else _BODIES)},
+            "content": {
+                media_type: {"schema": body} for media_type in (_UPLOAD if method.upload else _BODIES)
+            },
         }
     return operation
 
@@ -225,8 +227,8 @@ _BODIES = ("application/json", "application/x-www-form-urlencoded")
 _UPLOAD = ("multipart/form-data",)
 
 
-def _parameter(name: str, location: str, part: Schema, required: bool) -> Schema:
-    parameter: Schema = {"name": name, "in": location, "required": required, "schema": dict(part)}
+def _parameter(name: str, location: str, schema: Schema, required: bool) -> Schema:
+    parameter: Schema = {"name": name, "in": location, "required": required, "schema": dict(schema)}
     if description := parameter["schema"].pop("description", ""):
         parameter["description"] = description
     return parameter
@@ -253,8 +255,8 @@ def _families(properties: dict[str, Schema]) -> tuple[dict[str, Schema], dict[st
             members.setdefault(match[1], []).append(int(match[2]))
     plain, families = dict(properties), {}
     for stem, numbers in members.items():
-        parts = [{**properties[f"{stem}{n}"], "description": ""} for n in numbers]
-        if len(numbers) > 1 and all(part == parts[0] for part in parts):
+        schemas = [{**properties[f"{stem}{n}"], "description": ""} for n in numbers]
+        if len(numbers) > 1 and all(schema == schemas[0] for schema in schemas):
             families[f"^{re.escape(stem)}({'|'.join(map(str, sorted(numbers)))})$"] = properties[
                 f"{stem}{numbers[0]}"
             ]
@@ -263,22 +265,22 @@ def _families(properties: dict[str, Schema]) -> tuple[dict[str, Schema], dict[st
     return plain, families
 
 
-def _tidy(part: Mapping[str, Any], schema: Mapping[str, Any]) -> Schema:
+def _tidy(property_schema: Mapping[str, Any], model_schema: Mapping[str, Any]) -> Schema:
     """Returns a property's schema without its title, and without the ``null`` that marks it as optional."""
-    tidied = dict(part)
+    tidied = dict(property_schema)
     if isinstance(reference := tidied.pop("$ref", None), str):
-        tidied = {**schema["$defs"][reference.rpartition("/")[2]], **tidied}
+        tidied = {**model_schema["$defs"][reference.rpartition("/")[2]], **tidied}
     choices = [choice for choice in tidied.pop("anyOf", ()) if choice.get("type") != "null"]
     if len(choices) == 1:
         tidied = {**choices[0], **tidied}
     elif choices:
-        tidied["anyOf"] = [_tidy(choice, schema) for choice in choices]
+        tidied["anyOf"] = [_tidy(choice, model_schema) for choice in choices]
     if tidied.get("default", "") in (None, "", []):
         tidied.pop("default", None)
     return {key: value for key, value in tidied.items() if key not in _DROPPED}
 
 
-def _file(method: Method) -> Schema:
+def _file_content(method: Method) -> Schema:
     """Returns the extra content type for a method that may answer with a file; empty for other methods."""
     return {"*/*": {"schema": {"type": "string"}}} if is_download(method.result) else {}
 
@@ -290,7 +292,7 @@ def _responses(method: Method) -> Schema:
     codes = ["400", "401", "403", "500", "501"]
     if method.where is Where.NODE or method.protected:
         codes += ["595", "596", "599"]
-    return _response_map(answer, codes, _file(method))
+    return _response_map(answer, codes, _file_content(method))
 
 
 def _response_map(answer: Schema, codes: Iterable[str], file: Schema) -> Schema:

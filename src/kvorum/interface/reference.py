@@ -41,11 +41,11 @@ def _operation(verb: str, path: str, operation: Mapping[str, Any]) -> str:
         _row(p["name"], p["schema"], p["required"], p.get("description", "")) for p in operation["parameters"]
     ]
     if body := operation.get("requestBody"):
-        schema = next(iter(body["content"].values()))["schema"]
-        required = schema.get("required", ())
-        for name, part in schema["properties"].items():
+        body_schema = next(iter(body["content"].values()))["schema"]
+        required = body_schema.get("required", ())
+        for name, part in body_schema["properties"].items():
             rows.append(_row(name, part, name in required, part.get("description", "")))
-        for pattern, part in schema.get("patternProperties", {}).items():
+        for pattern, part in body_schema.get("patternProperties", {}).items():
             name = pattern.strip("^$").partition("(")[0].replace("\\", "") + "[n]"
             rows.append(_row(name, part, False, part.get("description", "")))
     if rows:
@@ -53,14 +53,16 @@ def _operation(verb: str, path: str, operation: Mapping[str, Any]) -> str:
     return "\n".join(lines)
 
 
-def _row(name: str, part: Mapping[str, Any], required: bool, description: str) -> str:
+def _row(name: str, schema: Mapping[str, Any], required: bool, description: str) -> str:
     kind = (
-        ", ".join(str(choice) for choice in part["enum"]) if "enum" in part else str(part.get("type", "any"))
+        ", ".join(str(choice) for choice in schema["enum"])
+        if "enum" in schema
+        else str(schema.get("type", "any"))
     )
     notes = [description.rstrip(".")] if description else []
     if required:
         notes.append("required")
-    if "default" in part:
-        notes.append(f"default {part['default']}")
+    if "default" in schema:
+        notes.append(f"default {schema['default']}")
     cells = (f"`{name}`", kind, "; ".join(notes))
     return "| " + " | ".join(cell.replace("|", "\\|").replace("\n", " ") for cell in cells) + " |"

@@ -20,7 +20,7 @@ MAX_NICS = 32
 
 _FILE_NAME = re.compile(r"[^/\\\x00-\x1f\x7f]{1,200}")
 _UNITS = re.compile(r"bytes?(?:\s*\*\s*(2|10|1000|1024)\s*\^\s*(\d{1,2}))?")
-_UNIT_NAMES = {"k": 1 << 10, "m": 1 << 20, "g": 1 << 30, "t": 1 << 40}
+_BYTES_PER_PREFIX = {"k": 1 << 10, "m": 1 << 20, "g": 1 << 30, "t": 1 << 40}
 _LARGEST_UNIT = 1 << 50
 _UNIT_NAME = re.compile(r"([kmgt])(?:i?b|(?:ilo|ega|iga|era)bytes?)")
 _CPU, _MEMORY, _IDE, _SCSI, _NETWORK, _CD, _DVD, _DISK, _SATA = 3, 4, 5, 6, 10, 15, 16, 17, 20
@@ -82,7 +82,7 @@ def _machine(root: Element, system: Element) -> Appliance:
     notes: list[str] = []
     items = _items(root, system, notes)
     sources = _Sources.of(root)
-    resource_types = {element.child("InstanceID"): _number(element, "ResourceType") for element in items}
+    resource_types = {element.child_text("InstanceID"): _number(element, "ResourceType") for element in items}
     disks, cores, sockets, memory, cdroms, scsihw = [], 1, 1, 512, 0, ""
     nics: list[str] = []
     macs: dict[int, str] = {}
@@ -96,23 +96,25 @@ def _machine(root: Element, system: Element) -> Appliance:
             case int(resource_type) if resource_type == _MEMORY:
                 memory = _memory_mib(item)
             case int(resource_type) if resource_type == _SCSI:
-                scsihw = scsihw or _SCSI_MODELS.get(item.child("ResourceSubType").lower(), "")
+                scsihw = scsihw or _SCSI_MODELS.get(item.child_text("ResourceSubType").lower(), "")
             case int(resource_type) if resource_type == _NETWORK:
-                if _MAC.fullmatch(address := item.child("Address")):  # some exporters write a plain number
+                address = item.child_text("Address")
+                if _MAC.fullmatch(address):  # some exporters write a plain number
                     macs[len(nics)] = address.upper().replace("-", ":")
-                nics.append(_NIC_MODELS.get(item.child("ResourceSubType").lower(), "e1000"))
+                nics.append(_NIC_MODELS.get(item.child_text("ResourceSubType").lower(), "e1000"))
             case int(resource_type) if resource_type in (_CD, _DVD):
                 cdroms += 1
             case int(resource_type) if resource_type == _DISK:
-                bus = {_IDE: "ide", _SATA: "sata"}.get(resource_types.get(item.child("Parent")) or 0, "scsi")
-                position = (item.child("Parent"), _number(item, "AddressOnParent") or 0)
+                controller = item.child_text("Parent")
+                bus = {_IDE: "ide", _SATA: "sata"}.get(resource_types.get(controller) or 0, "scsi")
+                position = (controller, _number(item, "AddressOnParent") or 0)
                 disks.append((position, (bus, *sources.of_item(item))))
     if len(disks) > MAX_DISKS or len(nics) > MAX_NICS:
         raise NotAnAppliance(
             f"the OVF descriptor has more than {MAX_DISKS} disks or {MAX_NICS} network cards"
         )
     return Appliance(
-        name=_host_name(system.child("Name") or system.attributes.get("id", "")),
+        name=_guest_name(system.child_text("Name") or system.attributes.get("id", "")),
         cores=cores,
         sockets=sockets,
         memory_mib=memory,
@@ -151,7 +153,7 @@ def _items(root: Element, system: Element, notes: list[str]) -> list[Element]:
             continue  # an item with "bound" gives a minimum or maximum, not actual hardware
         item_configurations = item.attributes.get("configuration", "").split()
         if not item_configurations or chosen_id in item_configurations:
-            key = item.child("InstanceID") or f"#{number}"
+            key = item.child_text("InstanceID") or f"#{number}"
             if (
                 key not in items or item_configurations
             ):  # an item for the chosen configuration overrides a general one
@@ -172,8 +174,8 @@ def _system_names(system: Element) -> Iterator[str]:
     """Yields the guest OS's names in the descriptor: its VMware id, VirtualBox id and description."""
     for section in (element for element in system.children if element.name == "OperatingSystemSection"):
         yield section.attributes.get("osType", "")
-        yield section.child("OSType")
-        yield section.child("Description")
+        yield section.child_text("OSType")
+        yield section.child_text("Description")
 
 
 def _sort_by_address(
@@ -227,7 +229,7 @@ class _Sources:
         The item's ``HostResource`` names either a Disk element (``ovf:/disk/ID``) or a File element
         (``ovf:/file/ID``).
         """
-        resource = item.child("HostResource").removeprefix("ovf:")
+        resource = item.child_text("HostResource").removeprefix("ovf:")
         kind, _, id = resource.strip("/").partition("/")
         if kind == "disk" and (disk := self.disks.get(id)) is not None:
             if not disk.attributes.get("fileRef"):
@@ -279,7 +281,7 @@ class _Sources:
 
 def _memory_mib(item: Element) -> int:
     """Returns the memory in MiB, from a quantity and units such as ``byte * 2^20``."""
-    text = item.child("AllocationUnits")
+    text = item.child_text("AllocationUnits")
     unit = _unit_bytes(text or "MB")
     if unit is None:
         raise NotAnAppliance(f"the OVF descriptor has an unknown unit of memory: '{text[:40]}'")
@@ -294,14 +296,14 @@ def _unit_bytes(text: str) -> int | None:
     """Returns the size in bytes of a unit such as ``byte * 2^20`` (DSP0004, annex C) or ``MegaBytes``."""
     text = text.strip().lower()
     if name := _UNIT_NAME.fullmatch(text):
-        return _UNIT_NAMES[name[1]]
+        return _BYTES_PER_PREFIX[name[1]]
     match = _UNITS.fullmatch(text)
     size = int(match[1] or 1) ** int(match[2] or 0) if match else 0
     return size if 0 < size <= _LARGEST_UNIT else None
 
 
 def _number(item: Element, name: str) -> int | None:
-    text = item.child(name)
+    text = item.child_text(name)
     return int(text) if text.isascii() and text.isdigit() and len(text) < 16 else None
 
 
@@ -309,12 +311,12 @@ def _number_in_range(item: Element, name: str, description: str, minimum: int, m
     value = _number(item, name)
     if value is None or not minimum <= value <= maximum:
         raise NotAnAppliance(
-            f"the OVF descriptor has an invalid number of {description}: '{item.child(name)[:40]}'"
+            f"the OVF descriptor has an invalid number of {description}: '{item.child_text(name)[:40]}'"
         )
     return value
 
 
-def _host_name(text: str) -> str:
+def _guest_name(text: str) -> str:
     """Converts a text to a valid guest name (letters, digits and ``-``). The result may be empty."""
     return re.sub(r"[^A-Za-z0-9]+", "-", text).strip("-")[:63].strip("-")
 

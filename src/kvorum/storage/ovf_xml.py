@@ -33,7 +33,7 @@ class Element:
             yield child
             yield from child.all()
 
-    def child(self, name: str) -> str:
+    def child_text(self, name: str) -> str:
         """Returns the text of the first child with this name."""
         return next((element.text.strip() for element in self.children if element.name == name), "")
 

@@ -38,12 +38,12 @@ def put_password(storage: str, password: str, setting: str = "password") -> list
     return [Write.of(_paths(storage, setting)[0], f"password={password}\n")]
 
 
-def drop_passwords(store: Store, storage: str, *secrets: str) -> list[Operation]:
-    """Returns the store operations that remove the storage's passwords named in ``secrets``.
+def drop_passwords(store: Store, storage: str, *settings: str) -> list[Operation]:
+    """Returns the store operations that remove the storage's passwords named in ``settings``.
 
     Passwords that are not set are skipped.
     """
-    paths = (path for setting in secrets for path in _paths(storage, setting))
+    paths = (path for setting in settings for path in _paths(storage, setting))
     return [Delete(path) for path in paths if store.read(path) is not None]
 
 

@@ -100,9 +100,9 @@ def mark_backups(volumes: Iterable[Volume], rules: Mapping[str, int]) -> list[Ba
                 type,
                 vmid,
                 _unix_time(backup_time),
-                "keep" if number in keep_indexes else "remove",
+                "keep" if index in keep_indexes else "remove",
             )
-            for number, (backup_time, volume) in enumerate(backups)
+            for index, (backup_time, volume) in enumerate(backups)
         ]
     return sorted(result, key=lambda backup: (backup.type, backup.vmid or 0, -backup.ctime, backup.volid))
 
@@ -114,14 +114,14 @@ def _indexes_to_keep(times: Sequence[datetime.datetime], rules: Mapping[str, int
         return set(range(len(times)))
     keep_indexes = set(range(min(counts.get("keep-last", 0), len(times))))
     for name, period in _PERIODS.items():
-        covered = {period(times[number]) for number in keep_indexes}
+        covered = {period(times[index]) for index in keep_indexes}
         remaining = counts.get(name, 0)
-        for number, backup_time in enumerate(times):
+        for index, backup_time in enumerate(times):
             if remaining == 0:
                 break
-            if number not in keep_indexes and period(backup_time) not in covered:
+            if index not in keep_indexes and period(backup_time) not in covered:
                 covered.add(period(backup_time))
-                keep_indexes.add(number)
+                keep_indexes.add(index)
                 remaining -= 1
     return keep_indexes
 

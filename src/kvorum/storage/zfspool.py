@@ -47,7 +47,7 @@ _DISK_FILE = "disk.raw"
 _POOL = re.compile(r"[A-Za-z][A-Za-z0-9_.:-]*(/[A-Za-z0-9_.:-]+)*")
 _DISK = re.compile(
     r"(?:(?P<parent>base-\d+-[A-Za-z0-9_.-]+)/)?"
-    r"(?P<base>(?P<kind>vm|base)-(?P<vmid>\d+)-(?P<rest>[A-Za-z0-9_.-]+))"
+    r"(?P<name>(?P<kind>vm|base)-(?P<vmid>\d+)-(?P<rest>[A-Za-z0-9_.-]+))"
 )
 _BLOCK_SIZE = re.compile(r"(?P<number>\d+)(?P<unit>[kKmM]?)")
 _UNITS = {"": 1, "k": 1 << 10, "m": 1 << 20}
@@ -136,7 +136,7 @@ class ZfsPoolStorage(DiskStorage):
             )
 
     def path(self, volume: VolumeId) -> Path:
-        name = self._parse_name(volume)["base"]
+        name = self._parse_name(volume)["name"]
         return self._disk_path(name)
 
     def format(self, volume: VolumeId) -> str:
@@ -234,7 +234,7 @@ class ZfsPoolStorage(DiskStorage):
             if self.zvols:
                 zvols.await_device(self.path(new_volume))
 
-        return await self._reserve(vmid, "raw", 0, None, on_reserve, base=match["base"], claim=claim)
+        return await self._reserve(vmid, "raw", 0, None, on_reserve, base=match["name"], claim=claim)
 
     async def clones(self, volume: VolumeId) -> tuple[VolumeId, ...]:
         return tuple(await asyncio.to_thread(self._clones, volume))
@@ -283,7 +283,7 @@ class ZfsPoolStorage(DiskStorage):
             match = _DISK.fullmatch(self._volume_name(dataset, properties["origin"]))
             if match is None or vmid not in (None, int(match["vmid"])):
                 continue
-            size = self._size_of(match["base"], properties)
+            size = self._size_of(match["name"], properties)
             if size is not None:
                 volumes.append(
                     Volume(
@@ -372,7 +372,7 @@ class ZfsPoolStorage(DiskStorage):
         return match
 
     def _dataset(self, volume: VolumeId) -> str:
-        return f"{self.pool}/{self._parse_name(volume)['base']}"
+        return f"{self.pool}/{self._parse_name(volume)['name']}"
 
     def _disk_path(self, name: str) -> Path:
         """Returns the path at which a disk is opened: the zvol's device, or ``disk.raw`` in the dataset."""
@@ -390,11 +390,11 @@ class ZfsPoolStorage(DiskStorage):
         """Returns the linked clones of a template's disk. For any other disk, the list is empty."""
         if self._parse_name(volume)["kind"] != "base":
             return []
-        origins = zfs.properties(("origin",), self.pool, with_children=True)
+        datasets = zfs.properties(("origin",), self.pool, with_children=True)
         origin_prefix = f"{self._dataset(volume)}@"
         return [
             VolumeId(self.id, self._volume_name(name, properties["origin"]))
-            for name, properties in sorted(origins.items())
+            for name, properties in sorted(datasets.items())
             if properties["origin"].startswith(origin_prefix) and READ_CLONE_PREFIX not in name
         ]
 

@@ -107,7 +107,7 @@ class _Repository(Target):
         """
         if "no space left" in str(error):
             with contextlib.suppress(KvorumError):
-                await self.kind.reclaim(log.line, full=True)
+                await self.kind.reclaim(log.line, storage_is_full=True)
 
 
 async def target_of(storages: Storages, vmid: int, options: BackupOptions) -> Target:

@@ -92,8 +92,8 @@ async def remove(ctx: Context, p: PruneParameters) -> Work:
     kind = ctx.service(Storages).get(p.storage)
 
     async def run(log: TaskLog) -> None:
-        options = ", ".join(f"{name}={count}" for name, count in rules.items())
-        log.line(f"prune options: {options or 'keep-all=1: no backup is removed'}")
+        rules_text = ", ".join(f"{name}={count}" for name, count in rules.items())
+        log.line(f"prune options: {rules_text or 'keep-all=1: no backup is removed'}")
         for backup in await _marked_backups(ctx, p, rules):
             log.line(f"{backup.mark:<9} {backup.volid}")
             if backup.mark != "remove":

@@ -301,12 +301,12 @@ def _unexpected_secret_error(name: str) -> ParameterError:
 
     The message lists the kinds of storage that accept this setting.
     """
-    storages = [
+    descriptions = [
         " with ".join((f"a {kind.type} storage", *(f"a '{key}'" for key in kind.secrets[name])))
         for kind in KINDS.values()
         if name in kind.secrets
     ]
-    return ParameterError({name: f"only {' and '.join(storages)} can have a {name}"})
+    return ParameterError({name: f"only {' and '.join(descriptions)} can have a {name}"})
 
 
 def _missing_password_error(entry: StorageEntry) -> ParameterError:

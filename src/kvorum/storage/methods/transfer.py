@@ -33,7 +33,7 @@ from kvorum.storage.half_made import IncompleteVolumes
 from kvorum.storage.storages import Storages
 from kvorum.store.options import cluster_option
 
-_TEMPLATES = Privilege("/storage/{storage}", "Datastore.AllocateTemplate")
+_ALLOCATE_TEMPLATE = Privilege("/storage/{storage}", "Datastore.AllocateTemplate")
 _NETWORK = AnyOf((Privilege("/", "Sys.Audit", "Sys.Modify"), Privilege("/nodes/{node}", "Sys.AccessNetwork")))
 """The permission to make the node fetch a URL.
 
@@ -112,7 +112,7 @@ class UrlMetadata(TypedDict):
 @method(
     "POST",
     "/nodes/{node}/storage/{storage}/upload",
-    permission=_TEMPLATES,
+    permission=_ALLOCATE_TEMPLATE,
     where=Where.NODE,
     protected=True,
     task=True,
@@ -146,7 +146,7 @@ async def upload(ctx: Context, p: UploadParameters) -> Work:
 @method(
     "POST",
     "/nodes/{node}/storage/{storage}/download-url",
-    permission=AllOf((_TEMPLATES, _NETWORK)),
+    permission=AllOf((_ALLOCATE_TEMPLATE, _NETWORK)),
     where=Where.NODE,
     protected=True,
     task=True,

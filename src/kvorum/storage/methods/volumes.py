@@ -175,11 +175,11 @@ async def volume_attributes(ctx: Context, p: VolumePath) -> Row:
     if not is_visible(ctx, volume.storage):
         raise PermissionDenied(f"Permission check failed (/storage/{volume.storage}, Datastore.Audit)")
     storages = ctx.service(Storages)
-    path = storages.of(volume).location(volume)
+    location = storages.of(volume).location(volume)
     for info in await storages.content(volume.storage):
         if info.volid == str(volume) and may_access_volume(ctx, volume.storage, info.vmid, "VM.Audit"):
             return {
-                "path": path,
+                "path": location,
                 "format": info.format,
                 "size": info.size,
                 "used": info.used or info.size,

@@ -89,8 +89,8 @@ class Repository(msgspec.Struct, frozen=True, kw_only=True):
         """Returns the environment variables for restic."""
         address, login = self.address, {}
         if self.username and address.startswith("rest:"):
-            user = f"{quote(self.username, safe='')}:{quote(self.server_password, safe='')}"
-            address = address.replace("://", f"://{user}@", 1)
+            credentials = f"{quote(self.username, safe='')}:{quote(self.server_password, safe='')}"
+            address = address.replace("://", f"://{credentials}@", 1)
         elif self.username:
             login = {"AWS_ACCESS_KEY_ID": self.username, "AWS_SECRET_ACCESS_KEY": self.server_password}
         return {
@@ -168,19 +168,19 @@ class Repository(msgspec.Struct, frozen=True, kw_only=True):
         cause = next((line for line in lines if line.startswith("Fatal: ")), lines[-1]).removeprefix(
             "Fatal: "
         )
-        name = f"storage '{self.storage}'"
+        prefix = f"storage '{self.storage}'"
         if "is already locked" in text:
-            return RepositoryLocked(f"{name} is locked by another restic; try again when that has ended")
+            return RepositoryLocked(f"{prefix} is locked by another restic; try again when that has ended")
         if "unable to start the sftp session" in cause:
             return ResticError(
-                f"{name}: SSH can't log in to '{self.address}'; as root on this node, 'ssh USER@HOST' must "
+                f"{prefix}: SSH can't log in to '{self.address}'; as root on this node, 'ssh USER@HOST' must "
                 "work without a question"
             )
         if "wrong password" in cause:
-            return ResticError(f"{name}: the password does not open '{self.address}'; enter the right one")
+            return ResticError(f"{prefix}: the password does not open '{self.address}'; enter the right one")
         if "unable to open config file" in cause and any(phrase in cause for phrase in _MISSING_PHRASES):
             return self.missing()
-        return ResticError(f"{name}: {cause}")
+        return ResticError(f"{prefix}: {cause}")
 
     def missing(self) -> RepositoryMissing:
         """Returns the error for an address without a repository."""

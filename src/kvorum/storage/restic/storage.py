@@ -209,9 +209,9 @@ class ResticStorage(StorageKind):
         await self._add_record(_change_record(backup, removed=True), LOCK_WAIT_S)
         return True
 
-    async def reclaim(self, log: Callable[[str], None], *, full: bool = False) -> None:
+    async def reclaim(self, log: Callable[[str], None], *, storage_is_full: bool = False) -> None:
         catalog = await self.catalog()
-        if not (catalog.garbage or catalog.obsolete_records or full):
+        if not (catalog.garbage or catalog.obsolete_records or storage_is_full):
             return
         try:
             if catalog.garbage:
@@ -220,7 +220,7 @@ class ResticStorage(StorageKind):
                 await asyncio.to_thread(self.repository.remove_stale_locks)
             log(f"freeing unused space on storage '{self.id}'")
             # Repacking partly used files needs free space, so skip it if the storage is full.
-            limit = ("--max-repack-size", "0") if full else ()
+            limit = ("--max-repack-size", "0") if storage_is_full else ()
             await self.run_with_watchdog(self.repository.follow("prune", *limit, log=log))
             # Forget the records of removed backups last. If the prune fails, they remain, and the next call
             # prunes again.
