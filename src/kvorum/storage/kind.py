@@ -18,7 +18,7 @@ from __future__ import annotations
 
 import asyncio
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Coroutine, Mapping, Sequence
+from collections.abc import Callable, Coroutine, Hashable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -64,7 +64,7 @@ class NodeResources:
     state_dir: Path
     """The local directory in which this node keeps its own state."""
     mounts: Mounts
-    cache: dict[str, object] = field(default_factory=dict)
+    cache: dict[str, Hashable] = field(default_factory=dict)
     """Maps a storage's id to an object that its kind reuses between calls, such as a connection.
 
     When a kind replaces this object, the node forgets the storage's last known status.

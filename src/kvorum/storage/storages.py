@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Mapping, Sequence
+from collections.abc import Hashable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -46,7 +46,7 @@ class Storages:
         self._store = store
         self._paths = paths
         self._config = Memo(StorageConfig.parse)
-        self._probes: dict[StorageEntryKey, Probe[StorageStatus]] = {}
+        self._probes: dict[tuple[StorageEntryKey, Hashable], Probe[StorageStatus]] = {}
         self._hung_listings: dict[tuple[StorageEntryKey, frozenset[str]], Probe[list[Volume]]] = {}
         mounts = mounts or Mounts(paths.run / "mounts", lambda storage: password_of(store, storage))
         self._resources = NodeResources(partial(password_of, store), paths.state, mounts)
@@ -96,11 +96,7 @@ class Storages:
                 f"{FILE}{f' line {entry.line}' if entry.line else ''}: storage '{entry.id}' has the type "
                 f"'{entry.type}', which is not supported here; supported: {', '.join(sorted(KINDS))}"
             )
-        cached = self._resources.cache.get(entry.id)
-        storage = kind.open(entry, self._resources)
-        if self._resources.cache.get(entry.id) is not cached:  # the probes still use the replaced object
-            self._probes = {key: probe for key, probe in self._probes.items() if key[0] != entry.id}
-        return storage
+        return kind.open(entry, self._resources)
 
     async def try_secrets(self, entry: StorageEntry, secrets: Mapping[str, str], *, is_new: bool) -> None:
         """Check that a storage accepts the new passwords in ``secrets``. Call this before saving them.
@@ -150,8 +146,11 @@ class Storages:
             kind = self.open(entry)
         except StorageError as error:
             return StorageState(entry, None, str(error))
+        # A probe keeps using the settings and the cached connection that it was created with. So the key
+        # contains both, and a change of either one creates a new probe.
+        key = (_key(entry), self._resources.cache.get(entry.id))
         probe = self._probes.setdefault(
-            _key(entry), Probe(f"storage '{entry.id}'", kind.status_blocking, kind.timeout_message)
+            key, Probe(f"storage '{entry.id}'", kind.status_blocking, kind.timeout_message)
         )
         result: ProbeResult[StorageStatus] = await probe.ask(deadline_s)
         return StorageState(entry, result.value, result.error, result.age_s)

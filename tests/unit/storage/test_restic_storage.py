@@ -13,6 +13,7 @@ from storage_api import World
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.storage import StorageError, Verification
+from kvorum.storage.passwords import put_password
 from kvorum.storage.restic import reader, storage
 from kvorum.storage.restic.address import address_error
 from kvorum.storage.restic.catalog import Record, data_tags
@@ -69,6 +70,15 @@ async def test_a_wrong_change_keeps_the_settings_and_the_password(world, kind, c
         await world.call("PUT", "/storage/vault", change)
     assert cause in f"{raised.value} {vars(raised.value)}"
     assert (world.text("storage.cfg"), world.text("priv/storage/vault.pw")) == before
+
+
+async def test_the_state_follows_a_changed_password(world, kind):
+    assert not (await state(world)).error
+    await world.store.transact(put_password("vault", "wrong"), who="root@pam")
+    refused = await state(world)
+    assert "does not open" in refused.error and refused.status is None
+    await world.call("PUT", "/storage/vault", {"password": PASSWORD})
+    assert not (await state(world)).error
 
 
 def test_an_address_runs_no_program_and_has_no_secret():
