@@ -1,7 +1,7 @@
 # Every target installs what it lacks and does nothing when nothing changed (stamps in build/).
 ## make lab        a cluster of three nodes on this machine, with a running VM
 ## make deb        the package, to install on servers
-## make lint       ruff, mypy, the order of the packages; tsc and eslint for the page
+## make lint       ruff, mypy, the order of the packages; Prettier, tsc and eslint for the page
 ## make unit       the quick tests, without root
 ## make test       the tests (more with CI=1); its three parts are test-unit, test-page and test-lab
 ## make bench      measurements, each with its baseline
