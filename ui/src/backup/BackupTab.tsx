@@ -8,7 +8,7 @@ import { useRights } from "../api/rights";
 import { deleteVolume } from "../api/storage";
 import type { Refusal } from "../guest/refusal";
 import { useLanguage, useText } from "../i18n/text";
-import { bytes } from "../i18n/units";
+import { bytes, dateAndTime } from "../i18n/units";
 import { Dialog } from "../shell/Dialog";
 import { CheckField, plain, SelectField } from "../shell/fields";
 import { Field, useAttempt } from "../shell/form";
@@ -39,7 +39,6 @@ export default function BackupTab({ guest, nodes, refusal }: Props) {
   const { follow } = useTaskFocus();
   const refused = refusal("VM.Backup") ?? (hidden ? t.backup.hidden : undefined);
   const close = () => setDialog(undefined);
-  const formatDate = (seconds: number) => new Date(seconds * 1000).toLocaleString(language, { dateStyle: "medium", timeStyle: "short" });
   const rows = backups.data?.rows ?? [];
   const unreachable = [...(backups.data?.silent ?? []), ...locations.unreachable];
   const nameOf = ({ node, storage }: BackupLocation) => (node === guest.node ? storage : t.backup.on(storage, node));
@@ -60,7 +59,7 @@ export default function BackupTab({ guest, nodes, refusal }: Props) {
       {rows.length > 0 && (
         <Table columns={[t.backup.made, t.backup.storage, wide(t.backup.size), wide(t.backup.notes), t.backup.tested]}>
           {rows.map((row) => {
-            const created = formatDate(row.ctime ?? 0);
+            const created = dateAndTime(row.ctime ?? 0, language);
             return (
               <tr key={row.volid}>
                 <th scope="row">{created}</th>
@@ -87,9 +86,9 @@ export default function BackupTab({ guest, nodes, refusal }: Props) {
       )}
       {dialog?.action === "make" && <BackupDialog guest={guest} storages={storages} onClose={close} />}
       {dialog?.action === "restore" && (
-        <RestoreDialog guest={guest} row={dialog.row} defaultVmid={dialog.vmid} created={formatDate(dialog.row.ctime ?? 0)} onClose={close} />
+        <RestoreDialog guest={guest} row={dialog.row} defaultVmid={dialog.vmid} created={dateAndTime(dialog.row.ctime ?? 0, language)} onClose={close} />
       )}
-      {dialog?.action === "delete" && <DeleteDialog row={dialog.row} created={formatDate(dialog.row.ctime ?? 0)} onClose={close} />}
+      {dialog?.action === "delete" && <DeleteDialog row={dialog.row} created={dateAndTime(dialog.row.ctime ?? 0, language)} onClose={close} />}
     </Panel>
   );
 }

@@ -5,6 +5,7 @@ import { Alert } from "@patternfly/react-core";
 import { changeJob, removeJob, runJob, useJobs, useUncovered, type BackupJob } from "../api/backupJobs";
 import { useRights } from "../api/rights";
 import { useLanguage, useText } from "../i18n/text";
+import { dateAndTime } from "../i18n/units";
 import { Dialog } from "../shell/Dialog";
 import { useAttempt } from "../shell/form";
 import { Act, Panel } from "../shell/parts";
@@ -30,7 +31,6 @@ export function JobsTab({ cluster }: { cluster: Cluster }) {
   const { follow } = useTaskFocus();
   const refused = useRights()("/", "Sys.Modify") ? undefined : t.rights.lacks("Sys.Modify");
   const close = () => setDialog(undefined);
-  const formatDate = (seconds: number) => new Date(seconds * 1000).toLocaleString(language, { dateStyle: "medium", timeStyle: "short" });
   const run = (job: BackupJob) =>
     attempt(async () => {
       const online = cluster.nodes.filter(({ name, state }) => state === "online" && (job.node ?? name) === name);
@@ -57,7 +57,7 @@ export function JobsTab({ cluster }: { cluster: Cluster }) {
                   <td>{scheduleLabels[job.schedule ?? ""] ?? job.schedule}</td>
                   <td>{job.dumpdir ?? job.storage}</td>
                   <td className="kv-wide">
-                    {job.enabled ? job["next-run"] !== undefined && formatDate(job["next-run"]) : <StateText state="stopped" text={texts.disabled} />}
+                    {job.enabled ? job["next-run"] !== undefined && dateAndTime(job["next-run"], language) : <StateText state="stopped" text={texts.disabled} />}
                   </td>
                   <td className="kv-wide">{job["restore-test"] ? texts.yes : texts.no}</td>
                   <td className="kv-acts">

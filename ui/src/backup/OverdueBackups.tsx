@@ -3,6 +3,7 @@
 import { Alert } from "@patternfly/react-core";
 import { useLastBackups } from "../api/backup";
 import { useLanguage } from "../i18n/text";
+import { dateAndTime } from "../i18n/units";
 import { hrefOf } from "../shell/route";
 
 const MAX_LISTED = 5;
@@ -11,13 +12,12 @@ export function OverdueBackups() {
   const { t, language } = useLanguage();
   const guests = (useLastBackups().data ?? []).filter(({ overdue }) => Boolean(overdue));
   if (guests.length === 0) return null;
-  const formatDate = (seconds: number) => new Date(seconds * 1000).toLocaleString(language, { dateStyle: "medium", timeStyle: "short" });
   return (
     <Alert isInline variant="warning" title={t.overdue.title(guests.length)}>
       <p>{t.overdue.text}</p>
       {guests.slice(0, MAX_LISTED).map(({ vmid, name = "", last }) => (
         <div key={vmid}>
-          <a href={hrefOf({ view: "guest", vmid, tab: "backup" })}>{`${vmid} ${name}`}</a>: {last === undefined ? t.overdue.never : t.overdue.last(formatDate(last))}
+          <a href={hrefOf({ view: "guest", vmid, tab: "backup" })}>{`${vmid} ${name}`}</a>: {last === undefined ? t.overdue.never : t.overdue.last(dateAndTime(last, language))}
         </div>
       ))}
       {guests.length > MAX_LISTED && <div>{t.overdue.more(guests.length - MAX_LISTED)}</div>}

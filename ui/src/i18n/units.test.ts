@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { bytes, decimal, duration, percent } from "./units";
+import { bytes, dateAndTime, decimal, duration, percent } from "./units";
 
 test.each([
   [0, "0 B"],
@@ -13,6 +13,11 @@ test("German commas", () => {
   expect(bytes(1536, "de")).toBe("1,5 KiB");
   expect(percent(0.034, "de")).toBe("3,4 %");
   expect(decimal(0.8, 2, "de")).toBe("0,80");
+});
+
+test("a date has its year, and its time has no seconds", () => {
+  const seconds = new Date(2026, 2, 13, 21, 0, 4).getTime() / 1000;
+  expect(dateAndTime(seconds, "de")).toBe("13.03.2026, 21:00");
 });
 
 test.each([

@@ -44,6 +44,11 @@ export function moment(seconds: number, language: Language, now: Date): string {
   return `${date.toLocaleDateString(language, { month: "short", day: "numeric" })} ${time}`;
 }
 
+/** Formats Unix seconds as a date with its year, and a time without seconds: "Mar 13, 2026, 9:00 PM". */
+export function dateAndTime(seconds: number, language: Language): string {
+  return new Date(seconds * 1000).toLocaleString(language, { dateStyle: "medium", timeStyle: "short" });
+}
+
 function twoDigits(number: number): string {
   return String(number).padStart(2, "0");
 }

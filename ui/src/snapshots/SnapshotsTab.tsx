@@ -7,6 +7,7 @@ import { useGuestConfig } from "../api/live";
 import type { Refusal } from "../guest/refusal";
 import { defaultFormatOn } from "../hardware/disk";
 import { useLanguage, useText } from "../i18n/text";
+import { dateAndTime } from "../i18n/units";
 import { Dialog } from "../shell/Dialog";
 import { CheckField } from "../shell/fields";
 import { Field, useAttempt } from "../shell/form";
@@ -28,7 +29,6 @@ export default function SnapshotsTab({ guest, refusal }: { guest: Guest; refusal
   const close = () => setDialog(undefined);
   const cannotSnapshot = refusal("VM.Snapshot") !== undefined;
   const cannotRollBack = refusal("VM.Snapshot", "VM.Snapshot.Rollback") !== undefined;
-  const formatDate = (seconds: number) => new Date(seconds * 1000).toLocaleString(language, { dateStyle: "medium", timeStyle: "short" });
   return (
     <Panel
       title={t.tab.snapshots}
@@ -48,7 +48,7 @@ export default function SnapshotsTab({ guest, refusal }: { guest: Guest; refusal
               <th scope="row" style={{ paddingInlineStart: depth * 18 }}>
                 {row.name === CURRENT ? t.snapshots.now : row.name}
               </th>
-              <td>{row.snaptime !== undefined && formatDate(row.snaptime)}</td>
+              <td>{row.snaptime !== undefined && dateAndTime(row.snaptime, language)}</td>
               <td className="kv-wide">{row.vmstate ? t.options.yes : ""}</td>
               <td className="kv-wide kv-notes">{row.name === CURRENT ? "" : row.description}</td>
               <td className="kv-acts">
