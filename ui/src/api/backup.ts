@@ -3,7 +3,7 @@
 import { useQuery } from "@tanstack/react-query";
 import { call, type Parameters } from "./client";
 import type { StorageRow, VolumeRow } from "./guest";
-import { refreshAll, useLive } from "./live";
+import { callAndRefresh, refreshAll, useLive } from "./live";
 import { nodePath } from "./paths";
 import type { Flag } from "./types";
 
@@ -74,8 +74,7 @@ export const testBackup = (node: string, volume: string): Promise<string> =>
 export async function protect(node: string, volid: string, isProtected: boolean): Promise<void> {
   const storage = encodeURIComponent(volid.split(":")[0] ?? "");
   const path = `${nodePath(node)}/storage/${storage}/content/${encodeURIComponent(volid)}`;
-  await call<null>("PUT", path, { protected: isProtected ? 1 : 0 });
-  void refreshAll();
+  await callAndRefresh("PUT", path, { protected: isProtected ? 1 : 0 });
 }
 
 /** A row of GET /kvorum/cluster/backups. */

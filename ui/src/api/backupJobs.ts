@@ -1,7 +1,7 @@
 /** The requests for backup jobs. */
 
 import { call, type Parameters } from "./client";
-import { refreshAll, useLive } from "./live";
+import { callAndRefresh, refreshAll, useLive } from "./live";
 import { nodePath } from "./paths";
 import type { Flag } from "./types";
 
@@ -30,18 +30,13 @@ export const usePools = () => useLive<{ poolid: string }[]>(["pools"], "/pools",
 
 export const jobPath = (id: string): string => `${PATH}/${encodeURIComponent(id)}`;
 
-export const addJob = (settings: Parameters) => change("POST", PATH, settings);
-export const changeJob = (id: string, settings: Parameters) => change("PUT", jobPath(id), settings);
-export const removeJob = (id: string) => change("DELETE", jobPath(id));
+export const addJob = (settings: Parameters) => callAndRefresh("POST", PATH, settings);
+export const changeJob = (id: string, settings: Parameters) => callAndRefresh("PUT", jobPath(id), settings);
+export const removeJob = (id: string) => callAndRefresh("DELETE", jobPath(id));
 
 /** Runs a job on these nodes now, and returns the UPIDs of the tasks. A node with none of the job's VMs starts no task. */
 export async function runJob(nodes: readonly string[], options: Parameters): Promise<string[]> {
   const requests = nodes.map((node) => call<string>("POST", `${nodePath(node)}/vzdump`, options));
   const answers = await Promise.all(requests).finally(() => void refreshAll());
   return answers.filter((answer) => answer.startsWith("UPID:"));
-}
-
-async function change(verb: "POST" | "PUT" | "DELETE", path: string, settings: Parameters = {}): Promise<void> {
-  await call<null>(verb, path, settings);
-  void refreshAll();
 }

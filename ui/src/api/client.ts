@@ -19,6 +19,9 @@ export class ApiError extends Error {
 /** Returns whether a save was refused because somebody else had changed the same file. */
 export const isEdited = (error: unknown): boolean => error instanceof ApiError && error.message === words().errors.edited;
 
+/** Returns whether a request got no answer from the server that serves this page. */
+export const isUnanswered = (error: unknown): boolean => error instanceof ApiError && error.status === 0;
+
 /** Returns whether a request got no answer, either from this server or from the node to which it was forwarded. */
 export const isSilent = (error: unknown): boolean =>
   error instanceof ApiError && (error.status === 0 || UNREACHABLE_STATUSES.has(error.status));

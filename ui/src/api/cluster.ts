@@ -2,7 +2,7 @@
 
 import { useQuery } from "@tanstack/react-query";
 import { call, type Parameters } from "./client";
-import { refreshAll, useLive, type Live } from "./live";
+import { callAndRefresh, useLive, type Live } from "./live";
 import { nodePath } from "./paths";
 import type {
   DeviceStatus,
@@ -37,7 +37,7 @@ export function useForecast(node: string, votes: number | undefined): Live<Votes
 
 /** Creates a cluster on this node. Like all long operations here, it returns the UPID of its task. */
 export const createCluster = (clustername: string, links: Parameters): Promise<string> =>
-  change("POST", "/cluster/config", { clustername, ...links });
+  callAndRefresh("POST", "/cluster/config", { clustername, ...links });
 
 export interface JoinOptions {
   hostname: string;
@@ -49,26 +49,26 @@ export interface JoinOptions {
 }
 
 export const joinCluster = ({ keepGuests, links, ...target }: JoinOptions): Promise<string> =>
-  change("POST", "/cluster/config/join", { ...target, ...links, "keep-guests": keepGuests ? 1 : undefined });
+  callAndRefresh("POST", "/cluster/config/join", { ...target, ...links, "keep-guests": keepGuests ? 1 : undefined });
 
 /** Returns the fingerprint of a host's certificate, for the user to compare. */
 export const fetchFingerprint = (hostname: string): Promise<string> =>
   call("GET", "/kvorum/cluster/fingerprint", { hostname });
 
-export const makeToken = (minutes: number): Promise<NewJoinToken> => change("POST", TOKENS_PATH, { minutes });
-export const revokeToken = (id: string): Promise<void> => change("DELETE", `${TOKENS_PATH}/${encodeURIComponent(id)}`);
+export const makeToken = (minutes: number): Promise<NewJoinToken> => callAndRefresh("POST", TOKENS_PATH, { minutes });
+export const revokeToken = (id: string): Promise<void> => callAndRefresh("DELETE", `${TOKENS_PATH}/${encodeURIComponent(id)}`);
 
 export const setVotes = (node: string, votes: number): Promise<string> =>
-  change("POST", "/kvorum/cluster/votes", { node, votes });
+  callAndRefresh("POST", "/kvorum/cluster/votes", { node, votes });
 export const expectVotes = (expected: number): Promise<null> =>
-  change("POST", "/kvorum/cluster/expected", { expected });
+  callAndRefresh("POST", "/kvorum/cluster/expected", { expected });
 
 export const removeNode = (node: string, force: boolean): Promise<null> =>
-  change("DELETE", `/cluster/config/nodes/${encodeURIComponent(node)}`, { force: force ? 1 : undefined });
-export const leaveCluster = (): Promise<string> => change("POST", "/kvorum/cluster/leave");
+  callAndRefresh("DELETE", `/cluster/config/nodes/${encodeURIComponent(node)}`, { force: force ? 1 : undefined });
+export const leaveCluster = (): Promise<string> => callAndRefresh("POST", "/kvorum/cluster/leave");
 
 /** Makes a node serve its page with the cluster's certificate. */
-export const adoptClusterCertificate = (node: string): Promise<boolean> => change("DELETE", certificatePath(node));
+export const adoptClusterCertificate = (node: string): Promise<boolean> => callAndRefresh("DELETE", certificatePath(node));
 
 /** Returns the fingerprint of a machine's SSH host key, for the user to compare. */
 export const fetchHostKey = (address: string): Promise<string> => call("GET", `${DEVICE_PATH}/hostkey`, { address });
@@ -88,20 +88,14 @@ export interface DeviceSetup {
 }
 
 export const setUpDevice = ({ install, manual, algorithm, heuristics, ...access }: DeviceSetup): Promise<string> =>
-  change("POST", DEVICE_PATH, {
+  callAndRefresh("POST", DEVICE_PATH, {
     ...access,
     install: install ? 1 : undefined,
     manual: manual ? 1 : undefined,
     algorithm: algorithm || undefined,
     heuristics: heuristics || undefined,
   });
-export const removeDevice = (): Promise<string> => change("DELETE", DEVICE_PATH);
-
-async function change<T>(verb: "POST" | "DELETE", path: string, parameters: Parameters = {}): Promise<T> {
-  const answer = await call<T>(verb, path, parameters);
-  void refreshAll();
-  return answer;
-}
+export const removeDevice = (): Promise<string> => callAndRefresh("DELETE", DEVICE_PATH);
 
 const certificatePath = (node: string): string =>
   `/kvorum/cluster/nodes/${encodeURIComponent(node)}/page-certificate`;

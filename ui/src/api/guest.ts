@@ -1,7 +1,7 @@
 /** The requests of a guest's tabs and of the wizard: devices, options, snapshots, consoles, new guests. */
 
 import { call, type Parameters } from "./client";
-import { digestOf, refreshAll, useGuest, useLive } from "./live";
+import { callAndRefresh, digestOf, refreshAll, useGuest, useLive } from "./live";
 import { guestPath, nodePath } from "./paths";
 import type { Flag, NetworkRow } from "./types";
 
@@ -121,8 +121,7 @@ export const useCloudInit = (node: string, vmid: number) => useGuest<PendingRow[
 
 /** Regenerates the guest's cloud-init drive. */
 export async function renewCloudInit(node: string, vmid: number): Promise<void> {
-  await call<null>("PUT", `${guestPath(node, vmid)}/cloudinit`);
-  void refreshAll();
+  await callAndRefresh("PUT", `${guestPath(node, vmid)}/cloudinit`);
 }
 
 export async function createGuest(node: string, settings: Settings): Promise<string> {
@@ -154,8 +153,7 @@ export async function deleteSnapshot(node: string, vmid: number, name: string): 
 }
 
 export async function describeSnapshot(node: string, vmid: number, name: string, text: string): Promise<void> {
-  await call<null>("PUT", `${snapshotPath(node, vmid, name)}/config`, { description: text });
-  void refreshAll();
+  await callAndRefresh("PUT", `${snapshotPath(node, vmid, name)}/config`, { description: text });
 }
 
 function snapshotPath(node: string, vmid: number, name: string): string {

@@ -1,8 +1,8 @@
 /** The requests for high availability (HA): its daemons, the guests that it manages, and its rules. */
 
 import { useQuery } from "@tanstack/react-query";
-import { call, type Parameters, type Verb } from "./client";
-import { refreshAll, POLL_MS, useLive } from "./live";
+import { call, type Parameters } from "./client";
+import { callAndRefresh, POLL_MS, useLive } from "./live";
 import type { Flag } from "./types";
 
 /** A row of GET /cluster/ha/status/current. A daemon's state has no field of its own; it is part of the text `status`. */
@@ -126,25 +126,19 @@ export const useHaRules = () => useLive<HaRule[]>(["ha", "rules"], "/cluster/ha/
 
 /** Adds a guest to HA. Returns the server's warnings about what limits HA for this guest. */
 export async function addResource(sid: string, settings: Parameters): Promise<readonly string[]> {
-  const answer = await change<{ warnings: string[] } | null>("POST", "/cluster/ha/resources", { sid, ...settings });
+  const answer = await callAndRefresh<{ warnings: string[] } | null>("POST", "/cluster/ha/resources", { sid, ...settings });
   return answer?.warnings ?? [];
 }
 
-export const changeResource = (sid: string, settings: Parameters): Promise<null> => change("PUT", resourcePath(sid), settings);
+export const changeResource = (sid: string, settings: Parameters): Promise<null> => callAndRefresh("PUT", resourcePath(sid), settings);
 /** Confirms that an unreachable node is powered off, so that HA can start its guests elsewhere. */
-export const confirmOff = (node: string): Promise<null> => change("POST", "/kvorum/cluster/ha/fence-confirm", { node });
-export const removeResource = (sid: string): Promise<null> => change("DELETE", resourcePath(sid));
+export const confirmOff = (node: string): Promise<null> => callAndRefresh("POST", "/kvorum/cluster/ha/fence-confirm", { node });
+export const removeResource = (sid: string): Promise<null> => callAndRefresh("DELETE", resourcePath(sid));
 
 export const addRule = (rule: string, settings: Parameters): Promise<null> =>
-  change("POST", "/cluster/ha/rules", { rule, ...settings });
-export const changeRule = (rule: string, settings: Parameters): Promise<null> => change("PUT", rulePath(rule), settings);
-export const removeRule = (rule: string): Promise<null> => change("DELETE", rulePath(rule));
-
-async function change<T>(verb: Verb, path: string, settings: Parameters = {}): Promise<T> {
-  const answer = await call<T>(verb, path, settings);
-  void refreshAll();
-  return answer;
-}
+  callAndRefresh("POST", "/cluster/ha/rules", { rule, ...settings });
+export const changeRule = (rule: string, settings: Parameters): Promise<null> => callAndRefresh("PUT", rulePath(rule), settings);
+export const removeRule = (rule: string): Promise<null> => callAndRefresh("DELETE", rulePath(rule));
 
 export const rulePath = (rule: string): string => `/cluster/ha/rules/${rule}`;
 export const resourcePath = (sid: string): string => `/cluster/ha/resources/${encodeURIComponent(sid)}`;

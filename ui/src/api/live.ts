@@ -11,7 +11,7 @@ import {
   type UseQueryResult,
 } from "@tanstack/react-query";
 import { applyMembership, applyResources, applyTasks, staleKeys, readChange, type Change } from "./changes";
-import { ApiError, call } from "./client";
+import { ApiError, call, type Parameters, type Verb } from "./client";
 import { pollMs } from "./feed";
 import { guestPath, nodePath } from "./paths";
 import type { ServerEvent } from "./sse";
@@ -57,6 +57,13 @@ export function keepFresh(): () => void {
 /** Requests all visible data again, after a change or when events may have been missed. */
 export async function refreshAll(): Promise<void> {
   await liveData.invalidateQueries({ predicate: (query) => query.queryKey[0] !== REALMS_KEY });
+}
+
+/** Sends a request that changes something, and returns its answer. Refreshes all data after a success. */
+export async function callAndRefresh<T = void>(verb: Verb, path: string, parameters: Parameters = {}): Promise<T> {
+  const answer = await call<T>(verb, path, parameters);
+  void refreshAll();
+  return answer;
 }
 
 function retryFailed(): void {

@@ -2,7 +2,7 @@
 
 import { call, readAnswer, type Body, type Parameters } from "./client";
 import { useQuery } from "@tanstack/react-query";
-import { refreshAll, type Live } from "./live";
+import { callAndRefresh, refreshAll, type Live } from "./live";
 import { nodePath, taskPath } from "./paths";
 import type { Flag } from "./types";
 
@@ -49,20 +49,20 @@ export const useInterfaces = (node: string): Live<NetworkAnswer> =>
   });
 
 export async function makeInterface(node: string, settings: Parameters): Promise<void> {
-  await change("POST", networkPath(node), settings);
+  await callAndRefresh("POST", networkPath(node), settings);
 }
 
 export async function changeInterface(node: string, iface: string, settings: Parameters): Promise<void> {
-  await change("PUT", `${networkPath(node)}/${encodeURIComponent(iface)}`, settings);
+  await callAndRefresh("PUT", `${networkPath(node)}/${encodeURIComponent(iface)}`, settings);
 }
 
 export async function removeInterface(node: string, iface: string): Promise<void> {
-  await change("DELETE", `${networkPath(node)}/${encodeURIComponent(iface)}`);
+  await callAndRefresh("DELETE", `${networkPath(node)}/${encodeURIComponent(iface)}`);
 }
 
 /** Discards the pending changes. */
 export async function revertNetwork(node: string): Promise<void> {
-  await change("DELETE", networkPath(node));
+  await callAndRefresh("DELETE", networkPath(node));
 }
 
 /** Applies the pending changes, and returns the task's UPID. The node reverts them unless `confirmNetwork` follows. */
@@ -95,9 +95,4 @@ export async function confirmNetwork(node: string, upid: string): Promise<string
     await new Promise((resolve) => setTimeout(resolve, CONFIRM_INTERVAL_MS));
   }
   throw new Error("");
-}
-
-async function change(verb: "POST" | "PUT" | "DELETE", path: string, settings: Parameters = {}): Promise<void> {
-  await call<null>(verb, path, settings);
-  void refreshAll();
 }

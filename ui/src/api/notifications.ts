@@ -1,7 +1,7 @@
 /** The requests for notifications: their targets and matchers. */
 
-import { call, type Parameters, type Verb } from "./client";
-import { refreshAll, useLive } from "./live";
+import { call, type Parameters } from "./client";
+import { callAndRefresh, useLive } from "./live";
 import type { Flag } from "./types";
 
 const PATH = "/cluster/notifications";
@@ -63,19 +63,14 @@ export const matcherPath = (name: string): string => `${PATH}/matchers/${encodeU
 
 export const readTarget = ({ type, name }: TargetRow): Promise<TargetSettings> => call("GET", targetPath(type, name));
 export const readMatcher = (name: string): Promise<MatcherRow> => call("GET", matcherPath(name));
-export const addTarget = (type: TargetType, settings: Parameters) => change("POST", endpoint(type), settings);
+export const addTarget = (type: TargetType, settings: Parameters) => callAndRefresh("POST", endpoint(type), settings);
 export const changeTarget = (type: TargetType, name: string, settings: Parameters) =>
-  change("PUT", targetPath(type, name), settings);
-export const removeTarget = (type: TargetType, name: string) => change("DELETE", targetPath(type, name));
-export const testTarget = (name: string) => change("POST", `${PATH}/targets/${encodeURIComponent(name)}/test`);
+  callAndRefresh("PUT", targetPath(type, name), settings);
+export const removeTarget = (type: TargetType, name: string) => callAndRefresh("DELETE", targetPath(type, name));
+export const testTarget = (name: string) => callAndRefresh("POST", `${PATH}/targets/${encodeURIComponent(name)}/test`);
 
-export const addMatcher = (settings: Parameters) => change("POST", `${PATH}/matchers`, settings);
-export const changeMatcher = (name: string, settings: Parameters) => change("PUT", matcherPath(name), settings);
-export const removeMatcher = (name: string) => change("DELETE", matcherPath(name));
-
-async function change(verb: Verb, path: string, settings: Parameters = {}): Promise<void> {
-  await call<null>(verb, path, settings);
-  void refreshAll();
-}
+export const addMatcher = (settings: Parameters) => callAndRefresh("POST", `${PATH}/matchers`, settings);
+export const changeMatcher = (name: string, settings: Parameters) => callAndRefresh("PUT", matcherPath(name), settings);
+export const removeMatcher = (name: string) => callAndRefresh("DELETE", matcherPath(name));
 
 const endpoint = (type: TargetType): string => `${PATH}/endpoints/${type}`;

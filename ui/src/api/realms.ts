@@ -2,7 +2,7 @@
 
 import { useQuery } from "@tanstack/react-query";
 import { call, type Parameters } from "./client";
-import { refreshAll } from "./live";
+import { callAndRefresh } from "./live";
 import type { Flag } from "./types";
 
 const JOBS_PATH = "/cluster/jobs/realm-sync";
@@ -26,10 +26,10 @@ export interface SyncJob {
 export const useSyncJobs = () =>
   useQuery({ queryKey: ["realm-sync"], queryFn: () => call<SyncJob[]>("GET", JOBS_PATH), refetchInterval: POLL_MS });
 
-export const addSyncJob = (id: string, settings: Parameters): Promise<void> => change("POST", id, settings);
+export const addSyncJob = (id: string, settings: Parameters): Promise<void> => callAndRefresh("POST", jobPath(id), settings);
 export const switchSyncJob = ({ id, realm, schedule, enabled }: SyncJob): Promise<void> =>
-  change("PUT", id, { realm, schedule, enabled: enabled ? 0 : 1 });
-export const removeSyncJob = (id: string): Promise<void> => change("DELETE", id, {});
+  callAndRefresh("PUT", jobPath(id), { realm, schedule, enabled: enabled ? 0 : 1 });
+export const removeSyncJob = (id: string): Promise<void> => callAndRefresh("DELETE", jobPath(id));
 
 /** Runs a sync job now, and returns the task's UPID. With `dryRun`, the task only reports what it would change. */
 export function syncNow(job: SyncJob, dryRun: boolean): Promise<string> {
@@ -42,7 +42,4 @@ export function syncNow(job: SyncJob, dryRun: boolean): Promise<string> {
   });
 }
 
-async function change(verb: "POST" | "PUT" | "DELETE", id: string, settings: Parameters): Promise<void> {
-  await call<unknown>(verb, `${JOBS_PATH}/${encodeURIComponent(id)}`, settings);
-  void refreshAll();
-}
+const jobPath = (id: string): string => `${JOBS_PATH}/${encodeURIComponent(id)}`;

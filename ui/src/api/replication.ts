@@ -2,7 +2,7 @@
 
 import { useQuery } from "@tanstack/react-query";
 import { call, type Parameters } from "./client";
-import { refreshAll } from "./live";
+import { callAndRefresh } from "./live";
 import type { Flag } from "./types";
 
 /** The polling interval. Replication jobs have no events, and may run every few seconds. */
@@ -65,16 +65,10 @@ export const useReplication = (node: string, guest: number) =>
   });
 
 export const addJob = (id: string, target: string, settings: Parameters): Promise<null> =>
-  change("POST", "/cluster/replication", { id, target, type: "local", ...settings });
-export const switchJob = (id: string, enabled: boolean): Promise<null> => change("PUT", jobPath(id), { disable: enabled ? 0 : 1 });
-export const removeJob = (id: string): Promise<null> => change("DELETE", jobPath(id), {});
+  callAndRefresh("POST", "/cluster/replication", { id, target, type: "local", ...settings });
+export const switchJob = (id: string, enabled: boolean): Promise<null> => callAndRefresh("PUT", jobPath(id), { disable: enabled ? 0 : 1 });
+export const removeJob = (id: string): Promise<null> => callAndRefresh("DELETE", jobPath(id), {});
 export const runJob = (node: string, id: string): Promise<null> =>
-  change("POST", `/nodes/${encodeURIComponent(node)}/replication/${encodeURIComponent(id)}/schedule_now`, {});
-
-async function change(verb: "POST" | "PUT" | "DELETE", path: string, settings: Parameters): Promise<null> {
-  await call<unknown>(verb, path, settings);
-  void refreshAll();
-  return null;
-}
+  callAndRefresh("POST", `/nodes/${encodeURIComponent(node)}/replication/${encodeURIComponent(id)}/schedule_now`, {});
 
 const jobPath = (id: string): string => `/cluster/replication/${encodeURIComponent(id)}`;

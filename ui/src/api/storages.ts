@@ -2,7 +2,7 @@
 
 import { useQuery } from "@tanstack/react-query";
 import { call, type Parameters } from "./client";
-import { refreshAll } from "./live";
+import { callAndRefresh } from "./live";
 import { nodePath } from "./paths";
 
 /** A row of GET /storage. */
@@ -23,13 +23,11 @@ export const useStorageEntries = () =>
   useQuery({ queryKey: ["storage entries"], queryFn: () => call<StorageEntry[]>("GET", "/storage") });
 
 export async function addStorage(settings: Parameters): Promise<void> {
-  await call<unknown>("POST", "/storage", settings);
-  void refreshAll();
+  await callAndRefresh("POST", "/storage", settings);
 }
 
 export async function removeStorage(storage: string): Promise<void> {
-  await call<unknown>("DELETE", `/storage/${encodeURIComponent(storage)}`);
-  void refreshAll();
+  await callAndRefresh("DELETE", `/storage/${encodeURIComponent(storage)}`);
 }
 
 /** Returns the paths that an NFS server exports, as a node sees them. */

@@ -7,7 +7,7 @@ import { useDigest } from "../api/digest";
 import { useStorageEntries } from "../api/storages";
 import { useText } from "../i18n/text";
 import { Dialog } from "../shell/Dialog";
-import { CheckField, plain, SelectField, type Option } from "../shell/fields";
+import { CheckField, plain, SelectField, toOptions } from "../shell/fields";
 import { Field, Help, useAttempt } from "../shell/form";
 import type { Cluster } from "../tree/model";
 import { SELECTION_MODES, FLAGS, isComplete, NEW_JOB, printJob, readJob, RETENTIONS, RULES, TEXTS, type SelectionMode, type JobForm, type Retention } from "./jobForm";
@@ -110,8 +110,6 @@ function useBackupStorages(): readonly string[] | undefined {
   const entries = useStorageEntries().data;
   return entries?.filter(({ content, disable }) => !disable && content.split(",").includes("backup")).map(({ storage }) => storage);
 }
-
-const toOptions = (labels: Readonly<Record<string, string>>): Option[] => Object.entries(labels).map(([value, label]) => ({ value, label }));
 
 interface GuestSelectionProps {
   cluster: Cluster;

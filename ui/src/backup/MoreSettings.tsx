@@ -2,7 +2,7 @@
 
 import { useState, type ReactNode } from "react";
 import { useText } from "../i18n/text";
-import { CheckField, SelectField } from "../shell/fields";
+import { CheckField, SelectField, toOptions } from "../shell/fields";
 import { Field } from "../shell/form";
 
 interface Props {
@@ -53,8 +53,6 @@ export function MoreSettings({ fieldProps, flagProps, errors, children }: Props)
     </details>
   );
 }
-
-const toOptions = (labels: Readonly<Record<string, string>>) => Object.entries(labels).map(([value, label]) => ({ value, label }));
 
 function without(labels: Readonly<Record<string, string>>, name: string): Readonly<Record<string, string>> {
   return Object.fromEntries(Object.entries(labels).filter(([key]) => key !== name));

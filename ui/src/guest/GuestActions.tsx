@@ -3,7 +3,7 @@
 import { createContext, useContext, useState, type ReactNode } from "react";
 import { Alert, AlertActionCloseButton } from "@patternfly/react-core";
 import { power, type PowerAction } from "../api/actions";
-import { ApiError } from "../api/client";
+import { isUnanswered } from "../api/client";
 import { useText } from "../i18n/text";
 import { laterDialog } from "../shell/later";
 import { useTaskFocus } from "../tasks/focus";
@@ -36,7 +36,7 @@ export function GuestActionsProvider({ cluster, children }: { cluster: Cluster; 
     try {
       follow(await power(guest.node, guest.vmid, action));
     } catch (error) {
-      const unanswered = error instanceof ApiError && error.status === 0;
+      const unanswered = isUnanswered(error);
       const reason = unanswered ? t.errors.unansweredText : (error as Error).message;
       setFailure({ subject: `${guest.vmid} ${guest.name}: ${t.guest[action]}`, reason, unanswered });
     }

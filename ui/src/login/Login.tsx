@@ -10,7 +10,7 @@ import {
   FormSelectOption,
   TextInput,
 } from "@patternfly/react-core";
-import { ApiError } from "../api/client";
+import { isUnanswered } from "../api/client";
 import { useRealms } from "../api/live";
 import { finishProviderLogin, goToProvider } from "../api/provider";
 import { logIn, type Challenge } from "../api/session";
@@ -41,7 +41,7 @@ export function Login({ reason }: { reason?: string | undefined }) {
     setWorking(false);
   };
   const fail = (error: unknown) => {
-    const unreachable = error instanceof ApiError && error.status === 0;
+    const unreachable = isUnanswered(error);
     setFailure(unreachable ? t.login.unreachable : (error as Error).message);
     setPassword("");
     setWorking(false);

@@ -2,7 +2,7 @@
 
 import { useState } from "react";
 import { Alert, Button, Form, FormGroup, FormHelperText, TextInput } from "@patternfly/react-core";
-import { ApiError } from "../api/client";
+import { isUnanswered } from "../api/client";
 import { signChallenge } from "../api/securityKeys";
 import { answerChallenge, usableFactors, type Challenge, type FactorType } from "../api/session";
 import { useText } from "../i18n/text";
@@ -22,7 +22,7 @@ export function SecondStep({ challenge, onBack }: { challenge: Challenge; onBack
       const keyOptions = factor === "webauthn" ? challenge.webauthn : undefined;
       await answerChallenge(challenge, factor, keyOptions ? await signChallenge(keyOptions) : value);
     } catch (error) {
-      const unreachable = error instanceof ApiError && error.status === 0;
+      const unreachable = isUnanswered(error);
       setFailure(unreachable ? t.login.unreachable : (error as Error).message);
       setValue("");
       setWorking(false);

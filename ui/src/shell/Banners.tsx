@@ -1,7 +1,7 @@
 /** The banners above every view. They warn if the server doesn't answer, a proxy buffers events, or quorum is lost. */
 
 import { Alert } from "@patternfly/react-core";
-import { ApiError } from "../api/client";
+import { isUnanswered } from "../api/client";
 import { isBuffered } from "../api/feed";
 import { useConfiguredNodes, useQuorum } from "../api/live";
 import { useFeed } from "../api/stream";
@@ -15,7 +15,7 @@ export function Banners({ failure, status }: { failure: Error | null; status: Cl
   const quorumAnswer = useQuorum();
   const quorum = readQuorum(status ?? [], configuredNodes.data ?? [], quorumAnswer.data ?? null);
   const buffered = useFeed(isBuffered);
-  const unreachable = failure instanceof ApiError && failure.status === 0;
+  const unreachable = isUnanswered(failure);
   return (
     <div className="kv-banners" aria-live="polite">
       {failure && (

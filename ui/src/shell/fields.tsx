@@ -61,3 +61,8 @@ export function CheckField({ id, label, description, checked, onChange }: CheckP
 export function plain(values: readonly string[]): Option[] {
   return values.map((value) => ({ value, label: value }));
 }
+
+/** Returns an option for each entry of `labels`, which maps values to their labels. */
+export function toOptions(labels: Readonly<Record<string, string>>): Option[] {
+  return Object.entries(labels).map(([value, label]) => ({ value, label }));
+}
