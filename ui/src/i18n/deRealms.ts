@@ -18,7 +18,12 @@ export const deRealms: typeof enRealms = {
     addTitle: "Einen Realm regelmäßig synchronisieren",
     job: "Job",
     schedule: "Zeitplan",
-    schedules: ["stündlich", "alle 15 Minuten", "jede Nacht um 02:30", "samstags um 02:30"],
+    schedules: {
+      hourly: "stündlich",
+      "*/15": "alle 15 Minuten",
+      "02:30": "jede Nacht um 02:30",
+      "sat 02:30": "samstags um 02:30",
+    },
     scope: "Synchronisieren",
     scopes: { both: "Benutzer und Gruppen", users: "Benutzer", groups: "Gruppen" },
     enableNew: "Neue Benutzer dürfen sich anmelden",

@@ -17,7 +17,12 @@ export const enRealms = {
     addTitle: "Sync a realm regularly",
     job: "Job",
     schedule: "Schedule",
-    schedules: ["every hour", "every 15 minutes", "every night at 02:30", "Saturdays at 02:30"] as readonly string[],
+    schedules: {
+      hourly: "every hour",
+      "*/15": "every 15 minutes",
+      "02:30": "every night at 02:30",
+      "sat 02:30": "Saturdays at 02:30",
+    },
     scope: "Sync",
     scopes: { both: "users and groups", users: "users", groups: "groups" } as Readonly<Record<string, string>>,
     enableNew: "New users may log in",

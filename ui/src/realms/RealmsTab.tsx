@@ -9,14 +9,13 @@ import type { Realm } from "../api/types";
 import { useLanguage, useText } from "../i18n/text";
 import { moment } from "../i18n/units";
 import { Dialog } from "../shell/Dialog";
-import { CheckField, plain, SelectField } from "../shell/fields";
+import { CheckField, plain, SelectField, toOptions } from "../shell/fields";
 import { Field, useAttempt } from "../shell/form";
 import { Act, Panel } from "../shell/parts";
 import { Table, wide } from "../shell/Table";
 import { useTaskFocus } from "../tasks/focus";
 
 const DIRECTORY_TYPES = ["ldap", "ad"];
-const SCHEDULES = ["hourly", "*/15", "02:30", "sat 02:30"];
 const VANISHED = ["entry", "acl", "properties"] as const;
 
 export function RealmsTab() {
@@ -147,7 +146,7 @@ function AddDialog({ realms, onClose }: { realms: readonly string[]; onClose: ()
         id="schedule"
         label={t.realms.schedule}
         value={schedule}
-        options={SCHEDULES.map((value, index) => ({ value, label: t.realms.schedules[index] ?? value }))}
+        options={toOptions(t.realms.schedules)}
         onChange={setSchedule}
         error={errors.schedule}
       />

@@ -7,7 +7,7 @@ import type { Refusal } from "../guest/refusal";
 import { useText } from "../i18n/text";
 import { duration } from "../i18n/units";
 import { Dialog } from "../shell/Dialog";
-import { plain, SelectField } from "../shell/fields";
+import { plain, SelectField, toOptions } from "../shell/fields";
 import { Field, useAttempt } from "../shell/form";
 import { Act, Panel } from "../shell/parts";
 import { Table, wide } from "../shell/Table";
@@ -15,7 +15,7 @@ import type { Cluster, Guest } from "../tree/model";
 import { nextId, stateOf } from "./model";
 import { PointsDialog } from "./PointsDialog";
 
-const SCHEDULES = ["*:*:0/5", "*:*:0/30", "*:*", "*/5", "*/15", "hourly", "daily"];
+const DEFAULT_SCHEDULE = "*/15";
 
 interface Props {
   guest: Guest;
@@ -33,6 +33,7 @@ export default function ReplicationTab({ guest, cluster, refusal }: Props) {
   const refused = refusal("VM.Replicate");
   if (jobs.data === undefined) return jobs.error && <Alert isInline variant="warning" title={jobs.error.message} />;
   const now = Math.max(jobs.dataUpdatedAt, jobs.errorUpdatedAt) / 1000;
+  const scheduleLabels: Readonly<Partial<Record<string, string>>> = t.replication.schedules;
   const actionButton = (text: string, name: string, action: () => unknown) => (
     <Button
       variant="link"
@@ -58,7 +59,7 @@ export default function ReplicationTab({ guest, cluster, refusal }: Props) {
             <tr key={row.id}>
               <th scope="row">{row.target}</th>
               <NewestPointCell row={row} now={now} />
-              <td className="kv-wide">{t.replication.schedules[SCHEDULES.indexOf(row.schedule ?? "*/15")] ?? <span className="kv-mono">{row.schedule}</span>}</td>
+              <td className="kv-wide">{scheduleLabels[row.schedule ?? DEFAULT_SCHEDULE] ?? <span className="kv-mono">{row.schedule}</span>}</td>
               <td>{row.error ? <span className="kv-bad">{row.error}</span> : t.replication.states[stateOf(row, now)]}</td>
               <td className="kv-acts">
                 <span>
@@ -108,7 +109,7 @@ function AddDialog({ guest, cluster, jobs, onClose }: { guest: Guest; cluster: C
   const usedNodes = new Set([guest.node, ...jobs.map((job) => job.target)]);
   const targets = cluster.nodes.map(({ name }) => name).filter((name) => !usedNodes.has(name));
   const [target, setTarget] = useState(targets[0] ?? "");
-  const [schedule, setSchedule] = useState("*/15");
+  const [schedule, setSchedule] = useState(DEFAULT_SCHEDULE);
   const [rate, setRate] = useState("");
   const [points, setPoints] = useState("1");
   const [bootTest, setBootTest] = useState("");
@@ -133,7 +134,7 @@ function AddDialog({ guest, cluster, jobs, onClose }: { guest: Guest; cluster: C
         id="schedule"
         label={t.replication.schedule}
         value={schedule}
-        options={SCHEDULES.map((value, index) => ({ value, label: t.replication.schedules[index] ?? value }))}
+        options={toOptions(t.replication.schedules)}
         onChange={setSchedule}
         hint={t.replication.scheduleHint}
         error={errors.schedule}
@@ -143,7 +144,7 @@ function AddDialog({ guest, cluster, jobs, onClose }: { guest: Guest; cluster: C
         id="boot-test"
         label={t.replication.bootTest}
         value={bootTest}
-        options={["", "daily", "weekly"].map((value, index) => ({ value, label: t.replication.bootTests[index] ?? value }))}
+        options={toOptions(t.replication.bootTests)}
         onChange={setBootTest}
         hint={t.replication.bootTestHint}
         error={errors["boot-test"]}
