@@ -1,9 +1,27 @@
-/** The page's requests that change guests or stop tasks. Most return the UPID of their task. */
+/** The requests that change a guest's power state, migrate a guest, or stop a task. */
 
 import { callAndRefresh } from "./live";
 import { guestPath, taskPath } from "./paths";
 
 export type PowerAction = "start" | "resume" | "shutdown" | "reboot" | "hibernate" | "stop" | "reset";
+
+/**
+ * Starts the task that changes a guest's power state, and returns the task's ID (UPID).
+ *
+ * "stop" is like a power cut, and "reset" is like pressing the reset button.
+ */
+export async function power(node: string, vmid: number, action: PowerAction): Promise<string> {
+  const statusPath = `${guestPath(node, vmid)}/status`;
+  switch (action) {
+    case "hibernate":
+      return callAndRefresh("POST", `${statusPath}/suspend`, { todisk: 1 });
+    case "stop":
+      // "overrule-shutdown" first cancels a running shutdown or reboot of the guest.
+      return callAndRefresh("POST", `${statusPath}/stop`, { "overrule-shutdown": 1 });
+    default:
+      return callAndRefresh("POST", `${statusPath}/${action}`);
+  }
+}
 
 export interface Migration {
   target: string;
@@ -11,14 +29,7 @@ export interface Migration {
   withLocalDisks: boolean;
 }
 
-/** Changes a guest's power state. "stop" is like a power cut, and "reset" is like pressing the reset button. */
-export async function power(node: string, vmid: number, action: PowerAction): Promise<string> {
-  if (action === "hibernate") return callAndRefresh("POST", `${guestPath(node, vmid)}/status/suspend`, { todisk: 1 });
-  if (action === "stop") return callAndRefresh("POST", `${guestPath(node, vmid)}/status/stop`, { "overrule-shutdown": 1 });
-  return callAndRefresh("POST", `${guestPath(node, vmid)}/status/${action}`);
-}
-
-/** Migrates a guest to another node. */
+/** Starts the task that migrates a guest to another node, and returns the task's UPID. */
 export async function migrate(node: string, vmid: number, migration: Migration): Promise<string> {
   return callAndRefresh("POST", `${guestPath(node, vmid)}/migrate`, {
     target: migration.target,

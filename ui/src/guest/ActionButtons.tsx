@@ -1,4 +1,4 @@
-/** The buttons for a guest's actions. A disabled button says why. */
+/** The toolbar with a guest's actions. A click on a button or menu item calls `begin` in GuestActions.tsx. */
 
 import { Button, DropdownItem, Tooltip } from "@patternfly/react-core";
 import { useText } from "../i18n/text";
@@ -30,6 +30,31 @@ export function ActionButtons({ guest, cluster }: { guest: Guest; cluster: Clust
   );
 }
 
+interface ActionButtonProps {
+  choice: Choice;
+  /** Why the action is refused (no quorum, or a missing privilege). Undefined if the action is allowed. */
+  refused: string | undefined;
+  onClick: () => void;
+}
+
+function ActionButton({ choice, refused, onClick }: ActionButtonProps) {
+  const t = useText();
+  // A refused button is only aria-disabled, because a disabled button cannot show the tooltip with the reason.
+  const button = (
+    <Button
+      size="sm"
+      variant={choice.primary ? "primary" : "secondary"}
+      isDisabled={!choice.possible && !refused}
+      isAriaDisabled={refused !== undefined}
+      onClick={onClick}
+    >
+      {t.guest[choice.action]}
+    </Button>
+  );
+  return refused ? <Tooltip content={refused}>{button}</Tooltip> : button;
+}
+
+/** The menu "More", with the actions that have no button. */
 function MoreMenu({ guest, choices, refusal }: { guest: Guest; choices: Choice[]; refusal: Refusal }) {
   const t = useText();
   const { begin } = useGuestActions();
@@ -48,26 +73,4 @@ function MoreMenu({ guest, choices, refusal }: { guest: Guest; choices: Choice[]
       ))}
     </Menu>
   );
-}
-
-interface ActionButtonProps {
-  choice: Choice;
-  refused: string | undefined;
-  onClick: () => void;
-}
-
-function ActionButton({ choice, refused, onClick }: ActionButtonProps) {
-  const t = useText();
-  const button = (
-    <Button
-      size="sm"
-      variant={choice.primary ? "primary" : "secondary"}
-      isDisabled={!choice.possible && !refused}
-      isAriaDisabled={refused !== undefined}
-      onClick={onClick}
-    >
-      {t.guest[choice.action]}
-    </Button>
-  );
-  return refused ? <Tooltip content={refused}>{button}</Tooltip> : button;
 }

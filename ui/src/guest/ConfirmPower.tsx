@@ -1,13 +1,13 @@
 /** Asks for confirmation before a guest is stopped or restarted. */
 
 import { Button, Modal, ModalBody, ModalFooter, ModalHeader } from "@patternfly/react-core";
-import type { PowerAction } from "../api/actions";
 import { useText } from "../i18n/text";
 import type { Guest } from "../tree/model";
+import type { ConfirmedAction } from "./choices";
 
 interface Props {
   guest: Guest;
-  action: Exclude<PowerAction, "start" | "resume">;
+  action: ConfirmedAction;
   onConfirm: () => void;
   onClose: () => void;
 }

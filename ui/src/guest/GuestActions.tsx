@@ -1,4 +1,9 @@
-/** Carries out a guest's actions for its buttons and for the tree's menu. Some actions first open a confirmation or dialog. */
+/**
+ * Carries out a guest's actions for its buttons and for the tree's menu.
+ *
+ * Start and Resume run at once. The other power actions ask for confirmation first. Every remaining action
+ * opens its own dialog, and that dialog sends the request.
+ */
 
 import { createContext, useContext, useState, type ReactNode } from "react";
 import { Alert, AlertActionCloseButton } from "@patternfly/react-core";
@@ -8,88 +13,119 @@ import { useText } from "../i18n/text";
 import { laterDialog } from "../shell/later";
 import { useTaskFocus } from "../tasks/focus";
 import type { Cluster, Guest } from "../tree/model";
-import { isMore, needsConfirmation, type GuestAction, type MoreAction } from "./choices";
+import { needsConfirmation, runsAtOnce, type GuestAction, type ImmediateAction } from "./choices";
 import { ConfirmPower } from "./ConfirmPower";
 import { MigrateDialog } from "./MigrateDialog";
 
 export interface GuestActions {
-  /** Starts an action, or opens its confirmation or dialog. */
+  /** Handles a click on an action: runs the action, or opens its confirmation or dialog. */
   begin: (guest: Guest, action: GuestAction) => void;
-  /** An alert with the error of the last action, if it failed. */
-  refusal: ReactNode;
+  /** An alert with the error of the last power action, if that action failed. */
+  failureAlert: ReactNode;
 }
 
 const Context = createContext<GuestActions | null>(null);
 
-export function GuestActionsProvider({ cluster, children }: { cluster: Cluster; children: ReactNode }) {
-  const t = useText();
-  const { follow } = useTaskFocus();
-  const [pending, setPending] = useState<{ guest: Guest; action: GuestAction }>();
-  const [failure, setFailure] = useState<{ subject: string; reason: string; unanswered: boolean }>();
-  const close = () => setPending(undefined);
-  // Look the guest up again, so that an open dialog shows its current state.
-  const guest = pending && (cluster.guests.find(({ vmid }) => vmid === pending.guest.vmid) ?? pending.guest);
-
-  const runPowerAction = async (guest: Guest, action: PowerAction) => {
-    close();
-    setFailure(undefined);
-    try {
-      follow(await power(guest.node, guest.vmid, action));
-    } catch (error) {
-      const unanswered = isUnanswered(error);
-      const reason = unanswered ? t.errors.unansweredText : (error as Error).message;
-      setFailure({ subject: `${guest.vmid} ${guest.name}: ${t.guest[action]}`, reason, unanswered });
-    }
-  };
-  const begin = (guest: Guest, action: GuestAction) => {
-    if (action === "start" || action === "resume") void runPowerAction(guest, action);
-    else setPending({ guest, action });
-  };
-  const refusal = failure && (
-    <Alert
-      className="kv-failure"
-      isInline
-      variant="danger"
-      role="alert"
-      title={failure.unanswered ? t.errors.unanswered(failure.subject) : t.guest.failed(failure.subject)}
-      actionClose={<AlertActionCloseButton onClose={() => setFailure(undefined)} />}
-    >
-      {failure.reason}
-    </Alert>
-  );
-  return (
-    <Context value={{ begin, refusal }}>
-      {children}
-      {pending && guest && needsConfirmation(pending.action) && (
-        <ConfirmPower
-          guest={guest}
-          action={pending.action}
-          onConfirm={() => needsConfirmation(pending.action) && void runPowerAction(guest, pending.action)}
-          onClose={close}
-        />
-      )}
-      {pending && guest && isMore(pending.action) && (
-        <MoreDialog action={pending.action} guest={guest} onClose={close} />
-      )}
-      {pending?.action === "migrate" && guest && <MigrateDialog guest={guest} cluster={cluster} onClose={close} />}
-    </Context>
-  );
-}
-
-const DIALOGS = {
-  ha: laterDialog(async () => (await import("../ha/dialogs")).GuestDialog),
-  clone: laterDialog(async () => (await import("./MoreDialogs")).CloneDialog),
-  template: laterDialog(async () => (await import("./MoreDialogs")).TemplateDialog),
-  remove: laterDialog(async () => (await import("./MoreDialogs")).RemoveDialog),
-};
-
-function MoreDialog({ action, guest, onClose }: { action: MoreAction; guest: Guest; onClose: () => void }) {
-  const Dialog = DIALOGS[action];
-  return <Dialog guest={guest} onClose={onClose} />;
-}
-
+/** Returns the actions of the surrounding GuestActionsProvider. */
 export function useGuestActions(): GuestActions {
   const actions = useContext(Context);
   if (!actions) throw new Error("this component is not below a GuestActionsProvider");
   return actions;
 }
+
+/** Provides `GuestActions` to its children, and shows the confirmation or dialog that is open. */
+export function GuestActionsProvider({ cluster, children }: { cluster: Cluster; children: ReactNode }) {
+  const { follow: showTaskLog } = useTaskFocus();
+  const [dialog, setDialog] = useState<OpenDialog>();
+  const [failure, setFailure] = useState<Failure>();
+
+  function begin(guest: Guest, action: GuestAction): void {
+    if (runsAtOnce(action)) void runPowerAction(guest, action);
+    else setDialog({ guest, action });
+  }
+
+  async function runPowerAction(guest: Guest, action: PowerAction): Promise<void> {
+    setDialog(undefined);
+    setFailure(undefined);
+    try {
+      const upid = await power(guest.node, guest.vmid, action);
+      showTaskLog(upid);
+    } catch (error) {
+      setFailure({ guest, action, error: error as Error });
+    }
+  }
+
+  const failureAlert = failure && <FailureAlert failure={failure} onClose={() => setFailure(undefined)} />;
+  return (
+    <Context value={{ begin, failureAlert }}>
+      {children}
+      {dialog && (
+        <ActionDialog
+          dialog={dialog}
+          cluster={cluster}
+          onConfirm={(guest, action) => void runPowerAction(guest, action)}
+          onClose={() => setDialog(undefined)}
+        />
+      )}
+    </Context>
+  );
+}
+
+/** A power action whose request failed. */
+interface Failure {
+  guest: Guest;
+  action: PowerAction;
+  error: Error;
+}
+
+function FailureAlert({ failure, onClose }: { failure: Failure; onClose: () => void }) {
+  const t = useText();
+  const { guest, action, error } = failure;
+  const subject = `${guest.vmid} ${guest.name}: ${t.guest[action]}`;
+  const unanswered = isUnanswered(error);
+  return (
+    <Alert
+      className="kv-failure"
+      isInline
+      variant="danger"
+      role="alert"
+      title={unanswered ? t.errors.unanswered(subject) : t.guest.failed(subject)}
+      actionClose={<AlertActionCloseButton onClose={onClose} />}
+    >
+      {unanswered ? t.errors.unansweredText : error.message}
+    </Alert>
+  );
+}
+
+/** The action whose confirmation or dialog is open, and the guest as it was at the click. */
+interface OpenDialog {
+  guest: Guest;
+  action: Exclude<GuestAction, ImmediateAction>;
+}
+
+interface ActionDialogProps {
+  dialog: OpenDialog;
+  cluster: Cluster;
+  onConfirm: (guest: Guest, action: PowerAction) => void;
+  onClose: () => void;
+}
+
+function ActionDialog({ dialog, cluster, onConfirm, onClose }: ActionDialogProps) {
+  const { action } = dialog;
+  // Look the guest up again, so that the dialog shows the guest's current state.
+  const guest = cluster.guests.find(({ vmid }) => vmid === dialog.guest.vmid) ?? dialog.guest;
+  if (needsConfirmation(action)) {
+    return <ConfirmPower guest={guest} action={action} onConfirm={() => onConfirm(guest, action)} onClose={onClose} />;
+  }
+  if (action === "migrate") return <MigrateDialog guest={guest} cluster={cluster} onClose={onClose} />;
+  const Dialog = LAZY_DIALOGS[action];
+  return <Dialog guest={guest} onClose={onClose} />;
+}
+
+/** The dialogs of the less frequent actions. Their code is not part of the page's first download. */
+const LAZY_DIALOGS = {
+  ha: laterDialog(async () => (await import("../ha/dialogs")).GuestDialog),
+  clone: laterDialog(async () => (await import("./MoreDialogs")).CloneDialog),
+  template: laterDialog(async () => (await import("./MoreDialogs")).TemplateDialog),
+  remove: laterDialog(async () => (await import("./MoreDialogs")).RemoveDialog),
+};

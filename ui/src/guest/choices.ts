@@ -3,9 +3,13 @@
 import type { PowerAction } from "../api/actions";
 import { isHibernated, type Cluster, type Guest } from "../tree/model";
 
-export type GuestAction = PowerAction | "migrate" | MoreAction;
-/** Less frequent actions, with their own dialogs. */
-export type MoreAction = "ha" | "clone" | "template" | "remove";
+export type GuestAction = PowerAction | "migrate" | "ha" | "clone" | "template" | "remove";
+
+const IMMEDIATE_ACTIONS = ["start", "resume"] as const;
+export type ImmediateAction = (typeof IMMEDIATE_ACTIONS)[number];
+
+const CONFIRMED_ACTIONS = ["shutdown", "reboot", "hibernate", "stop", "reset"] as const;
+export type ConfirmedAction = (typeof CONFIRMED_ACTIONS)[number];
 
 export interface Choice {
   action: GuestAction;
@@ -29,7 +33,7 @@ export function choicesFor(guest: Guest, cluster: Cluster): Choice[] {
     action,
     possible,
     primary: action === startAction && !running,
-    inMenu: MORE_ACTIONS.has(action) || action === "hibernate",
+    inMenu: MENU_ACTIONS.has(action),
     privilege: PRIVILEGES[action] ?? "VM.PowerMgmt",
   });
   return [
@@ -47,16 +51,17 @@ export function choicesFor(guest: Guest, cluster: Cluster): Choice[] {
   ];
 }
 
-/** Returns whether the action needs a simple confirmation. The others run at once or have their own dialogs. */
-export function needsConfirmation(action: GuestAction): action is Exclude<PowerAction, "start" | "resume"> {
-  return action !== "start" && action !== "resume" && action !== "migrate" && !isMore(action);
+/** Returns whether the action runs without a confirmation or dialog. */
+export function runsAtOnce(action: GuestAction): action is ImmediateAction {
+  return IMMEDIATE_ACTIONS.some((listed) => listed === action);
 }
 
-export function isMore(action: GuestAction): action is MoreAction {
-  return MORE_ACTIONS.has(action);
+/** Returns whether the action needs a simple confirmation, and no other input. */
+export function needsConfirmation(action: GuestAction): action is ConfirmedAction {
+  return CONFIRMED_ACTIONS.some((listed) => listed === action);
 }
 
-const MORE_ACTIONS: ReadonlySet<GuestAction> = new Set(["ha", "clone", "template", "remove"]);
+const MENU_ACTIONS: ReadonlySet<GuestAction> = new Set(["hibernate", "ha", "clone", "template", "remove"]);
 
 /** The privilege that each action needs. Actions that are not listed need VM.PowerMgmt. */
 const PRIVILEGES: Partial<Record<GuestAction, string>> = {

@@ -71,7 +71,7 @@ export function Console({ user }: { user: string }) {
 }
 
 function ActionError() {
-  return useGuestActions().refusal;
+  return useGuestActions().failureAlert;
 }
 
 function CurrentView({ route, cluster }: { route: Route; cluster: Cluster }) {
