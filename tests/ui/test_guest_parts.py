@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+from guest_steps import add, choose, details, last_request, press, row, visit
 from playwright.sync_api import Page, expect
-from test_guest import add, choose, details, last_request, press, row, visit
 
 pytestmark = pytest.mark.timeout(60)
 

@@ -6,8 +6,8 @@ import re
 from typing import Any
 
 import pytest
+from guest_steps import choose, details, press, visit, wait_until
 from playwright.sync_api import Page, Route, expect
-from test_guest import choose, details, press, visit, wait_until
 
 pytestmark = pytest.mark.timeout(60)
 

@@ -1,12 +1,12 @@
-"""Tests a guest's tabs on the page, and the wizard that creates a guest."""
+"""Tests a guest's tabs on the page, and the menu that clones, converts and deletes a guest."""
 
 from __future__ import annotations
 
-import re
 from typing import Any
 
 import pytest
 from fake_guests import COLOUR, HEIGHT, WIDTH
+from guest_steps import add, choose, details, last_request, press, row, visit, wait_until
 from playwright.sync_api import Page, expect
 
 PIXEL = f"""() => {{
@@ -14,40 +14,6 @@ PIXEL = f"""() => {{
   copy.drawImage(document.querySelector("canvas"), {WIDTH // 2}, {HEIGHT // 2}, 1, 1, 0, 0, 1, 1);
   return [...copy.getImageData(0, 0, 1, 1).data];
 }}"""
-
-
-def visit(page: Page, route: str) -> None:
-    page.evaluate(f"location.hash = '#/guest/{route}'")
-
-
-def last_request(server: Any) -> tuple[str, str, dict[str, str]]:
-    """Returns the page's last write request."""
-    request: tuple[str, str, dict[str, str]] = server.world.requests[-1]
-    return request
-
-
-def details(server: Any) -> Any:
-    """Returns the settings and snapshots of guest 100."""
-    return server.world.details_of(100, server.world.guests[100])
-
-
-def row(page: Page, name: str) -> Any:
-    return page.get_by_role("row", name=re.compile(name))
-
-
-def choose(page: Page, part: str, item: str) -> None:
-    """Chooses an item from the menu of a hardware part."""
-    page.get_by_role("button", name=f"Actions for {part}").click()
-    page.get_by_role("menuitem", name=item).click()
-
-
-def add(page: Page, item: str) -> None:
-    page.get_by_role("region", name="Hardware").get_by_role("button", name="Add").click()
-    page.get_by_role("menuitem", name=item, exact=True).click()
-
-
-def press(page: Page, name: str) -> None:
-    page.get_by_role("dialog").get_by_role("button", name=name, exact=True).click()
 
 
 class TestConsole:
@@ -125,15 +91,6 @@ class TestConsole:
         expect(page.get_by_role("region", name="Terminal of pve").locator(".xterm-rows")).to_contain_text(
             "login:"
         )
-
-
-def wait_until(page: Page, condition: Any, deadline_ms: int = 10_000) -> None:
-    """Lets the browser run until a condition holds at the server."""
-    for _ in range(deadline_ms // 50):
-        if condition():
-            return
-        page.wait_for_timeout(50)
-    raise AssertionError("the condition did not hold in time")
 
 
 class TestHardware:
@@ -267,67 +224,6 @@ class TestSnapshots:
         page.locator("#snapname").fill("before")
         press(page, "Take snapshot")
         expect(page.locator("#snapname-help")).to_contain_text("there is a snapshot 'before' already")
-
-
-class TestWizard:
-    def test_a_guest_is_made_and_started(self, page: Page, server: Any) -> None:
-        page.get_by_role("button", name="Create VM").click()
-        expect(page.locator("#vmid")).to_have_value("103")
-        page.locator("#name").fill("new")
-        press(page, "Next")
-        page.locator("#storage-iso").select_option("local")
-        expect(page.get_by_role("dialog").get_by_role("button", name="Next")).to_be_disabled()
-        page.locator("#image").select_option("local:iso/debian-13.iso")
-        press(page, "Next")
-        page.locator("#scsi0-storage").select_option("shared")
-        page.locator("#scsi0-gib").fill("8")
-        for _ in range(4):
-            press(page, "Next")
-        page.get_by_label("Start after creation").check()
-        press(page, "Create")
-        expect(page.locator("#main h1")).to_contain_text("new")
-        verb, path, form = next(r for r in server.world.requests if r[1].endswith("/qemu"))
-        assert (verb, path) == ("POST", "/nodes/pve/qemu")
-        assert form == {
-            "vmid": "103", "name": "new", "ostype": "l26", "agent": "1", "scsihw": "virtio-scsi-single",
-            "ide2": "local:iso/debian-13.iso,media=cdrom", "scsi0": "shared:8,format=qcow2,discard=on,ssd=1",
-            "sockets": "1", "cores": "2", "memory": "2048", "net0": "virtio,bridge=vmbr0",
-            "start": "1",
-        }  # fmt: skip
-
-    def test_windows_11_is_created_from_an_image_with_its_required_hardware(
-        self, page: Page, server: Any
-    ) -> None:
-        page.get_by_role("button", name="Create VM").click()
-        expect(page.locator("#vmid")).to_have_value("103")
-        press(page, "Next")
-        page.locator("#ostype").select_option(label="Windows 11, Server 2022, 2025")
-        press(page, "Next")
-        page.locator("#scsi0-import").select_option("local:import/old.vmdk")
-        page.locator("#scsi0-storage").select_option("shared")
-        for _ in range(4):
-            press(page, "Next")
-        press(page, "Create")
-        expect(page.locator("#main h1")).to_contain_text("103")
-        form = next(r[2] for r in server.world.requests if r[1].endswith("/qemu"))
-        image = "shared:0,import-from=local:import/old.vmdk,format=qcow2,discard=on,ssd=1"
-        assert (form["sata0"], form["memory"], form["net0"]) == (image, "4096", "e1000,bridge=vmbr0")
-        assert (form["bios"], form["machine"]) == ("ovmf", "q35")
-        assert form["efidisk0"] == "shared:1,efitype=4m,pre-enrolled-keys=1,format=qcow2"
-        assert form["tpmstate0"] == "shared:1,version=v2.0"
-
-    def test_a_server_error_is_shown_in_its_wizard_step(self, page: Page, server: Any) -> None:
-        server.world.refuse_settings = {"cores": "'0' is not a whole number from 1 to 4096"}
-        page.get_by_role("button", name="Create VM").click()
-        expect(page.locator("#vmid")).to_have_value("103")
-        press(page, "Next")
-        press(page, "Next")
-        page.locator("#scsi0-storage").select_option("shared")
-        for _ in range(4):
-            press(page, "Next")
-        press(page, "Create")
-        expect(page.locator("#cores-help")).to_contain_text("from 1 to 4096")
-        expect(page.get_by_role("dialog").locator("[aria-current=step]")).to_have_text("CPU")
 
 
 class TestLifecycle:
