@@ -2,7 +2,14 @@
 
 import { useState } from "react";
 import { Button, Form } from "@patternfly/react-core";
-import { addGenerator, addSecurityKey, makeRecoveryKeys, mustConfirm, removeFactor, useFactors } from "../api/account";
+import {
+  addGenerator,
+  addSecurityKey,
+  makeRecoveryKeys,
+  mustConfirm,
+  removeFactor,
+  useFactors,
+} from "../api/account";
 import { useLanguage } from "../i18n/text";
 import { moment } from "../i18n/units";
 import { base32, groupSecret, otpauthUri, SECRET_BYTES } from "./generator";
@@ -31,7 +38,13 @@ export function FactorsTab({ user, issuer }: { user: string; issuer: string }) {
       <p className="kv-quiet">{t.account.factorsText}</p>
       <Failure text={failure ?? factors.error?.message} />
       {mustConfirm(user) && (
-        <Field id="confirm" label={t.account.confirm} value={password} onChange={setPassword} secret="current-password" />
+        <Field
+          id="confirm"
+          label={t.account.confirm}
+          value={password}
+          onChange={setPassword}
+          secret="current-password"
+        />
       )}
       {rows.length > 0 ? (
         <table className="kv-table">
@@ -68,7 +81,9 @@ export function FactorsTab({ user, issuer }: { user: string; issuer: string }) {
       ) : (
         factors.data && <p>{t.account.noFactor}</p>
       )}
-      {recoveryKeys && <ShownOnce title={t.account.keysMade} text={recoveryKeys.join("\n")} label={t.account.keys} />}
+      {recoveryKeys && (
+        <ShownOnce title={t.account.keysMade} text={recoveryKeys.join("\n")} label={t.account.keys} />
+      )}
       {addingKey ? (
         <NewSecurityKey user={user} password={confirmation} onDone={() => setAddingKey(false)} />
       ) : secret === undefined ? (
@@ -96,7 +111,9 @@ export function FactorsTab({ user, issuer }: { user: string; issuer: string }) {
             size="sm"
             variant="secondary"
             isDisabled={working || !confirmed}
-            onClick={() => void attempt(async () => setRecoveryKeys(await makeRecoveryKeys(user, confirmation)))}
+            onClick={() =>
+              void attempt(async () => setRecoveryKeys(await makeRecoveryKeys(user, confirmation)))
+            }
           >
             {t.account.makeKeys}
           </Button>
@@ -129,7 +146,8 @@ function NewAuthenticator({ user, secret, issuer, password, onDone }: NewFactorP
   const [value, setValue] = useState("");
   const uri = otpauthUri(user, secret, issuer);
   const submit = async () => {
-    if (await attempt(() => addGenerator(user, { uri, value: value.trim(), description }, password))) onDone();
+    if (await attempt(() => addGenerator(user, { uri, value: value.trim(), description }, password)))
+      onDone();
   };
   return (
     <Form

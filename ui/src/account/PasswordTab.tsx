@@ -39,15 +39,35 @@ export function PasswordTab({ user }: { user: string }) {
     >
       <Failure text={failure} />
       {done && <Alert isInline variant="success" title={t.account.passwordChanged} />}
-      <Field id="present" label={t.account.present} value={current} onChange={setCurrent} secret="current-password" />
-      <Field id="fresh" label={t.account.fresh} value={password} onChange={setPassword} secret="new-password" />
-      <Field id="again" label={t.account.again} value={repeated} onChange={setRepeated} secret="new-password" />
+      <Field
+        id="present"
+        label={t.account.present}
+        value={current}
+        onChange={setCurrent}
+        secret="current-password"
+      />
+      <Field
+        id="fresh"
+        label={t.account.fresh}
+        value={password}
+        onChange={setPassword}
+        secret="new-password"
+      />
+      <Field
+        id="again"
+        label={t.account.again}
+        value={repeated}
+        onChange={setRepeated}
+        secret="new-password"
+      />
       {problem !== undefined && <p role="status">{problem}</p>}
       <div>
         <Button
           type="submit"
           isLoading={working}
-          isDisabled={working || problem !== undefined || current === "" || password === "" || repeated !== password}
+          isDisabled={
+            working || problem !== undefined || current === "" || password === "" || repeated !== password
+          }
         >
           {t.account.changePassword}
         </Button>

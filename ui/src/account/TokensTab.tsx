@@ -25,7 +25,13 @@ export function TokensTab({ user }: { user: string }) {
     <div className="kv-account">
       <p className="kv-quiet">{t.account.tokensText}</p>
       <Failure text={failure ?? tokens.error?.message} />
-      {newToken && <ShownOnce title={t.account.secretOf(newToken.name)} text={newToken.secret} label={t.account.secret} />}
+      {newToken && (
+        <ShownOnce
+          title={t.account.secretOf(newToken.name)}
+          text={newToken.secret}
+          label={t.account.secret}
+        />
+      )}
       {rows.length > 0 ? (
         <table className="kv-table">
           <thead>

@@ -8,7 +8,8 @@ import type { ApiToken, Factor } from "./types";
 
 const QUERY_KEY = "account";
 
-export const useFactors = (user: string) => useLive<Factor[]>([QUERY_KEY, "tfa", user], userPath("tfa", user));
+export const useFactors = (user: string) =>
+  useLive<Factor[]>([QUERY_KEY, "tfa", user], userPath("tfa", user));
 export const useTokens = (user: string) =>
   useLive<ApiToken[]>([QUERY_KEY, "token", user], `${userPath("users", user)}/token`);
 
@@ -46,7 +47,11 @@ export async function addGenerator(
 }
 
 /** Registers a security key or passkey. The browser prompts the user for it. */
-export async function addSecurityKey(user: string, description: string, password: string | undefined): Promise<void> {
+export async function addSecurityKey(
+  user: string,
+  description: string,
+  password: string | undefined,
+): Promise<void> {
   const path = userPath("tfa", user);
   const registration = await call<{ challenge: string }>("POST", path, { type: "webauthn", password });
   const options = JSON.parse(registration.challenge) as NewKeyOptions;
@@ -57,7 +62,10 @@ export async function addSecurityKey(user: string, description: string, password
 
 /** Creates recovery keys. They are returned only once. */
 export async function makeRecoveryKeys(user: string, password: string | undefined): Promise<string[]> {
-  const answer = await change<{ recovery: string[] }>("POST", userPath("tfa", user), { type: "recovery", password });
+  const answer = await change<{ recovery: string[] }>("POST", userPath("tfa", user), {
+    type: "recovery",
+    password,
+  });
   return answer.recovery;
 }
 
@@ -70,7 +78,11 @@ export async function changePassword(user: string, password: string, oldPassword
   await change("PUT", "/access/password", { userid: user, password, "confirmation-password": oldPassword });
 }
 
-async function change<T>(verb: Verb, path: string, parameters: Record<string, string | number | undefined> = {}): Promise<T> {
+async function change<T>(
+  verb: Verb,
+  path: string,
+  parameters: Record<string, string | number | undefined> = {},
+): Promise<T> {
   const answer = await call<T>(verb, path, parameters);
   void liveData.invalidateQueries({ queryKey: [QUERY_KEY] });
   return answer;

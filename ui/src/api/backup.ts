@@ -65,7 +65,9 @@ async function listBackups(vmid: number, { node, storage }: BackupLocation): Pro
 
 /** Backs a guest up. Returns the UPID of the task. */
 export const backUp = (node: string, vmid: number, options: Parameters): Promise<string> =>
-  call<string>("POST", `${nodePath(node)}/vzdump`, { vmid, compress: "zstd", ...options }).finally(() => void refreshAll());
+  call<string>("POST", `${nodePath(node)}/vzdump`, { vmid, compress: "zstd", ...options }).finally(
+    () => void refreshAll(),
+  );
 
 /** Restores a backup as a test VM, starts it and removes it. Returns the UPID of the task. */
 export const testBackup = (node: string, volume: string): Promise<string> =>
@@ -87,4 +89,5 @@ export interface LastBackup {
 }
 
 /** Returns each VM's last good backup. The list is empty if the server is too old to have this method. */
-export const useLastBackups = () => useLive<LastBackup[]>(["last backups"], "/kvorum/cluster/backups", { missing: [], polled: true });
+export const useLastBackups = () =>
+  useLive<LastBackup[]>(["last backups"], "/kvorum/cluster/backups", { missing: [], polled: true });

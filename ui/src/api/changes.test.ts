@@ -16,7 +16,12 @@ const rows = [vm(100), vm(101)];
 
 describe("rows of resources", () => {
   test("are replaced, added and removed; the last change of a row wins", () => {
-    const changes = [resource(vm(100, { status: "paused" })), resource(vm(100, { status: "running" })), removal("qemu/101"), resource(vm(102))];
+    const changes = [
+      resource(vm(100, { status: "paused" })),
+      resource(vm(100, { status: "running" })),
+      removal("qemu/101"),
+      resource(vm(102)),
+    ];
     expect(applyResources(rows, changes)).toEqual([vm(100, { status: "running" }), vm(102)]);
   });
   test("stay the same array if no change concerns them, so nothing is rendered again", () => {
@@ -30,9 +35,25 @@ describe("rows of resources", () => {
 });
 
 test("an event for a known task updates its row, and a new task comes first", () => {
-  const task = (upid: string, status?: string): TaskRow => ({ upid, node: "n1", type: "qmstart", user: "root@pam", starttime: 1, status });
-  const updated = applyTasks([task("a")], [{ name: "task", data: task("b") }, { name: "task", data: task("a", "OK") }]);
-  expect(updated.map((row) => [row.upid, row.status])).toEqual([["b", undefined], ["a", "OK"]]);
+  const task = (upid: string, status?: string): TaskRow => ({
+    upid,
+    node: "n1",
+    type: "qmstart",
+    user: "root@pam",
+    starttime: 1,
+    status,
+  });
+  const updated = applyTasks(
+    [task("a")],
+    [
+      { name: "task", data: task("b") },
+      { name: "task", data: task("a", "OK") },
+    ],
+  );
+  expect(updated.map((row) => [row.upid, row.status])).toEqual([
+    ["b", undefined],
+    ["a", "OK"],
+  ]);
 });
 
 test("a membership event updates the quorum and which nodes are online", () => {
@@ -41,7 +62,9 @@ test("a membership event updates the quorum and which nodes are online", () => {
     { type: "node", id: "node/a", name: "a", nodeid: 1, online: 1 },
     { type: "node", id: "node/b", name: "b", nodeid: 2, online: 1 },
   ];
-  const updated = applyMembership(status, [{ name: "cluster", data: { quorate: false, online: ["a"], offline: ["b"] } }]);
+  const updated = applyMembership(status, [
+    { name: "cluster", data: { quorate: false, online: ["a"], offline: ["b"] } },
+  ]);
   expect(updated).toMatchObject([{ quorate: 0 }, { online: 1 }, { online: 0 }]);
 });
 
@@ -50,14 +73,54 @@ const CLUSTER = [["status"], ["quorum"], ["votes"], ["migrate"], ["join"], ["dev
 describe("the data that a change makes stale", () => {
   test.each<[string, Change, unknown]>([
     ["load alone: nothing", resource(vm(100, { cpu: 0.5, mem: 9 })), []],
-    ["a new state", resource(vm(100, { status: "running" })), [["guest", 100], ["migrate", 100]]],
-    ["a new node", resource(vm(100, { node: "n2" })), [["guest", 100], ["migrate", 100]]],
-    ["a guest's file", { name: "store", data: { path: "nodes/n2/qemu-server/100.conf" } }, [["config", 100], ["pending", 100], ["snapshots", 100], ["guest", 100], ["migrate", 100], ["cloudinit", 100]]],
-    ["a new state under HA", resource(vm(100, { hastate: "started" })), [["guest", 100], ["migrate", 100]]],
+    [
+      "a new state",
+      resource(vm(100, { status: "running" })),
+      [
+        ["guest", 100],
+        ["migrate", 100],
+      ],
+    ],
+    [
+      "a new node",
+      resource(vm(100, { node: "n2" })),
+      [
+        ["guest", 100],
+        ["migrate", 100],
+      ],
+    ],
+    [
+      "a guest's file",
+      { name: "store", data: { path: "nodes/n2/qemu-server/100.conf" } },
+      [
+        ["config", 100],
+        ["pending", 100],
+        ["snapshots", 100],
+        ["guest", 100],
+        ["migrate", 100],
+        ["cloudinit", 100],
+      ],
+    ],
+    [
+      "a new state under HA",
+      resource(vm(100, { hastate: "started" })),
+      [
+        ["guest", 100],
+        ["migrate", 100],
+      ],
+    ],
     ["a file of HA", { name: "store", data: { path: "ha/manager_status" } }, [["ha"]]],
     ["the cluster's file", { name: "store", data: { path: "corosync.conf" } }, CLUSTER],
-    ["a page's certificate", { name: "store", data: { path: "nodes/n2/former-ssl.pem" } }, [["certificate", "n2"], ["join"]]],
-    ["the storages' file", { name: "store", data: { path: "storage.cfg" } }, [["storage entries"], ["storages"]]],
+    [
+      "a page's certificate",
+      { name: "store", data: { path: "nodes/n2/former-ssl.pem" } },
+      [["certificate", "n2"], ["join"]],
+    ],
+    [
+      "the storages' file",
+      { name: "store", data: { path: "storage.cfg" } },
+      [["storage entries"], ["storages"]],
+    ],
     ["the jobs' file", { name: "store", data: { path: "jobs.cfg" } }, [["backup jobs"], ["realm-sync"]]],
     ["the replication jobs' file", { name: "store", data: { path: "replication.cfg" } }, [["replication"]]],
     ["the notifications' file", { name: "store", data: { path: "notifications.cfg" } }, [["notifications"]]],
@@ -70,7 +133,10 @@ describe("the data that a change makes stale", () => {
   test("includes a guest's status even if the list of resources had the change before the event", () => {
     const stopped = resource(vm(100));
     expect(staleKeys(rows, [stopped], () => "stopped")).toEqual([]);
-    expect(staleKeys(rows, [stopped], () => "running")).toEqual([["guest", 100], ["migrate", 100]]);
+    expect(staleKeys(rows, [stopped], () => "running")).toEqual([
+      ["guest", 100],
+      ["migrate", 100],
+    ]);
   });
   test("is listed once, even if several changes make it stale", () => {
     const change: Change = { name: "store", data: { path: "corosync.conf" } };
@@ -86,6 +152,14 @@ test("an unknown or invalid event is ignored", () => {
 });
 
 test("the end of a task makes the lists stale that the task may have changed", () => {
-  const ended: TaskRow = { upid: "a", node: "n1", type: "vzdump", user: "root@pam", starttime: 1, endtime: 2, status: "OK" };
+  const ended: TaskRow = {
+    upid: "a",
+    node: "n1",
+    type: "vzdump",
+    user: "root@pam",
+    starttime: 1,
+    endtime: 2,
+    status: "OK",
+  };
   expect(staleKeys([], [{ name: "task", data: ended }])).toContainEqual(["backups"]);
 });

@@ -77,7 +77,15 @@ export function applyMembership(rows: ClusterStatusRow[], changes: readonly Chan
 /** A prefix of query keys. It names cached data that events can't update, so the page must request it again. */
 export type KeyPrefix = readonly (string | number)[];
 
-const CLUSTER_KEYS: KeyPrefix[] = [["status"], ["quorum"], ["votes"], ["migrate"], ["join"], ["device"], ["forecast"]];
+const CLUSTER_KEYS: KeyPrefix[] = [
+  ["status"],
+  ["quorum"],
+  ["votes"],
+  ["migrate"],
+  ["join"],
+  ["device"],
+  ["forecast"],
+];
 /** The data that may be outdated when a task ends. */
 const TASK_KEYS: KeyPrefix[] = [["volumes"], ["storages"], ["history"], ["backups"], ["replication"]];
 const CERTIFICATE_FILE = /^nodes\/([^/]+)\/[^/]+-ssl\.pem$/;
@@ -113,7 +121,8 @@ export function staleKeys(
     if (change.name === "cluster") add(...CLUSTER_KEYS);
     else if (change.name === "task" && change.data.endtime !== undefined) add(...TASK_KEYS);
     else if (change.name === "store") add(...staleByFile(change.data.path));
-    else if (change.name === "resource") add(...staleByRow(oldRows.get(change.data.id), change.data, reportedStatus));
+    else if (change.name === "resource")
+      add(...staleByRow(oldRows.get(change.data.id), change.data, reportedStatus));
   }
   return [...stale.values()];
 }
@@ -133,7 +142,8 @@ function staleByRow(
   reportedStatus: (vmid: number) => GuestStatus["status"] | undefined,
 ): KeyPrefix[] {
   if (isRemoval(newRow)) return [];
-  if (newRow.type === "node") return oldRow?.status === newRow.status ? [] : [["status"], ["quorum"], ["node", newRow.node ?? ""]];
+  if (newRow.type === "node")
+    return oldRow?.status === newRow.status ? [] : [["status"], ["quorum"], ["node", newRow.node ?? ""]];
   if (newRow.vmid === undefined) return [];
   const reported = reportedStatus(newRow.vmid);
   const nodeDisagrees = reported !== undefined && (reported === "stopped") !== (newRow.status === "stopped");
@@ -142,7 +152,12 @@ function staleByRow(
     oldRow?.node === newRow.node &&
     oldRow?.lock === newRow.lock &&
     oldRow?.hastate === newRow.hastate;
-  return unchanged && !nodeDisagrees ? [] : [["guest", newRow.vmid], ["migrate", newRow.vmid]];
+  return unchanged && !nodeDisagrees
+    ? []
+    : [
+        ["guest", newRow.vmid],
+        ["migrate", newRow.vmid],
+      ];
 }
 
 function isRemoval(row: Resource | Removal): row is Removal {

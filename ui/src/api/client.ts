@@ -17,7 +17,8 @@ export class ApiError extends Error {
 }
 
 /** Returns whether a save was refused because somebody else had changed the same file. */
-export const isEdited = (error: unknown): boolean => error instanceof ApiError && error.message === words().errors.edited;
+export const isEdited = (error: unknown): boolean =>
+  error instanceof ApiError && error.message === words().errors.edited;
 
 /** Returns whether a request got no answer from the server that serves this page. */
 export const isUnanswered = (error: unknown): boolean => error instanceof ApiError && error.status === 0;
@@ -30,7 +31,8 @@ export type Verb = "GET" | "POST" | "PUT" | "DELETE";
 /** The parameters of a request. An array is sent by repeating the name: `a=1&a=2`. */
 export type Parameters = Readonly<Record<string, string | number | readonly string[] | undefined>>;
 
-const SENDS_PASSWORD = /^\/(access\/(ticket|password|tfa\/)|cluster\/config\/join$|kvorum\/cluster\/qdevice$)/;
+const SENDS_PASSWORD =
+  /^\/(access\/(ticket|password|tfa\/)|cluster\/config\/join$|kvorum\/cluster\/qdevice$)/;
 /** The status codes with which a proxy or a node reports that it could not reach the next server. */
 const UNREACHABLE_STATUSES = new Set([502, 504, 595, 596]);
 /** The server's error message when a save carries an outdated digest of the file. */
@@ -78,7 +80,11 @@ export function csrfHeaders(): Readonly<Record<string, string>> {
 }
 
 /** Parses the answer to a request that was sent without `call`. Returns its data, or the error message as `failure`. */
-export function parseAnswer(status: number, reason: string, text: string): { data?: unknown; failure?: string } {
+export function parseAnswer(
+  status: number,
+  reason: string,
+  text: string,
+): { data?: unknown; failure?: string } {
   let body: Body = {};
   try {
     body = (JSON.parse(text) as Body | null) ?? {};

@@ -17,7 +17,8 @@ import type {
 const TOKENS_PATH = "/kvorum/cluster/tokens";
 const DEVICE_PATH = "/kvorum/cluster/qdevice";
 
-export const useNetwork = (node: string) => useLive<NetworkRow[]>(["network", node], `${nodePath(node)}/network`);
+export const useNetwork = (node: string) =>
+  useLive<NetworkRow[]>(["network", node], `${nodePath(node)}/network`);
 export const useJoinAnswer = () => useLive<JoinAnswer>(["join"], "/cluster/config/join");
 export const useJoinTokens = () => useLive<JoinToken[]>(["tokens"], TOKENS_PATH);
 /** Returns the QDevice's status. It is polled, because no event reports that its daemon has started or has lost QNetd. */
@@ -49,14 +50,20 @@ export interface JoinOptions {
 }
 
 export const joinCluster = ({ keepGuests, links, ...target }: JoinOptions): Promise<string> =>
-  callAndRefresh("POST", "/cluster/config/join", { ...target, ...links, "keep-guests": keepGuests ? 1 : undefined });
+  callAndRefresh("POST", "/cluster/config/join", {
+    ...target,
+    ...links,
+    "keep-guests": keepGuests ? 1 : undefined,
+  });
 
 /** Returns the fingerprint of a host's certificate, for the user to compare. */
 export const fetchFingerprint = (hostname: string): Promise<string> =>
   call("GET", "/kvorum/cluster/fingerprint", { hostname });
 
-export const makeToken = (minutes: number): Promise<NewJoinToken> => callAndRefresh("POST", TOKENS_PATH, { minutes });
-export const revokeToken = (id: string): Promise<void> => callAndRefresh("DELETE", `${TOKENS_PATH}/${encodeURIComponent(id)}`);
+export const makeToken = (minutes: number): Promise<NewJoinToken> =>
+  callAndRefresh("POST", TOKENS_PATH, { minutes });
+export const revokeToken = (id: string): Promise<void> =>
+  callAndRefresh("DELETE", `${TOKENS_PATH}/${encodeURIComponent(id)}`);
 
 export const setVotes = (node: string, votes: number): Promise<string> =>
   callAndRefresh("POST", "/kvorum/cluster/votes", { node, votes });
@@ -64,14 +71,18 @@ export const expectVotes = (expected: number): Promise<null> =>
   callAndRefresh("POST", "/kvorum/cluster/expected", { expected });
 
 export const removeNode = (node: string, force: boolean): Promise<null> =>
-  callAndRefresh("DELETE", `/cluster/config/nodes/${encodeURIComponent(node)}`, { force: force ? 1 : undefined });
+  callAndRefresh("DELETE", `/cluster/config/nodes/${encodeURIComponent(node)}`, {
+    force: force ? 1 : undefined,
+  });
 export const leaveCluster = (): Promise<string> => callAndRefresh("POST", "/kvorum/cluster/leave");
 
 /** Makes a node serve its page with the cluster's certificate. */
-export const adoptClusterCertificate = (node: string): Promise<boolean> => callAndRefresh("DELETE", certificatePath(node));
+export const adoptClusterCertificate = (node: string): Promise<boolean> =>
+  callAndRefresh("DELETE", certificatePath(node));
 
 /** Returns the fingerprint of a machine's SSH host key, for the user to compare. */
-export const fetchHostKey = (address: string): Promise<string> => call("GET", `${DEVICE_PATH}/hostkey`, { address });
+export const fetchHostKey = (address: string): Promise<string> =>
+  call("GET", `${DEVICE_PATH}/hostkey`, { address });
 
 export interface DeviceSetup {
   address: string;
@@ -87,7 +98,13 @@ export interface DeviceSetup {
   answer?: string;
 }
 
-export const setUpDevice = ({ install, manual, algorithm, heuristics, ...access }: DeviceSetup): Promise<string> =>
+export const setUpDevice = ({
+  install,
+  manual,
+  algorithm,
+  heuristics,
+  ...access
+}: DeviceSetup): Promise<string> =>
   callAndRefresh("POST", DEVICE_PATH, {
     ...access,
     install: install ? 1 : undefined,

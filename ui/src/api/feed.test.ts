@@ -37,7 +37,13 @@ const event = (name: string): FeedInput => ({ kind: "event", name });
 const ended = (status?: number): FeedInput => ({ kind: "ended", status, jitter: 0.5 });
 
 test("a visible page opens one stream, refetches once after hello, and does not poll", () => {
-  const { feed, allEffects } = play([0, shown], [50, data("a-1")], [0, event("hello")], [14_000, data("a-9")], [1000, tick]);
+  const { feed, allEffects } = play(
+    [0, shown],
+    [50, data("a-1")],
+    [0, event("hello")],
+    [14_000, data("a-9")],
+    [1000, tick],
+  );
   expect(allEffects).toEqual(["open", "refetch"]);
   expect(feed).toMatchObject({ phase: "live", lastId: "a-9" });
   expect(pollMs(feed)).toBe(false);
@@ -52,7 +58,14 @@ describe("a stream that ends", () => {
     expect(reopened.feed.lastId).toBe("a-1");
   });
   test("makes the page retry its failed requests once the stream is back", () => {
-    const { allEffects } = play([0, shown], [0, data("a-1")], [9, ended()], [300, tick], [5, data("a-2")], [5, data("a-3")]);
+    const { allEffects } = play(
+      [0, shown],
+      [0, data("a-1")],
+      [9, ended()],
+      [300, tick],
+      [5, data("a-2")],
+      [5, data("a-3")],
+    );
     expect(allEffects).toEqual(["open", "open", "retry"]);
   });
   test("waits longer each time it fails, but never longer than its bound", () => {
@@ -88,26 +101,48 @@ test("a live stream that is silent for too long is dead: it is closed and opened
 
 describe("a hidden tab", () => {
   test("closes its stream after a while, and resumes it when shown again", () => {
-    const { feed, allEffects } = play([0, shown], [1, data("a-5")], [1, hidden], [HIDDEN_MS + 1, tick], [9, shown]);
+    const { feed, allEffects } = play(
+      [0, shown],
+      [1, data("a-5")],
+      [1, hidden],
+      [HIDDEN_MS + 1, tick],
+      [9, shown],
+    );
     expect(allEffects).toEqual(["open", "close", "open"]);
     expect(feed.lastId).toBe("a-5");
   });
   test("keeps its stream if it is hidden only briefly", () => {
-    expect(play([0, shown], [1, data("a-5")], [1, hidden], [500, tick], [1, shown]).allEffects).toEqual(["open"]);
+    expect(play([0, shown], [1, data("a-5")], [1, hidden], [500, tick], [1, shown]).allEffects).toEqual([
+      "open",
+    ]);
   });
   test("neither polls nor reconnects while paused, and ignores late data from the old stream", () => {
-    const { feed, allEffects } = play([0, shown], [1, hidden], [HIDDEN_MS + 1, tick], [5, data("a-9")], [5, ended()], [99_999, tick]);
+    const { feed, allEffects } = play(
+      [0, shown],
+      [1, hidden],
+      [HIDDEN_MS + 1, tick],
+      [5, data("a-9")],
+      [5, ended()],
+      [99_999, tick],
+    );
     expect(allEffects).toEqual(["open", "close"]);
     expect(feed.phase).toBe("paused");
     expect(pollMs(feed)).toBe(false);
   });
   test("after a sleep does not trust the connection it had", () => {
-    expect(play([0, shown], [1, data("a-5")], [3_600_000, shown]).allEffects).toEqual(["open", "close", "open"]);
+    expect(play([0, shown], [1, data("a-5")], [3_600_000, shown]).allEffects).toEqual([
+      "open",
+      "close",
+      "open",
+    ]);
   });
 });
 
 describe("a stream that a proxy buffers", () => {
-  const firstTimeout: [number, FeedInput][] = [[0, shown], [HELLO_TIMEOUT_MS + 1, tick]];
+  const firstTimeout: [number, FeedInput][] = [
+    [0, shown],
+    [HELLO_TIMEOUT_MS + 1, tick],
+  ];
   test("counts as buffered after two attempts, and the page then polls slowly", () => {
     expect(isBuffered(play(...firstTimeout).feed)).toBe(false);
     const { feed, allEffects } = play(...firstTimeout, [HELLO_TIMEOUT_MS + 1, tick]);
@@ -116,7 +151,12 @@ describe("a stream that a proxy buffers", () => {
     expect(pollMs(feed)).toBe(5000);
   });
   test("is retried later, and no longer counts as buffered once data arrives", () => {
-    const { feed } = play(...firstTimeout, [HELLO_TIMEOUT_MS + 1, tick], [BUFFERED_RETRY_MS, tick], [1, data("a-1")]);
+    const { feed } = play(
+      ...firstTimeout,
+      [HELLO_TIMEOUT_MS + 1, tick],
+      [BUFFERED_RETRY_MS, tick],
+      [1, data("a-1")],
+    );
     expect(isBuffered(feed)).toBe(false);
     expect(pollMs(feed)).toBe(false);
   });

@@ -85,7 +85,14 @@ export function step(feed: Feed, input: FeedInput, now: number): Step {
     case "data":
       if (feed.phase === "paused") return [feed, []];
       return [
-        { ...feed, phase: "live", since: now, failures: 0, silentStreams: 0, lastId: input.id || feed.lastId },
+        {
+          ...feed,
+          phase: "live",
+          since: now,
+          failures: 0,
+          silentStreams: 0,
+          lastId: input.id || feed.lastId,
+        },
         feed.failures > 0 ? ["retry"] : [],
       ];
     case "event":
@@ -123,7 +130,10 @@ function onEnded(feed: Feed, status: number | undefined, jitter: number, now: nu
   if (feed.phase === "paused" || feed.phase === "waiting") return [feed, []];
   const failures = feed.failures + 1;
   const backoff = Math.min(FIRST_PAUSE_MS * 2 ** (failures - 1), LONGEST_PAUSE_MS);
-  const pause = status !== undefined && UNAVAILABLE_STATUSES.has(status) ? UNAVAILABLE_RETRY_MS : backoff * (0.5 + jitter);
+  const pause =
+    status !== undefined && UNAVAILABLE_STATUSES.has(status)
+      ? UNAVAILABLE_RETRY_MS
+      : backoff * (0.5 + jitter);
   return [{ ...feed, phase: "waiting", since: now, pause, failures }, status === 401 ? ["renew"] : []];
 }
 

@@ -69,9 +69,12 @@ export const usePending = (node: string, vmid: number) =>
   });
 
 export const useSnapshots = (node: string, vmid: number) =>
-  useLive<SnapshotRow[] | null>(["snapshots", vmid, node], `${guestPath(node, vmid)}/snapshot`, { missing: null });
+  useLive<SnapshotRow[] | null>(["snapshots", vmid, node], `${guestPath(node, vmid)}/snapshot`, {
+    missing: null,
+  });
 
-export const useStorages = (node: string) => useLive<StorageRow[]>(["storages", node], `${nodePath(node)}/storage`);
+export const useStorages = (node: string) =>
+  useLive<StorageRow[]>(["storages", node], `${nodePath(node)}/storage`);
 
 export const useVolumes = (node: string, storage: string, content: string) =>
   useLive<VolumeRow[]>(
@@ -81,15 +84,21 @@ export const useVolumes = (node: string, storage: string, content: string) =>
   );
 
 export const useBridges = (node: string) =>
-  useLive<(NetworkRow & { type?: string })[]>(["bridges", node], `${nodePath(node)}/network`, { missing: [] });
+  useLive<(NetworkRow & { type?: string })[]>(["bridges", node], `${nodePath(node)}/network`, {
+    missing: [],
+  });
 
 export const useCpuModels = (node: string) =>
   useLive<{ name: string }[]>(["cpus", node], `${nodePath(node)}/capabilities/qemu/cpu`, { missing: [] });
 
 export const useMachines = (node: string) =>
-  useLive<{ id: string; type?: string }[]>(["machines", node], `${nodePath(node)}/capabilities/qemu/machines`, {
-    missing: [],
-  });
+  useLive<{ id: string; type?: string }[]>(
+    ["machines", node],
+    `${nodePath(node)}/capabilities/qemu/machines`,
+    {
+      missing: [],
+    },
+  );
 
 /** Returns an id that no guest has. */
 export async function nextId(): Promise<string> {
@@ -107,7 +116,13 @@ export async function setDevices(node: string, vmid: number, settings: Settings)
 }
 
 /** Enlarges a disk. `size` has the form `+SIZE`. */
-export async function growDisk(node: string, vmid: number, disk: string, size: string, digest?: string): Promise<string> {
+export async function growDisk(
+  node: string,
+  vmid: number,
+  disk: string,
+  size: string,
+  digest?: string,
+): Promise<string> {
   return startTask("PUT", `${guestPath(node, vmid)}/resize`, { disk, size, digest });
 }
 
@@ -117,7 +132,8 @@ export async function moveDisk(node: string, vmid: number, disk: string, options
 }
 
 /** Returns the settings that are on the cloud-init drive now, and the changes that regenerating the drive would apply. */
-export const useCloudInit = (node: string, vmid: number) => useGuest<PendingRow[]>("cloudinit", node, vmid, "cloudinit");
+export const useCloudInit = (node: string, vmid: number) =>
+  useGuest<PendingRow[]>("cloudinit", node, vmid, "cloudinit");
 
 /** Regenerates the guest's cloud-init drive. */
 export async function renewCloudInit(node: string, vmid: number): Promise<void> {
@@ -152,7 +168,12 @@ export async function deleteSnapshot(node: string, vmid: number, name: string): 
   return startTask("DELETE", snapshotPath(node, vmid, name));
 }
 
-export async function describeSnapshot(node: string, vmid: number, name: string, text: string): Promise<void> {
+export async function describeSnapshot(
+  node: string,
+  vmid: number,
+  name: string,
+  text: string,
+): Promise<void> {
   await callAndRefresh("PUT", `${snapshotPath(node, vmid, name)}/config`, { description: text });
 }
 
@@ -160,7 +181,11 @@ function snapshotPath(node: string, vmid: number, name: string): string {
   return `${guestPath(node, vmid)}/snapshot/${encodeURIComponent(name)}`;
 }
 
-async function startTask(verb: "POST" | "PUT" | "DELETE", path: string, parameters: Parameters = {}): Promise<string> {
+async function startTask(
+  verb: "POST" | "PUT" | "DELETE",
+  path: string,
+  parameters: Parameters = {},
+): Promise<string> {
   // Refresh after a refusal, too. The cause may be a change that the page does not show yet.
   return call<string>(verb, path, parameters).finally(() => void refreshAll());
 }

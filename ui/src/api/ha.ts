@@ -101,7 +101,10 @@ export interface NodeOutlook {
 }
 
 export const useOutlook = () =>
-  useLive<NodeOutlook[]>(["ha", "outlook"], "/kvorum/cluster/ha/outlook", { missing: NO_OUTLOOK, polled: true });
+  useLive<NodeOutlook[]>(["ha", "outlook"], "/kvorum/cluster/ha/outlook", {
+    missing: NO_OUTLOOK,
+    polled: true,
+  });
 const NO_OUTLOOK: NodeOutlook[] = [];
 
 /** The polling interval while a node is being fenced. The HA status must be polled, because it has no events. */
@@ -111,7 +114,8 @@ export const useHaStatus = () =>
   useQuery({
     queryKey: ["ha", "status"],
     queryFn: () => call<HaRow[]>("GET", "/cluster/ha/status/current"),
-    refetchInterval: ({ state }) => (state.data?.some((row) => row["kvorum-fencing"]) ? FENCING_POLL_MS : POLL_MS),
+    refetchInterval: ({ state }) =>
+      state.data?.some((row) => row["kvorum-fencing"]) ? FENCING_POLL_MS : POLL_MS,
   });
 
 /** Returns the HA resources. They leave the cache as soon as no component uses them, so a form starts with current values. */
@@ -126,18 +130,24 @@ export const useHaRules = () => useLive<HaRule[]>(["ha", "rules"], "/cluster/ha/
 
 /** Adds a guest to HA. Returns the server's warnings about what limits HA for this guest. */
 export async function addResource(sid: string, settings: Parameters): Promise<readonly string[]> {
-  const answer = await callAndRefresh<{ warnings: string[] } | null>("POST", "/cluster/ha/resources", { sid, ...settings });
+  const answer = await callAndRefresh<{ warnings: string[] } | null>("POST", "/cluster/ha/resources", {
+    sid,
+    ...settings,
+  });
   return answer?.warnings ?? [];
 }
 
-export const changeResource = (sid: string, settings: Parameters): Promise<null> => callAndRefresh("PUT", resourcePath(sid), settings);
+export const changeResource = (sid: string, settings: Parameters): Promise<null> =>
+  callAndRefresh("PUT", resourcePath(sid), settings);
 /** Confirms that an unreachable node is powered off, so that HA can start its guests elsewhere. */
-export const confirmOff = (node: string): Promise<null> => callAndRefresh("POST", "/kvorum/cluster/ha/fence-confirm", { node });
+export const confirmOff = (node: string): Promise<null> =>
+  callAndRefresh("POST", "/kvorum/cluster/ha/fence-confirm", { node });
 export const removeResource = (sid: string): Promise<null> => callAndRefresh("DELETE", resourcePath(sid));
 
 export const addRule = (rule: string, settings: Parameters): Promise<null> =>
   callAndRefresh("POST", "/cluster/ha/rules", { rule, ...settings });
-export const changeRule = (rule: string, settings: Parameters): Promise<null> => callAndRefresh("PUT", rulePath(rule), settings);
+export const changeRule = (rule: string, settings: Parameters): Promise<null> =>
+  callAndRefresh("PUT", rulePath(rule), settings);
 export const removeRule = (rule: string): Promise<null> => callAndRefresh("DELETE", rulePath(rule));
 
 export const rulePath = (rule: string): string => `/cluster/ha/rules/${rule}`;

@@ -25,13 +25,19 @@ export interface History {
 }
 
 /** Returns the newest `count` tasks, leaving out console sessions. If `onlyFailed` is true, returns only failed tasks. */
-export function useHistory({ nodes, offline = [], vmid }: TaskScope, count: number, onlyFailed: boolean): History {
+export function useHistory(
+  { nodes, offline = [], vmid }: TaskScope,
+  count: number,
+  onlyFailed: boolean,
+): History {
   const liveTasks = useTasks().data ?? [];
   const query = useQuery({
     queryKey: ["history", vmid ?? "", nodes.join(), count, onlyFailed],
     queryFn: async () => {
       const parameters = { vmid, limit: count, source: "all", errors: onlyFailed ? 1 : undefined };
-      const answers = await Promise.allSettled(nodes.map((node) => call<TaskRow[]>("GET", `${nodePath(node)}/tasks`, parameters)));
+      const answers = await Promise.allSettled(
+        nodes.map((node) => call<TaskRow[]>("GET", `${nodePath(node)}/tasks`, parameters)),
+      );
       const taskLists = answers.flatMap((answer) => (answer.status === "fulfilled" ? [answer.value] : []));
       const rejection = answers.find((answer) => answer.status === "rejected");
       if (taskLists.length === 0 && rejection) throw rejection.reason as Error;
@@ -39,11 +45,17 @@ export function useHistory({ nodes, offline = [], vmid }: TaskScope, count: numb
         const answer = answers[index];
         return answer?.status === "rejected" && isSilent(answer.reason);
       });
-      return { tasks: taskLists.flat(), hasOlder: taskLists.some((rows) => rows.length >= count), unreachable };
+      return {
+        tasks: taskLists.flat(),
+        hasOlder: taskLists.some((rows) => rows.length >= count),
+        unreachable,
+      };
     },
     placeholderData: (previous) => previous,
   });
-  const liveInScope = liveTasks.filter((task) => nodes.includes(task.node) && (vmid === undefined || task.id === String(vmid)));
+  const liveInScope = liveTasks.filter(
+    (task) => nodes.includes(task.node) && (vmid === undefined || task.id === String(vmid)),
+  );
   const fetched = query.data?.tasks;
   const merged = newest([...(fetched ?? []), ...liveInScope], count, onlyFailed);
   return {

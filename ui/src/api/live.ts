@@ -4,12 +4,7 @@
  * polls every few seconds.
  */
 
-import {
-  keepPreviousData,
-  QueryClient,
-  useQuery,
-  type UseQueryResult,
-} from "@tanstack/react-query";
+import { keepPreviousData, QueryClient, useQuery, type UseQueryResult } from "@tanstack/react-query";
 import { applyMembership, applyResources, applyTasks, staleKeys, readChange, type Change } from "./changes";
 import { ApiError, call, type Parameters, type Verb } from "./client";
 import { pollMs } from "./feed";
@@ -60,7 +55,11 @@ export async function refreshAll(): Promise<void> {
 }
 
 /** Sends a request that changes something, and returns its answer. Refreshes all data after a success. */
-export async function callAndRefresh<T = void>(verb: Verb, path: string, parameters: Parameters = {}): Promise<T> {
+export async function callAndRefresh<T = void>(
+  verb: Verb,
+  path: string,
+  parameters: Parameters = {},
+): Promise<T> {
   const answer = await call<T>(verb, path, parameters);
   void refreshAll();
   return answer;
@@ -92,7 +91,8 @@ export const useLinks = () =>
     refetchInterval: POLL_MS,
   });
 
-export const useNodeStatus = (node: string) => useLive<NodeStatus>(["node", node], `${nodePath(node)}/status`);
+export const useNodeStatus = (node: string) =>
+  useLive<NodeStatus>(["node", node], `${nodePath(node)}/status`);
 
 export const useGuestStatus = (node: string, vmid: number) =>
   useGuest<GuestStatus>("guest", node, vmid, "status/current");
@@ -142,7 +142,8 @@ export function useLive<T>(
       try {
         return await call<T>("GET", path);
       } catch (error) {
-        if (options && error instanceof ApiError && UNAVAILABLE_STATUSES.has(error.status)) return options.missing;
+        if (options && error instanceof ApiError && UNAVAILABLE_STATUSES.has(error.status))
+          return options.missing;
         throw error;
       }
     },
@@ -156,7 +157,12 @@ export function useLive<T>(
 type Apply<Row> = (rows: Row[], changes: readonly Change[]) => Row[];
 
 /** Returns a list that is kept up to date by events. Events that arrive during the request are applied to its answer, too. */
-function useEventList<Row>(key: string, path: string, apply: Apply<Row>, fallback?: { forbidden: Row[] }): Live<Row[]> {
+function useEventList<Row>(
+  key: string,
+  path: string,
+  apply: Apply<Row>,
+  fallback?: { forbidden: Row[] },
+): Live<Row[]> {
   const interval = useFeed(pollMs);
   return useQuery({
     queryKey: [key],
@@ -188,7 +194,8 @@ function applyEvents(events: ServerEvent[]): void {
   update<Resource>("resources", (rows) => applyResources(rows, changes));
   update<TaskRow>("tasks", (rows) => applyTasks(rows, changes));
   update<ClusterStatusRow>("status", (rows) => applyMembership(rows, changes));
-  for (const queryKey of staleKeys(oldRows, changes, reportedStatus)) void liveData.invalidateQueries({ queryKey });
+  for (const queryKey of staleKeys(oldRows, changes, reportedStatus))
+    void liveData.invalidateQueries({ queryKey });
   for (const change of changes) if (change.name === "resource") refreshNodeStatus(change.data.id);
 }
 
@@ -214,7 +221,13 @@ function refreshNodeStatus(id: string): void {
  * Requests data about a guest from its node. While the guest migrates, the previous answer stays visible. If a request fails, the
  * guest may have moved, so the page looks up its node and retries before it shows an error.
  */
-export function useGuest<T>(key: string, node: string, vmid: number, path: string, request = call<T>): Live<T> {
+export function useGuest<T>(
+  key: string,
+  node: string,
+  vmid: number,
+  path: string,
+  request = call<T>,
+): Live<T> {
   const interval = useFeed(pollMs);
   return useQuery({
     queryKey: [key, vmid, node],

@@ -83,7 +83,10 @@ export async function confirmNetwork(node: string, upid: string): Promise<string
   const deadline = Date.now() + GIVE_UP_MS;
   while (Date.now() < deadline) {
     try {
-      const task = await call<{ status: string; exitstatus?: string }>("GET", `${taskPath(node, upid)}/status`);
+      const task = await call<{ status: string; exitstatus?: string }>(
+        "GET",
+        `${taskPath(node, upid)}/status`,
+      );
       if (task.status === "stopped") {
         void refreshAll();
         return task.exitstatus ?? "";

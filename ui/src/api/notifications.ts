@@ -58,19 +58,25 @@ export interface MatcherRow {
 export const useTargets = () => useLive<TargetRow[]>(["notifications", "targets"], `${PATH}/targets`);
 export const useMatchers = () => useLive<MatcherRow[]>(["notifications", "matchers"], `${PATH}/matchers`);
 
-export const targetPath = (type: TargetType, name: string): string => `${endpoint(type)}/${encodeURIComponent(name)}`;
+export const targetPath = (type: TargetType, name: string): string =>
+  `${endpoint(type)}/${encodeURIComponent(name)}`;
 export const matcherPath = (name: string): string => `${PATH}/matchers/${encodeURIComponent(name)}`;
 
-export const readTarget = ({ type, name }: TargetRow): Promise<TargetSettings> => call("GET", targetPath(type, name));
+export const readTarget = ({ type, name }: TargetRow): Promise<TargetSettings> =>
+  call("GET", targetPath(type, name));
 export const readMatcher = (name: string): Promise<MatcherRow> => call("GET", matcherPath(name));
-export const addTarget = (type: TargetType, settings: Parameters) => callAndRefresh("POST", endpoint(type), settings);
+export const addTarget = (type: TargetType, settings: Parameters) =>
+  callAndRefresh("POST", endpoint(type), settings);
 export const changeTarget = (type: TargetType, name: string, settings: Parameters) =>
   callAndRefresh("PUT", targetPath(type, name), settings);
-export const removeTarget = (type: TargetType, name: string) => callAndRefresh("DELETE", targetPath(type, name));
-export const testTarget = (name: string) => callAndRefresh("POST", `${PATH}/targets/${encodeURIComponent(name)}/test`);
+export const removeTarget = (type: TargetType, name: string) =>
+  callAndRefresh("DELETE", targetPath(type, name));
+export const testTarget = (name: string) =>
+  callAndRefresh("POST", `${PATH}/targets/${encodeURIComponent(name)}/test`);
 
 export const addMatcher = (settings: Parameters) => callAndRefresh("POST", `${PATH}/matchers`, settings);
-export const changeMatcher = (name: string, settings: Parameters) => callAndRefresh("PUT", matcherPath(name), settings);
+export const changeMatcher = (name: string, settings: Parameters) =>
+  callAndRefresh("PUT", matcherPath(name), settings);
 export const removeMatcher = (name: string) => callAndRefresh("DELETE", matcherPath(name));
 
 const endpoint = (type: TargetType): string => `${PATH}/endpoints/${type}`;

@@ -11,5 +11,7 @@ test("a provider's answer is accepted only in the tab where the login began", ()
 
 test("a provider's refusal is shown in its own words", () => {
   expect(parseProviderAnswer("?error=access_denied&state=s", "s")).toEqual({ refusal: "access_denied" });
-  expect(parseProviderAnswer("?error=x&error_description=Not+you&state=s", "s")).toEqual({ refusal: "Not you" });
+  expect(parseProviderAnswer("?error=x&error_description=Not+you&state=s", "s")).toEqual({
+    refusal: "Not you",
+  });
 });

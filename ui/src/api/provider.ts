@@ -40,18 +40,25 @@ export function finishProviderLogin(): Promise<Challenge | undefined> | undefine
  * Parses the provider's answer from a URL's query string. `savedState` is the `state` that this tab saved when it began the login.
  * Returns undefined if the query has a different `state`, or none.
  */
-export function parseProviderAnswer(query: string, savedState: string | null): ProviderAnswer | { refusal: string } | undefined {
+export function parseProviderAnswer(
+  query: string,
+  savedState: string | null,
+): ProviderAnswer | { refusal: string } | undefined {
   const parameters = new URLSearchParams(query);
   const state = parameters.get("state");
   if (!state || state !== savedState) return undefined;
   const code = parameters.get("code");
-  return code ? { code, state } : { refusal: parameters.get("error_description") ?? parameters.get("error") ?? "" };
+  return code
+    ? { code, state }
+    : { refusal: parameters.get("error_description") ?? parameters.get("error") ?? "" };
 }
 
 async function logInWith(answer: ProviderAnswer | { refusal: string }): Promise<Challenge | undefined> {
   if ("refusal" in answer) throw new Error(words().login.refused(answer.refusal));
   const { code, state } = answer;
-  return acceptLogin(await call<Ticket>("POST", "/access/openid/login", { code, state, "redirect-url": redirectUrl() }));
+  return acceptLogin(
+    await call<Ticket>("POST", "/access/openid/login", { code, state, "redirect-url": redirectUrl() }),
+  );
 }
 
 function redirectUrl(): string {

@@ -24,9 +24,14 @@ export interface SyncJob {
 }
 
 export const useSyncJobs = () =>
-  useQuery({ queryKey: ["realm-sync"], queryFn: () => call<SyncJob[]>("GET", JOBS_PATH), refetchInterval: POLL_MS });
+  useQuery({
+    queryKey: ["realm-sync"],
+    queryFn: () => call<SyncJob[]>("GET", JOBS_PATH),
+    refetchInterval: POLL_MS,
+  });
 
-export const addSyncJob = (id: string, settings: Parameters): Promise<void> => callAndRefresh("POST", jobPath(id), settings);
+export const addSyncJob = (id: string, settings: Parameters): Promise<void> =>
+  callAndRefresh("POST", jobPath(id), settings);
 export const switchSyncJob = ({ id, realm, schedule, enabled }: SyncJob): Promise<void> =>
   callAndRefresh("PUT", jobPath(id), { realm, schedule, enabled: enabled ? 0 : 1 });
 export const removeSyncJob = (id: string): Promise<void> => callAndRefresh("DELETE", jobPath(id));

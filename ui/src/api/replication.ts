@@ -51,11 +51,19 @@ export const usePoints = (id: string) =>
 
 /** Rolls a stopped guest's disks back to a restore point. Returns the task's UPID. */
 export const rollBackTo = (node: string, id: string, point: string): Promise<string> =>
-  call<string>("POST", `/kvorum/nodes/${encodeURIComponent(node)}/replication/${encodeURIComponent(id)}/rollback`, { point });
+  call<string>(
+    "POST",
+    `/kvorum/nodes/${encodeURIComponent(node)}/replication/${encodeURIComponent(id)}/rollback`,
+    { point },
+  );
 
 /** Creates and starts a new VM from a restore point, on the node that stores the point. Returns the task's UPID. */
 export const clonePoint = (target: string, id: string, point: string, newid: string): Promise<string> =>
-  call<string>("POST", `/kvorum/nodes/${encodeURIComponent(target)}/replicas/${encodeURIComponent(id)}/clone`, { point, newid, start: 1 });
+  call<string>(
+    "POST",
+    `/kvorum/nodes/${encodeURIComponent(target)}/replicas/${encodeURIComponent(id)}/clone`,
+    { point, newid, start: 1 },
+  );
 
 export const useReplication = (node: string, guest: number) =>
   useQuery({
@@ -66,9 +74,14 @@ export const useReplication = (node: string, guest: number) =>
 
 export const addJob = (id: string, target: string, settings: Parameters): Promise<null> =>
   callAndRefresh("POST", "/cluster/replication", { id, target, type: "local", ...settings });
-export const switchJob = (id: string, enabled: boolean): Promise<null> => callAndRefresh("PUT", jobPath(id), { disable: enabled ? 0 : 1 });
+export const switchJob = (id: string, enabled: boolean): Promise<null> =>
+  callAndRefresh("PUT", jobPath(id), { disable: enabled ? 0 : 1 });
 export const removeJob = (id: string): Promise<null> => callAndRefresh("DELETE", jobPath(id), {});
 export const runJob = (node: string, id: string): Promise<null> =>
-  callAndRefresh("POST", `/nodes/${encodeURIComponent(node)}/replication/${encodeURIComponent(id)}/schedule_now`, {});
+  callAndRefresh(
+    "POST",
+    `/nodes/${encodeURIComponent(node)}/replication/${encodeURIComponent(id)}/schedule_now`,
+    {},
+  );
 
 const jobPath = (id: string): string => `/cluster/replication/${encodeURIComponent(id)}`;

@@ -2,7 +2,11 @@ import { expect, test } from "vitest";
 import { privilegeChecker, isGrantedWithin, type Granted } from "./rights";
 
 const FEW: Granted = { "/vms/100": { "VM.Audit": 1, "VM.Console": 0 } };
-const AUDITOR: Granted = { "/": { "Sys.Audit": 1 }, "/vms": { "VM.Audit": 1 }, "/vms/102": { "VM.PowerMgmt": 0 } };
+const AUDITOR: Granted = {
+  "/": { "Sys.Audit": 1 },
+  "/vms": { "VM.Audit": 1 },
+  "/vms/102": { "VM.PowerMgmt": 0 },
+};
 
 test.each([
   [FEW, "/vms/100", "VM.Audit", true],

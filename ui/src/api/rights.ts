@@ -20,16 +20,23 @@ export function privilegeChecker(granted: Granted | null | undefined): May {
     if (onPath) return privileges.some((privilege) => privilege in onPath);
     for (let ancestor = parentPath(path); ancestor !== undefined; ancestor = parentPath(ancestor)) {
       const onAncestor = granted[ancestor];
-      if (onAncestor && Object.values(onAncestor).includes(1)) return privileges.some((privilege) => onAncestor[privilege] === 1);
+      if (onAncestor && Object.values(onAncestor).includes(1))
+        return privileges.some((privilege) => onAncestor[privilege] === 1);
     }
     return false;
   };
 }
 
 /** Returns whether a privilege is granted on a path or anywhere below it. */
-export function isGrantedWithin(granted: Granted | null | undefined, path: string, privilege: string): boolean {
+export function isGrantedWithin(
+  granted: Granted | null | undefined,
+  path: string,
+  privilege: string,
+): boolean {
   if (!granted || privilegeChecker(granted)(path, privilege)) return true;
-  return Object.entries(granted).some(([otherPath, privileges]) => otherPath.startsWith(`${path}/`) && privilege in privileges);
+  return Object.entries(granted).some(
+    ([otherPath, privileges]) => otherPath.startsWith(`${path}/`) && privilege in privileges,
+  );
 }
 
 /** Returns the user's privileges, or null if the server does not provide them. */

@@ -27,7 +27,10 @@ export async function signChallenge({ publicKey }: KeyOptions): Promise<string> 
 /** Runs a WebAuthn call and returns its result as JSON. If it fails, throws an error with a message for the user. */
 async function runWebAuthn(request: () => Promise<Credential | null>): Promise<string> {
   const t = words().keyErrors;
-  if (typeof PublicKeyCredential === "undefined" || !("parseCreationOptionsFromJSON" in PublicKeyCredential)) {
+  if (
+    typeof PublicKeyCredential === "undefined" ||
+    !("parseCreationOptionsFromJSON" in PublicKeyCredential)
+  ) {
     throw new Error(t.unsupported);
   }
   try {

@@ -16,9 +16,7 @@ export interface Credentials {
 }
 
 export type Session =
-  | { state: "checking" }
-  | { state: "out"; reason?: string }
-  | { state: "in"; user: string };
+  { state: "checking" } | { state: "out"; reason?: string } | { state: "in"; user: string };
 
 const COOKIE = "PVEAuthCookie";
 const RENEW_MS = 15 * 60 * 1000;
@@ -82,7 +80,11 @@ export function qualifiedUser(input: string, realm: string): string {
 }
 
 /** Logs in with the second factor. Throws ApiError with the server's message. */
-export async function answerChallenge(challenge: Challenge, factor: FactorType, value: string): Promise<void> {
+export async function answerChallenge(
+  challenge: Challenge,
+  factor: FactorType,
+  value: string,
+): Promise<void> {
   beginSession(
     await call<Ticket>("POST", "/access/ticket", {
       username: challenge.user,
@@ -101,7 +103,13 @@ export function parseChallenge(user: string, ticket: string): Challenge {
   try {
     const { totp, recovery, webauthn } = JSON.parse(decodeURIComponent(encoded)) as Record<string, unknown>;
     const hasRecovery = recovery === "low" ? "low" : Boolean(recovery) && recovery !== "unavailable";
-    return { user, ticket, totp: Boolean(totp), recovery: hasRecovery, webauthn: webauthn as KeyOptions | undefined };
+    return {
+      user,
+      ticket,
+      totp: Boolean(totp),
+      recovery: hasRecovery,
+      webauthn: webauthn as KeyOptions | undefined,
+    };
   } catch {
     return { user, ticket, totp: true, recovery: true };
   }
@@ -114,9 +122,11 @@ export function logOut(reason?: string): void {
 }
 
 /** A message to the browser's other windows. They share the cookie, so a login or logout applies to all of them. */
-type WindowMessage = { kind: "in"; answer: Ticket } | { kind: "out"; reason?: string } | { kind: "patient"; until: number };
+type WindowMessage =
+  { kind: "in"; answer: Ticket } | { kind: "out"; reason?: string } | { kind: "patient"; until: number };
 
-const otherWindows = typeof BroadcastChannel === "undefined" ? undefined : new BroadcastChannel("kvorum session");
+const otherWindows =
+  typeof BroadcastChannel === "undefined" ? undefined : new BroadcastChannel("kvorum session");
 
 function onWindowMessage({ data: message }: MessageEvent<WindowMessage>): void {
   if (message.kind === "in") storeTicket(message.answer);
@@ -170,7 +180,8 @@ export async function resumeSession(): Promise<void> {
  */
 export async function renewSession(): Promise<void> {
   const [requestedAt, oldLogoutCount] = [Date.now(), logoutCount];
-  const isSettled = () => logoutCount !== oldLogoutCount || (session.state === "in" && renewedAt > requestedAt);
+  const isSettled = () =>
+    logoutCount !== oldLogoutCount || (session.state === "in" && renewedAt > requestedAt);
   await withTicketLock(async () => (isSettled() ? undefined : renew()));
 }
 
@@ -194,7 +205,10 @@ async function renew(): Promise<void> {
   }
   const oldLogoutCount = logoutCount;
   try {
-    const answer = await call<Ticket>("POST", "/access/ticket", { username: userOf(ticket), password: ticket });
+    const answer = await call<Ticket>("POST", "/access/ticket", {
+      username: userOf(ticket),
+      password: ticket,
+    });
     if (logoutCount !== oldLogoutCount) return;
     if (answer.NeedTFA) logOut(words().errors.expired);
     else beginSession(answer);

@@ -68,7 +68,10 @@ export function readShared(
       if (message.kind === "ask") return;
       clearTimeout(takeoverTimer);
       if (message.kind === "over") finish(message.status);
-      else if (message.kind === "told" && (message.to === windowId || (!message.to && message.reader === reader))) {
+      else if (
+        message.kind === "told" &&
+        (message.to === windowId || (!message.to && message.reader === reader))
+      ) {
         reader = message.reader;
         deliver(message.events, message.id);
       } else if (message.kind === "told" && message.reader !== reader && message.reader !== askedReader) {
@@ -83,7 +86,13 @@ export function readShared(
       channel.onmessage = ({ data: message }: MessageEvent<WindowMessage>) => {
         if (message.kind !== "ask") return;
         if (hasData) {
-          broadcast({ kind: "told", reader: windowId, to: message.window, events: replay.since(message.id), id: replay.id });
+          broadcast({
+            kind: "told",
+            reader: windowId,
+            to: message.window,
+            events: replay.since(message.id),
+            id: replay.id,
+          });
         } else broadcast({ kind: "wait" });
       };
       const status = await read(path, id, controller.signal, (events, newId) => {

@@ -33,7 +33,9 @@ test("the result does not depend on how the stream is split into chunks", () => 
 });
 
 test("carriage returns and several lines of data are parsed according to the standard", () => {
-  expect(readAll(["data: a\r\nda", "ta:b\r", "\n\r\n"]).events).toEqual([{ name: "message", data: "a\nb", id: "" }]);
+  expect(readAll(["data: a\r\nda", "ta:b\r", "\n\r\n"]).events).toEqual([
+    { name: "message", data: "a\nb", id: "" },
+  ]);
 });
 
 test("an incomplete block yields no event", () => {

@@ -18,7 +18,10 @@ export interface UrlMetadata {
 
 /** Returns the name and size of the file at a URL, as a node sees them. */
 export async function queryUrlMetadata(node: string, url: string, verify: boolean): Promise<UrlMetadata> {
-  return call("GET", `${nodePath(node)}/query-url-metadata`, { url, "verify-certificates": verify ? undefined : 0 });
+  return call("GET", `${nodePath(node)}/query-url-metadata`, {
+    url,
+    "verify-certificates": verify ? undefined : 0,
+  });
 }
 
 /** Makes a node download a file. Returns the UPID of the task. */
@@ -30,7 +33,11 @@ export async function deleteVolume(node: string, storage: string, volid: string)
   return startTask("DELETE", `${storagePath(node, storage)}/content/${encodeURIComponent(volid)}`);
 }
 
-async function startTask(verb: "POST" | "DELETE", path: string, parameters: Parameters = {}): Promise<string> {
+async function startTask(
+  verb: "POST" | "DELETE",
+  path: string,
+  parameters: Parameters = {},
+): Promise<string> {
   return call<string>(verb, path, parameters).finally(() => void refreshAll());
 }
 

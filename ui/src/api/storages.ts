@@ -38,6 +38,9 @@ export async function exportsOf(node: string, server: string): Promise<string[]>
 
 /** Returns the shares of an SMB server that a user can see. Without a user, it logs in with SMB guest access. */
 export async function sharesOf(node: string, server: string, credentials: Parameters): Promise<string[]> {
-  const rows = await call<{ share: string }[]>("GET", `${nodePath(node)}/scan/cifs`, { server, ...credentials });
+  const rows = await call<{ share: string }[]>("GET", `${nodePath(node)}/scan/cifs`, {
+    server,
+    ...credentials,
+  });
   return rows.map(({ share }) => share);
 }

@@ -64,7 +64,8 @@ export function listen(handlers: StreamHandlers): () => void {
   const read = () => {
     const controller = new AbortController();
     connection = controller;
-    const dispatchIfCurrent = (input: FeedInput) => connection === controller && !controller.signal.aborted && dispatch(input);
+    const dispatchIfCurrent = (input: FeedInput) =>
+      connection === controller && !controller.signal.aborted && dispatch(input);
     void readShared(EVENTS_PATH, feed.lastId, controller.signal, (events, id) => {
       dispatchIfCurrent({ kind: "data", id });
       for (const event of events) dispatchIfCurrent({ kind: "event", name: event.name });

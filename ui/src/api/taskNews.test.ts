@@ -13,13 +13,21 @@ test("lines appear once and in order, even if two streams overlap", () => {
 test("the progress is kept across other events, and cleared when the task ends", () => {
   const report = withEvents(EMPTY_REPORT, [event("progress", { progress: 0.5, doing: "copying" }), log(1)]);
   expect(report).toMatchObject({ progress: 0.5, doing: "copying", exit: undefined });
-  expect(withEvents(report, [event("end", { exitstatus: "OK", endtime: 9 })])).toMatchObject({ progress: undefined, exit: "OK" });
+  expect(withEvents(report, [event("end", { exitstatus: "OK", endtime: 9 })])).toMatchObject({
+    progress: undefined,
+    exit: "OK",
+  });
 });
 
 test("a polled status gives the same progress and result as the stream", () => {
   const upid = "UPID:";
-  expect(withStatus(EMPTY_REPORT, { upid, status: "running", progress: 0.2, doing: "x" })).toMatchObject({ progress: 0.2, doing: "x" });
-  expect(withStatus(EMPTY_REPORT, { upid, status: "stopped", exitstatus: "no quorum" }).exit).toBe("no quorum");
+  expect(withStatus(EMPTY_REPORT, { upid, status: "running", progress: 0.2, doing: "x" })).toMatchObject({
+    progress: 0.2,
+    doing: "x",
+  });
+  expect(withStatus(EMPTY_REPORT, { upid, status: "stopped", exitstatus: "no quorum" }).exit).toBe(
+    "no quorum",
+  );
 });
 
 test("a broken event changes nothing", () => {

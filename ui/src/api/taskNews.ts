@@ -33,7 +33,8 @@ export function withEvents(report: TaskReport, events: readonly ServerEvent[]): 
   for (const event of events) {
     const data = parseObject(event.data);
     if (event.name === "log") lines.push(data as unknown as LogLine);
-    else if (event.name === "progress") updated = { ...updated, ...(data as Pick<TaskReport, "progress" | "doing">) };
+    else if (event.name === "progress")
+      updated = { ...updated, ...(data as Pick<TaskReport, "progress" | "doing">) };
     else if (event.name === "end") updated = withExit(updated, data["exitstatus"] as string | undefined);
   }
   return withLines(updated, lines);

@@ -43,19 +43,29 @@ export function useUploads(): readonly Upload[] {
 }
 
 /** Starts an upload. `onTask` gets the UPID of the task that stores the file. */
-export function beginUpload(node: string, storage: string, source: FileForm, onTask: (upid: string) => void): void {
+export function beginUpload(
+  node: string,
+  storage: string,
+  source: FileForm,
+  onTask: (upid: string) => void,
+): void {
   const id = ++lastId;
   const form = new FormData();
-  for (const [name, value] of Object.entries({ content: source.content, ...source.more })) form.append(name, value);
+  for (const [name, value] of Object.entries({ content: source.content, ...source.more }))
+    form.append(name, value);
   form.append("filename", source.file, source.name); // The file comes last, because the server needs the other fields first.
   const request = new XMLHttpRequest(); // fetch can't report an upload's progress.
   request.open("POST", `/api2/json${nodePath(node)}/storage/${encodeURIComponent(storage)}/upload`);
   for (const [name, value] of Object.entries(csrfHeaders())) request.setRequestHeader(name, value);
-  request.upload.onprogress = ({ loaded, total }) => updateUpload(id, { share: total > 0 ? loaded / total : 0 });
+  request.upload.onprogress = ({ loaded, total }) =>
+    updateUpload(id, { share: total > 0 ? loaded / total : 0 });
   request.onerror = () => fail(words().errors.silent);
   request.onload = () => {
     const answer = parseAnswer(request.status, request.statusText, request.responseText);
-    if (answer.failure !== undefined) { fail(answer.failure); return; }
+    if (answer.failure !== undefined) {
+      fail(answer.failure);
+      return;
+    }
     removeUpload(id);
     onTask(String(answer.data));
     void refreshAll();

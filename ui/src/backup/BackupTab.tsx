@@ -2,7 +2,15 @@
 
 import { useState } from "react";
 import { Alert, Button } from "@patternfly/react-core";
-import { backUp, protect, takesBackups, testBackup, useBackups, type BackupRow, type BackupLocation } from "../api/backup";
+import {
+  backUp,
+  protect,
+  takesBackups,
+  testBackup,
+  useBackups,
+  type BackupRow,
+  type BackupLocation,
+} from "../api/backup";
 import { createGuest, nextId, useStorages } from "../api/guest";
 import { useRights } from "../api/rights";
 import { deleteVolume } from "../api/storage";
@@ -19,7 +27,10 @@ import type { Guest, Node } from "../tree/model";
 import { lastTestText } from "./lastTest";
 import { backupLocations } from "./places";
 
-type DialogState = { action: "make" } | { action: "restore"; row: BackupRow; vmid: string } | { action: "delete"; row: BackupRow };
+type DialogState =
+  | { action: "make" }
+  | { action: "restore"; row: BackupRow; vmid: string }
+  | { action: "delete"; row: BackupRow };
 
 interface Props {
   guest: Guest;
@@ -31,7 +42,8 @@ export default function BackupTab({ guest, nodes, refusal }: Props) {
   const { t, language } = useLanguage();
   const visible = useStorages(guest.node).data;
   const storages = takesBackups(visible ?? []);
-  const hidden = !useRights()("/storage", "Datastore.Audit") && visible !== undefined && storages.length === 0;
+  const hidden =
+    !useRights()("/storage", "Datastore.Audit") && visible !== undefined && storages.length === 0;
   const locations = backupLocations(guest.node, storages, nodes);
   const backups = useBackups(guest.vmid, locations.reachable);
   const [dialog, setDialog] = useState<DialogState>();
@@ -41,23 +53,41 @@ export default function BackupTab({ guest, nodes, refusal }: Props) {
   const close = () => setDialog(undefined);
   const rows = backups.data?.rows ?? [];
   const unreachable = [...(backups.data?.silent ?? []), ...locations.unreachable];
-  const nameOf = ({ node, storage }: BackupLocation) => (node === guest.node ? storage : t.backup.on(storage, node));
+  const nameOf = ({ node, storage }: BackupLocation) =>
+    node === guest.node ? storage : t.backup.on(storage, node);
   const restore = async (row: BackupRow) =>
-    setDialog({ action: "restore", row, vmid: row.node === guest.node ? String(guest.vmid) : await nextId() });
+    setDialog({
+      action: "restore",
+      row,
+      vmid: row.node === guest.node ? String(guest.vmid) : await nextId(),
+    });
   const actionButton = (text: string, name: string, onClick: () => void) => (
     <Button variant="link" isInline isDisabled={refused !== undefined} aria-label={name} onClick={onClick}>
       {text}
     </Button>
   );
   return (
-    <Panel title={t.tab.backup} aside={<Act name={t.backup.make} refused={refused} onClick={() => setDialog({ action: "make" })} />}>
+    <Panel
+      title={t.tab.backup}
+      aside={<Act name={t.backup.make} refused={refused} onClick={() => setDialog({ action: "make" })} />}
+    >
       {failure && <Alert isInline variant="danger" title={failure} />}
       {backups.data !== undefined && rows.length === 0 && (hidden || unreachable.length === 0) && (
         <p className="kv-quiet">{hidden ? t.backup.hidden : t.backup.none}</p>
       )}
-      {unreachable.length > 0 && <p className="kv-quiet">{t.backup.silent(unreachable.map(nameOf).join(", "))}</p>}
+      {unreachable.length > 0 && (
+        <p className="kv-quiet">{t.backup.silent(unreachable.map(nameOf).join(", "))}</p>
+      )}
       {rows.length > 0 && (
-        <Table columns={[t.backup.made, t.backup.storage, wide(t.backup.size), wide(t.backup.notes), t.backup.tested]}>
+        <Table
+          columns={[
+            t.backup.made,
+            t.backup.storage,
+            wide(t.backup.size),
+            wide(t.backup.notes),
+            t.backup.tested,
+          ]}
+        >
           {rows.map((row) => {
             const created = dateAndTime(row.ctime ?? 0, language);
             return (
@@ -69,14 +99,25 @@ export default function BackupTab({ guest, nodes, refusal }: Props) {
                 <LastTestCell row={row} now={backups.dataUpdatedAt / 1000} />
                 <td className="kv-acts">
                   <span>
-                    {actionButton(t.backup.restore, t.backup.restoreOf(created), () => void attempt(() => restore(row)))}
-                    {actionButton(t.backup.test, t.backup.testOf(created), () => void attempt(async () => follow(await testBackup(row.node, row.volid))))}
+                    {actionButton(
+                      t.backup.restore,
+                      t.backup.restoreOf(created),
+                      () => void attempt(() => restore(row)),
+                    )}
+                    {actionButton(
+                      t.backup.test,
+                      t.backup.testOf(created),
+                      () => void attempt(async () => follow(await testBackup(row.node, row.volid))),
+                    )}
                     {actionButton(
                       row.protected ? t.backup.release : t.backup.protect,
                       row.protected ? t.backup.releaseOf(created) : t.backup.protectOf(created),
                       () => void attempt(() => protect(row.node, row.volid, !row.protected)),
                     )}
-                    {!row.protected && actionButton(t.backup.delete, t.backup.deleteOf(created), () => setDialog({ action: "delete", row }))}
+                    {!row.protected &&
+                      actionButton(t.backup.delete, t.backup.deleteOf(created), () =>
+                        setDialog({ action: "delete", row }),
+                      )}
                   </span>
                 </td>
               </tr>
@@ -86,9 +127,21 @@ export default function BackupTab({ guest, nodes, refusal }: Props) {
       )}
       {dialog?.action === "make" && <BackupDialog guest={guest} storages={storages} onClose={close} />}
       {dialog?.action === "restore" && (
-        <RestoreDialog guest={guest} row={dialog.row} defaultVmid={dialog.vmid} created={dateAndTime(dialog.row.ctime ?? 0, language)} onClose={close} />
+        <RestoreDialog
+          guest={guest}
+          row={dialog.row}
+          defaultVmid={dialog.vmid}
+          created={dateAndTime(dialog.row.ctime ?? 0, language)}
+          onClose={close}
+        />
       )}
-      {dialog?.action === "delete" && <DeleteDialog row={dialog.row} created={dateAndTime(dialog.row.ctime ?? 0, language)} onClose={close} />}
+      {dialog?.action === "delete" && (
+        <DeleteDialog
+          row={dialog.row}
+          created={dateAndTime(dialog.row.ctime ?? 0, language)}
+          onClose={close}
+        />
+      )}
     </Panel>
   );
 }
@@ -98,13 +151,24 @@ function LastTestCell({ row, now }: { row: BackupRow; now: number }) {
   const t = useText();
   const state = row.verification?.state;
   return (
-    <td className={state === "failed" ? "kv-bad" : state ? undefined : "kv-quiet"} title={row.verification?.text}>
+    <td
+      className={state === "failed" ? "kv-bad" : state ? undefined : "kv-quiet"}
+      title={row.verification?.text}
+    >
       {lastTestText(t, row, now)}
     </td>
   );
 }
 
-function BackupDialog({ guest, storages, onClose }: { guest: Guest; storages: readonly string[]; onClose: () => void }) {
+function BackupDialog({
+  guest,
+  storages,
+  onClose,
+}: {
+  guest: Guest;
+  storages: readonly string[];
+  onClose: () => void;
+}) {
   const t = useText();
   const { follow } = useTaskFocus();
   const [storage, setStorage] = useState(storages[0] ?? "");
@@ -115,7 +179,14 @@ function BackupDialog({ guest, storages, onClose }: { guest: Guest; storages: re
   const submit = () =>
     attempt(async () => {
       const template = notes === "" ? undefined : notes.replaceAll("\\", "\\\\");
-      follow(await backUp(guest.node, guest.vmid, { storage, mode, "notes-template": template, protected: isProtected ? 1 : undefined }));
+      follow(
+        await backUp(guest.node, guest.vmid, {
+          storage,
+          mode,
+          "notes-template": template,
+          protected: isProtected ? 1 : undefined,
+        }),
+      );
       onClose();
     });
   return (
@@ -128,7 +199,14 @@ function BackupDialog({ guest, storages, onClose }: { guest: Guest; storages: re
       onClose={onClose}
     >
       {storages.length === 0 && <p>{t.backup.noStorage}</p>}
-      <SelectField id="storage" label={t.backup.storage} value={storage} options={plain(storages)} onChange={setStorage} error={errors.storage} />
+      <SelectField
+        id="storage"
+        label={t.backup.storage}
+        value={storage}
+        options={plain(storages)}
+        onChange={setStorage}
+        error={errors.storage}
+      />
       <SelectField
         id="mode"
         label={t.backup.mode}
@@ -137,7 +215,13 @@ function BackupDialog({ guest, storages, onClose }: { guest: Guest; storages: re
         onChange={setMode}
         error={errors.mode}
       />
-      <Field id="notes-template" label={t.backup.notes} value={notes} onChange={setNotes} error={errors["notes-template"]} />
+      <Field
+        id="notes-template"
+        label={t.backup.notes}
+        value={notes}
+        onChange={setNotes}
+        error={errors["notes-template"]}
+      />
       <CheckField id="protected" label={t.backup.protected} checked={isProtected} onChange={setProtected} />
     </Dialog>
   );
@@ -149,7 +233,13 @@ interface BackupProps {
   onClose: () => void;
 }
 
-function RestoreDialog({ guest, row, defaultVmid, created, onClose }: BackupProps & { guest: Guest; defaultVmid: string }) {
+function RestoreDialog({
+  guest,
+  row,
+  defaultVmid,
+  created,
+  onClose,
+}: BackupProps & { guest: Guest; defaultVmid: string }) {
   const t = useText();
   const { follow } = useTaskFocus();
   const [vmid, setVmid] = useState(defaultVmid);
@@ -160,12 +250,28 @@ function RestoreDialog({ guest, row, defaultVmid, created, onClose }: BackupProp
   const submit = () =>
     attempt(async () => {
       const options = overwrites ? { force: 1 } : { unique: 1 };
-      follow(await createGuest(row.node, { vmid, archive: row.volid, start: start ? 1 : undefined, ...options }));
+      follow(
+        await createGuest(row.node, { vmid, archive: row.volid, start: start ? 1 : undefined, ...options }),
+      );
       onClose();
     });
   return (
-    <Dialog title={t.backup.restoreOf(created)} attempt={state} submit={t.backup.restore} danger={overwrites} onSubmit={() => void submit()} onClose={onClose}>
-      <Field id="vmid" label={t.backup.vmid} value={vmid} onChange={setVmid} hint={isLocal ? t.backup.vmidHint : undefined} error={errors.vmid} />
+    <Dialog
+      title={t.backup.restoreOf(created)}
+      attempt={state}
+      submit={t.backup.restore}
+      danger={overwrites}
+      onSubmit={() => void submit()}
+      onClose={onClose}
+    >
+      <Field
+        id="vmid"
+        label={t.backup.vmid}
+        value={vmid}
+        onChange={setVmid}
+        hint={isLocal ? t.backup.vmidHint : undefined}
+        error={errors.vmid}
+      />
       <p>{overwrites ? t.backup.overwrites : t.backup.beside}</p>
       {!isLocal && <p>{t.backup.away(row.node, guest.vmid)}</p>}
       <CheckField id="start" label={t.backup.start} checked={start} onChange={setStart} />

@@ -10,7 +10,20 @@ import { Dialog } from "../shell/Dialog";
 import { CheckField, plain, SelectField, toOptions } from "../shell/fields";
 import { Field, Help, useAttempt } from "../shell/form";
 import type { Cluster } from "../tree/model";
-import { SELECTION_MODES, FLAGS, isComplete, NEW_JOB, printJob, readJob, RETENTIONS, RULES, TEXTS, type SelectionMode, type JobForm, type Retention } from "./jobForm";
+import {
+  SELECTION_MODES,
+  FLAGS,
+  isComplete,
+  NEW_JOB,
+  printJob,
+  readJob,
+  RETENTIONS,
+  RULES,
+  TEXTS,
+  type SelectionMode,
+  type JobForm,
+  type Retention,
+} from "./jobForm";
 import { MoreSettings } from "./MoreSettings";
 
 interface Props {
@@ -28,14 +41,23 @@ export function JobDialog({ cluster, job, onClose }: Props) {
   const [id, setId] = useState("");
   const storage = draft.values.storage ?? storages?.[0] ?? "";
   const form: JobForm = { ...draft, values: { ...draft.values, storage } };
-  const { errors, attempt, ...state } = useAttempt("id", "vmid", "exclude", "pool", "prune-backups", ...FLAGS, ...TEXTS);
+  const { errors, attempt, ...state } = useAttempt(
+    "id",
+    "vmid",
+    "exclude",
+    "pool",
+    "prune-backups",
+    ...FLAGS,
+    ...TEXTS,
+  );
   const withDigest = useDigest(job && jobPath(job.id));
   const set = (changes: Partial<JobForm>) => setDraft({ ...form, ...changes });
   const submit = () =>
     attempt(async () => {
       const parameters = printJob(form, before);
       if (!job) await addJob(id === "" ? parameters : { ...parameters, id });
-      else if (Object.keys(parameters).length > 0) await withDigest((digest) => changeJob(job.id, { ...parameters, digest }));
+      else if (Object.keys(parameters).length > 0)
+        await withDigest((digest) => changeJob(job.id, { ...parameters, digest }));
       onClose();
     });
   const fieldProps = (name: string) => ({
@@ -96,7 +118,12 @@ export function JobDialog({ cluster, job, onClose }: Props) {
         hint={t.nodeHint}
       />
       <SelectField {...fieldProps("mode")} label={t.mode} options={toOptions(t.modes)} />
-      <CheckField id="enabled" label={t.enabled} checked={form.enabled} onChange={(enabled) => set({ enabled })} />
+      <CheckField
+        id="enabled"
+        label={t.enabled}
+        checked={form.enabled}
+        onChange={(enabled) => set({ enabled })}
+      />
       <Field {...fieldProps("comment")} label={t.comment} />
       <MoreSettings fieldProps={fieldProps} flagProps={flagProps} errors={errors}>
         {!before && <Field id="id" label={t.id} value={id} onChange={setId} error={errors.id} />}
@@ -108,7 +135,9 @@ export function JobDialog({ cluster, job, onClose }: Props) {
 /** Returns the storages that accept backups; undefined until the server has answered. */
 function useBackupStorages(): readonly string[] | undefined {
   const entries = useStorageEntries().data;
-  return entries?.filter(({ content, disable }) => !disable && content.split(",").includes("backup")).map(({ storage }) => storage);
+  return entries
+    ?.filter(({ content, disable }) => !disable && content.split(",").includes("backup"))
+    .map(({ storage }) => storage);
 }
 
 interface GuestSelectionProps {
@@ -152,7 +181,9 @@ function GuestSelection({ cluster, form, errors, onChange }: GuestSelectionProps
                 id={`vm-${vmid}`}
                 label={guestLabels.get(vmid) ?? vmid}
                 checked={vmids.includes(vmid)}
-                onChange={(on) => onChange({ vmids: on ? [...vmids, vmid] : vmids.filter((other) => other !== vmid) })}
+                onChange={(on) =>
+                  onChange({ vmids: on ? [...vmids, vmid] : vmids.filter((other) => other !== vmid) })
+                }
               />
             ))}
           </div>
@@ -187,7 +218,16 @@ function ScheduleField({ id, value, onChange, error }: ScheduleProps) {
         }}
         error={isCustom ? undefined : error}
       />
-      {isCustom && <Field id={id} label={t.calendar} value={value} onChange={onChange} hint={t.calendarHint} error={error} />}
+      {isCustom && (
+        <Field
+          id={id}
+          label={t.calendar}
+          value={value}
+          onChange={onChange}
+          hint={t.calendarHint}
+          error={error}
+        />
+      )}
     </>
   );
 }

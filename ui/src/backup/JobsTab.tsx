@@ -33,19 +33,37 @@ export function JobsTab({ cluster }: { cluster: Cluster }) {
   const close = () => setDialog(undefined);
   const run = (job: BackupJob) =>
     attempt(async () => {
-      const online = cluster.nodes.filter(({ name, state }) => state === "online" && (job.node ?? name) === name);
-      const [upid] = await runJob(online.map(({ name }) => name), printRun(job));
+      const online = cluster.nodes.filter(
+        ({ name, state }) => state === "online" && (job.node ?? name) === name,
+      );
+      const [upid] = await runJob(
+        online.map(({ name }) => name),
+        printRun(job),
+      );
       if (upid === undefined) throw new Error(texts.nothingToRun);
       follow(upid);
     });
   if (!jobs.data) return jobs.error && <Alert isInline variant="warning" title={jobs.error.message} />;
   return (
     <div className="kv-stack">
-      <Panel title={texts.title} aside={<Act name={texts.add} primary refused={refused} onClick={() => setDialog({ action: "add" })} />}>
+      <Panel
+        title={texts.title}
+        aside={
+          <Act name={texts.add} primary refused={refused} onClick={() => setDialog({ action: "add" })} />
+        }
+      >
         {failure && <Alert isInline variant="danger" title={failure} />}
         {jobs.data.length === 0 && <p className="kv-quiet">{texts.none}</p>}
         {jobs.data.length > 0 && (
-          <Table columns={[texts.guests, texts.schedule, texts.storage, wide(texts.nextRun), wide(texts.restoreTest)]}>
+          <Table
+            columns={[
+              texts.guests,
+              texts.schedule,
+              texts.storage,
+              wide(texts.nextRun),
+              wide(texts.restoreTest),
+            ]}
+          >
             {jobs.data.map((job) => {
               const name = selectionText(texts, job, (vmid) => nameOf(vmid, cluster.guests));
               return (
@@ -57,20 +75,41 @@ export function JobsTab({ cluster }: { cluster: Cluster }) {
                   <td>{scheduleLabels[job.schedule ?? ""] ?? job.schedule}</td>
                   <td>{job.dumpdir ?? job.storage}</td>
                   <td className="kv-wide">
-                    {job.enabled ? job["next-run"] !== undefined && dateAndTime(job["next-run"], language) : <StateText state="stopped" text={texts.disabled} />}
+                    {job.enabled ? (
+                      job["next-run"] !== undefined && dateAndTime(job["next-run"], language)
+                    ) : (
+                      <StateText state="stopped" text={texts.disabled} />
+                    )}
                   </td>
                   <td className="kv-wide">{job["restore-test"] ? texts.yes : texts.no}</td>
                   <td className="kv-acts">
                     <span>
-                      <Act name={texts.run} label={texts.runOf(name)} refused={refused ?? (working ? t.notifications.waits : undefined)} onClick={() => void run(job)} />
-                      <Act name={texts.edit} label={texts.editOf(name)} refused={refused} onClick={() => setDialog({ action: "edit", job })} />
+                      <Act
+                        name={texts.run}
+                        label={texts.runOf(name)}
+                        refused={refused ?? (working ? t.notifications.waits : undefined)}
+                        onClick={() => void run(job)}
+                      />
+                      <Act
+                        name={texts.edit}
+                        label={texts.editOf(name)}
+                        refused={refused}
+                        onClick={() => setDialog({ action: "edit", job })}
+                      />
                       <Act
                         name={job.enabled ? texts.disable : texts.enable}
                         label={job.enabled ? texts.disableOf(name) : texts.enableOf(name)}
                         refused={refused}
-                        onClick={() => void attempt(() => changeJob(job.id, { enabled: job.enabled ? 0 : 1 }))}
+                        onClick={() =>
+                          void attempt(() => changeJob(job.id, { enabled: job.enabled ? 0 : 1 }))
+                        }
                       />
-                      <Act name={texts.remove} label={texts.removeOf(name)} refused={refused} onClick={() => setDialog({ action: "remove", job })} />
+                      <Act
+                        name={texts.remove}
+                        label={texts.removeOf(name)}
+                        refused={refused}
+                        onClick={() => setDialog({ action: "remove", job })}
+                      />
                     </span>
                   </td>
                 </tr>
@@ -83,7 +122,11 @@ export function JobsTab({ cluster }: { cluster: Cluster }) {
       {dialog?.action === "add" && <JobDialog cluster={cluster} onClose={close} />}
       {dialog?.action === "edit" && <JobDialog cluster={cluster} job={dialog.job} onClose={close} />}
       {dialog?.action === "remove" && (
-        <RemoveDialog job={dialog.job} name={selectionText(texts, dialog.job, (vmid) => nameOf(vmid, cluster.guests))} onClose={close} />
+        <RemoveDialog
+          job={dialog.job}
+          name={selectionText(texts, dialog.job, (vmid) => nameOf(vmid, cluster.guests))}
+          onClose={close}
+        />
       )}
     </div>
   );
@@ -121,7 +164,14 @@ function RemoveDialog({ job, name, onClose }: { job: BackupJob; name: string; on
       onClose();
     });
   return (
-    <Dialog title={texts.removeAsk(name)} attempt={state} submit={texts.remove} danger onSubmit={() => void submit()} onClose={onClose}>
+    <Dialog
+      title={texts.removeAsk(name)}
+      attempt={state}
+      submit={texts.remove}
+      danger
+      onSubmit={() => void submit()}
+      onClose={onClose}
+    >
       <p>{texts.removeText}</p>
     </Dialog>
   );

@@ -7,7 +7,12 @@ import { Field } from "../shell/form";
 
 interface Props {
   /** Returns the props for the field of the named setting. */
-  fieldProps: (name: string) => { id: string; value: string; onChange: (value: string) => void; error: string | undefined };
+  fieldProps: (name: string) => {
+    id: string;
+    value: string;
+    onChange: (value: string) => void;
+    error: string | undefined;
+  };
   flagProps: (name: string) => { id: string; checked: boolean; onChange: (on: boolean) => void };
   errors: Readonly<Record<string, string>>;
   children: ReactNode;
@@ -27,16 +32,28 @@ export function MoreSettings({ fieldProps, flagProps, errors, children }: Props)
     <Field {...fieldProps(name)} holds="whole" label={t[name]} hint={hint} />
   );
   return (
-    <details className="kv-more" open={isOpen || hasError} onToggle={(event) => setOpen(event.currentTarget.open)}>
+    <details
+      className="kv-more"
+      open={isOpen || hasError}
+      onToggle={(event) => setOpen(event.currentTarget.open)}
+    >
       <summary>{t.more}</summary>
       <div>
         <SelectField {...fieldProps("compress")} label={t.compress} options={toOptions(t.compressions)} />
         <CheckField {...flagProps("repeat-missed")} label={t.repeatMissed} description={t.repeatMissedText} />
         <CheckField {...flagProps("protected")} label={t.protected} />
         <Field {...fieldProps("notes-template")} label={t.notes} hint={t.notesHint} />
-        <SelectField {...fieldProps("notification-mode")} label={t.notify} options={toOptions({ "": t.notifyModes.auto, ...without(t.notifyModes, "auto") })} />
+        <SelectField
+          {...fieldProps("notification-mode")}
+          label={t.notify}
+          options={toOptions({ "": t.notifyModes.auto, ...without(t.notifyModes, "auto") })}
+        />
         <Field {...fieldProps("mailto")} label={t.mailto} />
-        <SelectField {...fieldProps("mailnotification")} label={t.mailWhen} options={toOptions({ "": t.mailTimes.always, failure: t.mailTimes.failure })} />
+        <SelectField
+          {...fieldProps("mailnotification")}
+          label={t.mailWhen}
+          options={toOptions({ "": t.mailTimes.always, failure: t.mailTimes.failure })}
+        />
         <div className="kv-pair">
           {numberField("bwlimit")}
           <Field {...fieldProps("ionice")} holds="whole" label={t.ionice} hint={t.ioniceHint} />

@@ -17,7 +17,8 @@ export function OverdueBackups() {
       <p>{t.overdue.text}</p>
       {guests.slice(0, MAX_LISTED).map(({ vmid, name = "", last }) => (
         <div key={vmid}>
-          <a href={hrefOf({ view: "guest", vmid, tab: "backup" })}>{`${vmid} ${name}`}</a>: {last === undefined ? t.overdue.never : t.overdue.last(dateAndTime(last, language))}
+          <a href={hrefOf({ view: "guest", vmid, tab: "backup" })}>{`${vmid} ${name}`}</a>:{" "}
+          {last === undefined ? t.overdue.never : t.overdue.last(dateAndTime(last, language))}
         </div>
       ))}
       {guests.length > MAX_LISTED && <div>{t.overdue.more(guests.length - MAX_LISTED)}</div>}

@@ -4,15 +4,39 @@ import { isComplete, NEW_JOB, printJob, printRun, readJob } from "./jobForm";
 
 const NIGHTLY: BackupJob = {
   ...{ id: "backup-1", type: "vzdump", enabled: true, schedule: "21:00", "next-run": 1_800_000_000 },
-  ...{ all: true, storage: "nas", mode: "snapshot", compress: "zstd", "restore-test": true, "prune-backups": "keep-daily=7,keep-weekly=4" },
+  ...{
+    all: true,
+    storage: "nas",
+    mode: "snapshot",
+    compress: "zstd",
+    "restore-test": true,
+    "prune-backups": "keep-daily=7,keep-weekly=4",
+  },
 };
 
 describe("printJob", () => {
   it("sends every setting of a new job", () => {
-    const form = { ...NEW_JOB, choice: "exclude" as const, vmids: ["101", "102"], retention: "rules" as const };
+    const form = {
+      ...NEW_JOB,
+      choice: "exclude" as const,
+      vmids: ["101", "102"],
+      retention: "rules" as const,
+    };
     expect(printJob({ ...form, values: { ...form.values, storage: "nas", "restore-test": "1" } })).toEqual({
-      ...{ all: 1, exclude: "101,102", schedule: "02:00", storage: "nas", mode: "snapshot", compress: "zstd" },
-      ...{ "repeat-missed": "1", "restore-test": "1", "notes-template": "{{guestname}}", "prune-backups": "keep-daily=7,keep-weekly=4" },
+      ...{
+        all: 1,
+        exclude: "101,102",
+        schedule: "02:00",
+        storage: "nas",
+        mode: "snapshot",
+        compress: "zstd",
+      },
+      ...{
+        "repeat-missed": "1",
+        "restore-test": "1",
+        "notes-template": "{{guestname}}",
+        "prune-backups": "keep-daily=7,keep-weekly=4",
+      },
     });
   });
 
@@ -21,15 +45,35 @@ describe("printJob", () => {
       NIGHTLY,
       { ...NIGHTLY, exclude: "101" },
       { id: "a", enabled: false, vmid: "100,101", storage: "local", mode: "stop", remove: false },
-      { id: "b", enabled: 1, pool: "web", storage: "local", mode: "suspend", "prune-backups": "keep-all=1", "repeat-missed": false },
-      { id: "c", enabled: 1, exclude: "100", dumpdir: "/backup", script: "/usr/local/bin/hook", fleecing: "enabled=1" },
+      {
+        id: "b",
+        enabled: 1,
+        pool: "web",
+        storage: "local",
+        mode: "suspend",
+        "prune-backups": "keep-all=1",
+        "repeat-missed": false,
+      },
+      {
+        id: "c",
+        enabled: 1,
+        exclude: "100",
+        dumpdir: "/backup",
+        script: "/usr/local/bin/hook",
+        fleecing: "enabled=1",
+      },
     ];
     for (const row of rows) expect(printJob(readJob(row), readJob(row))).toEqual({});
   });
 
   it("deletes emptied settings, and sends a changed VM selection in full", () => {
     const before = readJob({ ...NIGHTLY, comment: "old", exclude: "101" });
-    const after = { ...before, choice: "all" as const, retention: "storage" as const, values: { ...before.values, comment: "", "restore-test": "" } };
+    const after = {
+      ...before,
+      choice: "all" as const,
+      retention: "storage" as const,
+      values: { ...before.values, comment: "", "restore-test": "" },
+    };
     expect(printJob(after, before)).toEqual({ all: 1, delete: "comment,restore-test,prune-backups" });
   });
 

@@ -12,7 +12,14 @@ export type SelectionMode = (typeof SELECTION_MODES)[number];
 export const RETENTIONS = ["storage", "all", "rules"] as const;
 export type Retention = (typeof RETENTIONS)[number];
 
-export const RULES = ["keep-last", "keep-hourly", "keep-daily", "keep-weekly", "keep-monthly", "keep-yearly"] as const;
+export const RULES = [
+  "keep-last",
+  "keep-hourly",
+  "keep-daily",
+  "keep-weekly",
+  "keep-monthly",
+  "keep-yearly",
+] as const;
 
 /** Settings that are on or off. Off is the default. */
 export const FLAGS = ["restore-test", "repeat-missed", "protected"] as const;
@@ -45,12 +52,20 @@ export const NEW_JOB: JobForm = {
   pool: "",
   retention: "storage",
   rules: { "keep-daily": "7", "keep-weekly": "4" },
-  values: { schedule: "02:00", mode: "snapshot", compress: "zstd", "repeat-missed": "1", "notes-template": "{{guestname}}" },
+  values: {
+    schedule: "02:00",
+    mode: "snapshot",
+    compress: "zstd",
+    "repeat-missed": "1",
+    "notes-template": "{{guestname}}",
+  },
 };
 
 export function readJob(job: BackupJob): JobForm {
   const vmids = splitList(job.exclude ?? job.vmid);
-  const pruneOptions = Object.fromEntries(splitList(job["prune-backups"]).map((rule) => rule.split("=") as [string, string]));
+  const pruneOptions = Object.fromEntries(
+    splitList(job["prune-backups"]).map((rule) => rule.split("=") as [string, string]),
+  );
   const { "keep-all": keepAll, ...rules } = pruneOptions;
   const keepsAll = isOn(keepAll) || job.remove === false || job.remove === 0;
   const texts = TEXTS.map((name) => [name, String(job[name] ?? "")] as const);
@@ -73,9 +88,20 @@ export function selectionModeOf(job: BackupJob): SelectionMode {
 }
 
 /** Describes the VMs of a job in words. `nameOf` returns the name of a VM by its ID. */
-export function selectionText({ chosen }: Dictionary["backupJobs"], job: BackupJob, nameOf: (vmid: string) => string): string {
-  const names = splitList(job.exclude ?? job.vmid).map(nameOf).join(", ");
-  const text = { all: chosen.all, exclude: chosen.exclude(names), vmid: chosen.vmid(names), pool: chosen.pool(String(job.pool)) }[selectionModeOf(job)];
+export function selectionText(
+  { chosen }: Dictionary["backupJobs"],
+  job: BackupJob,
+  nameOf: (vmid: string) => string,
+): string {
+  const names = splitList(job.exclude ?? job.vmid)
+    .map(nameOf)
+    .join(", ");
+  const text = {
+    all: chosen.all,
+    exclude: chosen.exclude(names),
+    vmid: chosen.vmid(names),
+    pool: chosen.pool(String(job.pool)),
+  }[selectionModeOf(job)];
   return job.node === undefined ? text : chosen.onNode(text, String(job.node));
 }
 
@@ -91,21 +117,46 @@ export function printJob(form: JobForm, before?: JobForm): Parameters {
   const newSettings = settingsOf(form);
   const oldSettings = before ? settingsOf(before) : {};
   const selection = selectionOf(form);
-  const sameSelection = before !== undefined && JSON.stringify(selection) === JSON.stringify(selectionOf(before));
+  const sameSelection =
+    before !== undefined && JSON.stringify(selection) === JSON.stringify(selectionOf(before));
   const changed = Object.entries(newSettings).filter(([key, value]) => value !== oldSettings[key]);
   const deleted = Object.keys(oldSettings).filter((key) => !(key in newSettings));
-  return { ...(sameSelection ? {} : selection), ...Object.fromEntries(changed), ...(deleted.length > 0 ? { delete: deleted.join() } : {}) };
+  return {
+    ...(sameSelection ? {} : selection),
+    ...Object.fromEntries(changed),
+    ...(deleted.length > 0 ? { delete: deleted.join() } : {}),
+  };
 }
 
 /** Returns the vzdump options with which to run a job immediately. */
 export function printRun(job: BackupJob): Parameters {
-  const options = Object.entries(job).filter(([key, value]) => value !== undefined && !JOB_ONLY_KEYS.has(key));
-  return Object.fromEntries(options.map(([key, value]) => [key, typeof value === "boolean" ? Number(value) : (value as string | number)]));
+  const options = Object.entries(job).filter(
+    ([key, value]) => value !== undefined && !JOB_ONLY_KEYS.has(key),
+  );
+  return Object.fromEntries(
+    options.map(([key, value]) => [
+      key,
+      typeof value === "boolean" ? Number(value) : (value as string | number),
+    ]),
+  );
 }
 
 /** The settings of a job that are not passed on to vzdump. */
 const JOB_ONLY_KEYS: ReadonlySet<string> = new Set([
-  ...["id", "type", "enabled", "schedule", "next-run", "repeat-missed", "comment", "node", "digest", "starttime", "dow", "stop"],
+  ...[
+    "id",
+    "type",
+    "enabled",
+    "schedule",
+    "next-run",
+    "repeat-missed",
+    "comment",
+    "node",
+    "digest",
+    "starttime",
+    "dow",
+    "stop",
+  ],
 ]);
 
 /** Returns the parameters that select the VMs. The server treats them as one setting, so they replace the old selection. */
@@ -122,10 +173,15 @@ function settingsOf({ enabled, retention, rules, values }: JobForm): Record<stri
     ...others,
     enabled: enabled ? "" : "0",
     remove: retention === "all" ? remove : "",
-    "prune-backups": { storage: "", all: remove === "0" ? "" : "keep-all=1", rules: keepRules.join() }[retention],
+    "prune-backups": { storage: "", all: remove === "0" ? "" : "keep-all=1", rules: keepRules.join() }[
+      retention
+    ],
   };
   return Object.fromEntries(Object.entries(settings).filter(([, value]) => value !== ""));
 }
 
 const isOn = (value: unknown): boolean => value === true || /^(1|on|yes|true)$/.test(String(value));
-const splitList = (text: BackupJob[string]): string[] => String(text ?? "").split(/[\s,;]+/).filter(Boolean);
+const splitList = (text: BackupJob[string]): string[] =>
+  String(text ?? "")
+    .split(/[\s,;]+/)
+    .filter(Boolean);

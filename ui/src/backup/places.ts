@@ -10,13 +10,24 @@ export interface BackupLocations {
   unreachable: BackupLocation[];
 }
 
-export function backupLocations(node: string, storages: readonly string[], nodes: readonly Node[]): BackupLocations {
+export function backupLocations(
+  node: string,
+  storages: readonly string[],
+  nodes: readonly Node[],
+): BackupLocations {
   const local = storages.map((storage) => ({ node, storage }));
   const remote = nodes
     .filter(({ name }) => name !== node)
-    .flatMap((other) => other.storages.map((storage) => ({ ...storage, reachable: storage.available && other.state === "online" })))
+    .flatMap((other) =>
+      other.storages.map((storage) => ({
+        ...storage,
+        reachable: storage.available && other.state === "online",
+      })),
+    )
     .filter(({ resource }) => !resource.shared && resource.content?.split(",").includes("backup"));
   const withState = (reachable: boolean) =>
-    remote.filter((other) => other.reachable === reachable).map(({ node, name }) => ({ node, storage: name }));
+    remote
+      .filter((other) => other.reachable === reachable)
+      .map(({ node, name }) => ({ node, storage: name }));
   return { reachable: [...local, ...withState(true)], unreachable: withState(false) };
 }

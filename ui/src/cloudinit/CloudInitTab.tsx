@@ -12,7 +12,16 @@ import { CheckField, SelectField } from "../shell/fields";
 import { Failure, Field, Help, useAttempt } from "../shell/form";
 import { Panel } from "../shell/parts";
 import type { Guest } from "../tree/model";
-import { isOutdated, summarizeKeys, printAddresses, printKeys, readAddresses, readKeys, rowsOf, type CloudRow } from "./model";
+import {
+  isOutdated,
+  summarizeKeys,
+  printAddresses,
+  printKeys,
+  readAddresses,
+  readKeys,
+  rowsOf,
+  type CloudRow,
+} from "./model";
 
 export default function CloudInitTab({ guest, refused }: { guest: Guest; refused: string | undefined }) {
   const t = useText();
@@ -45,7 +54,9 @@ export default function CloudInitTab({ guest, refused }: { guest: Guest; refused
     >
       <Failure text={failure} />
       {!hasDrive && <Alert isInline variant="info" title={t.cloudinit.noDrive} />}
-      {hasDrive && isOutdated(drive.data) && <Alert isInline isPlain variant="info" title={t.cloudinit.old} />}
+      {hasDrive && isOutdated(drive.data) && (
+        <Alert isInline isPlain variant="info" title={t.cloudinit.old} />
+      )}
       <Settings>
         {rowsOf(settings, hasDrive ? drive.data : []).map((row) => (
           <Setting
@@ -59,7 +70,14 @@ export default function CloudInitTab({ guest, refused }: { guest: Guest; refused
           </Setting>
         ))}
       </Settings>
-      {editedKey && <EditDialog guest={guest} name={editedKey} settings={settings} onClose={() => setEditedKey(undefined)} />}
+      {editedKey && (
+        <EditDialog
+          guest={guest}
+          name={editedKey}
+          settings={settings}
+          onClose={() => setEditedKey(undefined)}
+        />
+      )}
     </Panel>
   );
 }
@@ -68,7 +86,9 @@ type Dictionary = ReturnType<typeof useText>;
 
 function label(key: string, t: Dictionary): string {
   const nicIndex = /^ipconfig(\d+)$/.exec(key)?.[1];
-  return nicIndex === undefined ? ((t.cloudinit.names as Record<string, string>)[key] ?? key) : t.cloudinit.addressesOf(`net${nicIndex}`);
+  return nicIndex === undefined
+    ? ((t.cloudinit.names as Record<string, string>)[key] ?? key)
+    : t.cloudinit.addressesOf(`net${nicIndex}`);
 }
 
 function Value({ row }: { row: CloudRow }) {
@@ -99,13 +119,22 @@ function EditDialog({ guest, name, settings, onClose }: EditProps) {
   const submit = () =>
     attempt(async () => {
       const deletion = name in settings ? { delete: name } : {};
-      await setOptions(guest.node, guest.vmid, { ...(text === "" ? deletion : { [name]: text }), digest: settings.digest });
+      await setOptions(guest.node, guest.vmid, {
+        ...(text === "" ? deletion : { [name]: text }),
+        digest: settings.digest,
+      });
       onClose();
     });
   const error = errors[name];
   const title = label(name, t);
   return (
-    <Dialog title={t.options.editOf(title)} attempt={state} submit={t.hardware.save} onSubmit={() => void submit()} onClose={onClose}>
+    <Dialog
+      title={t.options.editOf(title)}
+      attempt={state}
+      submit={t.hardware.save}
+      onSubmit={() => void submit()}
+      onClose={onClose}
+    >
       {renderField({ name, title, value, error, onChange: setValue }, t)}
       <Edited settings={settings} names={[name]} format={name === "sshkeys" ? readKeys : undefined} />
     </Dialog>
@@ -124,18 +153,34 @@ function renderField({ name, title, value, error, onChange }: FieldProps, t: Dic
   const hint = (t.cloudinit.hints as Record<string, string>)[name];
   if (name.startsWith("ipconfig")) return <AddressFields value={value} error={error} onChange={onChange} />;
   if (name === "ciupgrade") {
-    return <CheckField id={name} label={title} checked={value !== "0"} onChange={(on) => onChange(on ? "1" : "0")} />;
+    return (
+      <CheckField
+        id={name}
+        label={title}
+        checked={value !== "0"}
+        onChange={(on) => onChange(on ? "1" : "0")}
+      />
+    );
   }
   if (name === "sshkeys") {
     return (
       <FormGroup label={title} fieldId={name}>
-        <TextArea id={name} value={value} rows={6} resizeOrientation="vertical" spellCheck={false} onChange={(_, text) => onChange(text)} />
+        <TextArea
+          id={name}
+          value={value}
+          rows={6}
+          resizeOrientation="vertical"
+          spellCheck={false}
+          onChange={(_, text) => onChange(text)}
+        />
         <Help id={name} hint={hint} error={error} />
       </FormGroup>
     );
   }
   const secret = name === "cipassword" ? { secret: "new-password" as const } : {};
-  return <Field id={name} label={title} value={value} onChange={onChange} hint={hint} error={error} {...secret} />;
+  return (
+    <Field id={name} label={title} value={value} onChange={onChange} hint={hint} error={error} {...secret} />
+  );
 }
 
 function AddressFields({ value, error, onChange }: Pick<FieldProps, "value" | "error" | "onChange">) {
@@ -147,7 +192,8 @@ function AddressFields({ value, error, onChange }: Pick<FieldProps, "value" | "e
     onChange(printAddresses(next));
   };
   const { ways } = t.cloudinit;
-  const options = (names: readonly (keyof typeof ways)[]) => names.map((mode) => ({ value: mode, label: ways[mode] }));
+  const options = (names: readonly (keyof typeof ways)[]) =>
+    names.map((mode) => ({ value: mode, label: ways[mode] }));
   return (
     <>
       <SelectField
@@ -160,7 +206,13 @@ function AddressFields({ value, error, onChange }: Pick<FieldProps, "value" | "e
       />
       {form.mode4 === "static" && (
         <div className="kv-pair">
-          <Field id="ip" label={t.network.cidr} value={form.ip} onChange={(ip) => set({ ip })} hint={t.network.cidrHint} />
+          <Field
+            id="ip"
+            label={t.network.cidr}
+            value={form.ip}
+            onChange={(ip) => set({ ip })}
+            hint={t.network.cidrHint}
+          />
           <Field id="gw" label={t.network.gateway} value={form.gw} onChange={(gw) => set({ gw })} />
         </div>
       )}

@@ -1,5 +1,13 @@
 import { describe, expect, it } from "vitest";
-import { isOutdated, summarizeKeys, printAddresses, printKeys, readAddresses, readKeys, rowsOf } from "./model";
+import {
+  isOutdated,
+  summarizeKeys,
+  printAddresses,
+  printKeys,
+  readAddresses,
+  readKeys,
+  rowsOf,
+} from "./model";
 
 const KEY = "ssh-ed25519 AAAAC3Nz anna@laptop";
 
@@ -11,7 +19,10 @@ describe("rows", () => {
   });
 
   it("show the drive's current and pending values", () => {
-    const drive = [{ key: "ciuser", value: "anna", pending: "bob" }, { key: "nameserver", value: "192.0.2.1", delete: 1 as const }];
+    const drive = [
+      { key: "ciuser", value: "anna", pending: "bob" },
+      { key: "nameserver", value: "192.0.2.1", delete: 1 as const },
+    ];
     const rows = rowsOf({ ciuser: "bob" }, drive);
     expect(rows.find(({ key }) => key === "ciuser")).toMatchObject({ value: "anna", pending: "bob" });
     expect(rows.find(({ key }) => key === "nameserver")).toMatchObject({ value: "192.0.2.1", deleted: true });

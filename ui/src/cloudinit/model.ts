@@ -4,7 +4,14 @@ import type { PendingRow } from "../api/guest";
 import { printProperties, readProperties } from "../guest/properties";
 
 /** The settings that are shown for every guest, in order. One row for each network card's addresses follows them. */
-export const COMMON_KEYS = ["ciuser", "cipassword", "sshkeys", "searchdomain", "nameserver", "ciupgrade"] as const;
+export const COMMON_KEYS = [
+  "ciuser",
+  "cipassword",
+  "sshkeys",
+  "searchdomain",
+  "nameserver",
+  "ciupgrade",
+] as const;
 export type CommonKey = (typeof COMMON_KEYS)[number];
 
 export interface CloudRow {
@@ -25,7 +32,12 @@ export function rowsOf(settings: Readonly<Record<string, string>>, drive: readon
   return keys.map((key) => {
     const row = drive.find((entry) => entry.key === key);
     const text = (value: string | number | undefined) => (value === undefined ? undefined : String(value));
-    return { key, value: text(row?.value) ?? (row ? undefined : settings[key]), pending: text(row?.pending), deleted: Boolean(row?.delete) };
+    return {
+      key,
+      value: text(row?.value) ?? (row ? undefined : settings[key]),
+      pending: text(row?.pending),
+      deleted: Boolean(row?.delete),
+    };
   });
 }
 
@@ -44,7 +56,10 @@ export function readKeys(text: string): string {
 }
 
 export function printKeys(text: string): string {
-  const lines = text.split("\n").map((line) => line.trim()).filter(Boolean);
+  const lines = text
+    .split("\n")
+    .map((line) => line.trim())
+    .filter(Boolean);
   return encodeURIComponent(lines.join("\n"));
 }
 
@@ -80,6 +95,7 @@ export function readAddresses(text: string): Addresses {
 
 export function printAddresses({ mode4, ip, gw, mode6, ip6, gw6 }: Addresses): string {
   const ipv4 = mode4 === "static" ? { ip: ip.trim(), gw: gw.trim() } : mode4 === "dhcp" ? { ip: "dhcp" } : {};
-  const ipv6 = mode6 === "static" ? { ip6: ip6.trim(), gw6: gw6.trim() } : mode6 === "none" ? {} : { ip6: mode6 };
+  const ipv6 =
+    mode6 === "static" ? { ip6: ip6.trim(), gw6: gw6.trim() } : mode6 === "none" ? {} : { ip6: mode6 };
   return printProperties({ ...ipv4, ...ipv6 }, "");
 }

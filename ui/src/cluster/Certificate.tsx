@@ -25,7 +25,10 @@ export function Certificate({ node, boxed = false }: { node: string; boxed?: boo
       setTimeout(() => location.reload(), RELOAD_DELAY_MS);
     });
   return (
-    <section className={boxed ? "kv-panel kv-certificate" : "kv-certificate"} aria-label={t.certificate.title}>
+    <section
+      className={boxed ? "kv-panel kv-certificate" : "kv-certificate"}
+      aria-label={t.certificate.title}
+    >
       <Alert isInline variant="info" title={t.certificate.former}>
         <p>{t.certificate.text}</p>
       </Alert>

@@ -102,7 +102,16 @@ export function ClusterTab({ cluster }: { cluster: Cluster }) {
           />
         </>
       )}
-      {open && local && <OpenDialog open={open} local={local} cluster={cluster} quorum={quorum} refused={rootRefusal} onClose={close} />}
+      {open && local && (
+        <OpenDialog
+          open={open}
+          local={local}
+          cluster={cluster}
+          quorum={quorum}
+          refused={rootRefusal}
+          onClose={close}
+        />
+      )}
     </div>
   );
 }

@@ -3,7 +3,15 @@
  */
 
 import { useState } from "react";
-import { Checkbox, Button, ClipboardCopy, FormGroup, FormSelect, FormSelectOption, Radio } from "@patternfly/react-core";
+import {
+  Checkbox,
+  Button,
+  ClipboardCopy,
+  FormGroup,
+  FormSelect,
+  FormSelectOption,
+  Radio,
+} from "@patternfly/react-core";
 import { removeDevice, setUpDevice, fetchHostKey } from "../api/cluster";
 import { useTaskReport } from "../api/taskStream";
 import { useText } from "../i18n/text";
@@ -43,11 +51,19 @@ export function SetupDialog({ onClose }: { onClose: () => void }) {
     });
   const step = !bySsh
     ? commandsUpid !== undefined
-      ? { label: t.device.finish, ready: answer.trim() !== "", run: () => startSetup({ address, answer: answer.trim(), install, ...voteOptions }) }
+      ? {
+          label: t.device.finish,
+          ready: answer.trim() !== "",
+          run: () => startSetup({ address, answer: answer.trim(), install, ...voteOptions }),
+        }
       : { label: t.device.commands, ready: address !== "", run: fetchCommands }
     : hostkey === undefined
       ? { label: t.device.next, ready: address !== "" && password !== "", run: showHostKey }
-      : { label: t.device.submit, ready: true, run: () => startSetup({ address, password, hostkey, install, ...voteOptions }) };
+      : {
+          label: t.device.submit,
+          ready: true,
+          run: () => startSetup({ address, password, hostkey, install, ...voteOptions }),
+        };
   const back = () => {
     setHostkey(undefined);
     setCommandsUpid(undefined);
@@ -82,7 +98,13 @@ export function SetupDialog({ onClose }: { onClose: () => void }) {
       />
       {!isSecondStep && (
         <FormGroup role="radiogroup" fieldId="way" label={t.device.way} isStack>
-          <Radio id="way-ssh" name="way" label={t.device.ssh} isChecked={bySsh} onChange={() => setBySsh(true)} />
+          <Radio
+            id="way-ssh"
+            name="way"
+            label={t.device.ssh}
+            isChecked={bySsh}
+            onChange={() => setBySsh(true)}
+          />
           <Radio
             id="way-hand"
             name="way"
@@ -123,7 +145,12 @@ export function SetupDialog({ onClose }: { onClose: () => void }) {
         />
       )}
       {!isSecondStep && (
-        <Checkbox id="install" label={t.device.install} isChecked={install} onChange={(_, on) => setInstall(on)} />
+        <Checkbox
+          id="install"
+          label={t.device.install}
+          isChecked={install}
+          onChange={(_, on) => setInstall(on)}
+        />
       )}
       {hostkey !== undefined && (
         <>

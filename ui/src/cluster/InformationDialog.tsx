@@ -56,7 +56,14 @@ function Information({ answer }: { answer: JoinAnswer }) {
         ]}
       />
       <FormGroup label={t.information.coded} fieldId="information">
-        <textarea id="information" className="kv-coded" readOnly rows={5} value={text} onFocus={(e) => e.target.select()} />
+        <textarea
+          id="information"
+          className="kv-coded"
+          readOnly
+          rows={5}
+          value={text}
+          onFocus={(e) => e.target.select()}
+        />
         <CopyButton text={text} label={t.information.copy} />
       </FormGroup>
     </>

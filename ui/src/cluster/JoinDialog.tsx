@@ -1,7 +1,16 @@
 /** Joins a cluster with the join information or the token from a member. */
 
 import { useState } from "react";
-import { Alert, Button, Checkbox, FormGroup, Modal, ModalBody, ModalFooter, ModalHeader } from "@patternfly/react-core";
+import {
+  Alert,
+  Button,
+  Checkbox,
+  FormGroup,
+  Modal,
+  ModalBody,
+  ModalFooter,
+  ModalHeader,
+} from "@patternfly/react-core";
 import { joinCluster, fetchFingerprint, useNetwork } from "../api/cluster";
 import { expectNewKeys } from "../api/session";
 import { useText } from "../i18n/text";
@@ -66,11 +75,21 @@ function JoinForm({ node, guestCount, onStarted, onClose }: FormProps) {
   const [password, setPassword] = useState("");
   const [keepGuests, setKeepGuests] = useState(false);
   const [editedLinks, setEditedLinks] = useState<Link[]>();
-  const { errors, attempt, ...state } = useAttempt("hostname", "fingerprint", "password", "token", ...LINK_NAMES);
+  const { errors, attempt, ...state } = useAttempt(
+    "hostname",
+    "fingerprint",
+    "password",
+    "token",
+    ...LINK_NAMES,
+  );
 
   const invitation = assisted ? readInvitation(pasted) : manualInvitation(manual.address, manual.fingerprint);
   const unreadable = assisted && pasted.trim() !== "" && !invitation ? t.join.unreadable : undefined;
-  const links = editedLinks ?? (invitation && assisted ? linksTo(invitation.links, addresses) : [{ number: 0, address: "", priority: "" }]);
+  const links =
+    editedLinks ??
+    (invitation && assisted
+      ? linksTo(invitation.links, addresses)
+      : [{ number: 0, address: "", priority: "" }]);
   const hasAddress = invitation !== undefined && invitation.address !== "";
   const ready = hasAddress && (invitation.token !== undefined || password !== "");
   const submit = () =>
@@ -79,7 +98,13 @@ function JoinForm({ node, guestCount, onStarted, onClose }: FormProps) {
       expectNewKeys();
       const { address: hostname, fingerprint, token, cluster } = invitation;
       const secret = { token, password: token === undefined ? password : undefined };
-      const upid = await joinCluster({ hostname, fingerprint, ...secret, keepGuests, links: linkParameters(links) });
+      const upid = await joinCluster({
+        hostname,
+        fingerprint,
+        ...secret,
+        keepGuests,
+        links: linkParameters(links),
+      });
       onStarted(upid, cluster);
     });
   return (
@@ -161,7 +186,13 @@ function JoinForm({ node, guestCount, onStarted, onClose }: FormProps) {
   );
 }
 
-function InvitationFacts({ invitation, errors }: { invitation: Invitation; errors: Readonly<Record<string, string>> }) {
+function InvitationFacts({
+  invitation,
+  errors,
+}: {
+  invitation: Invitation;
+  errors: Readonly<Record<string, string>>;
+}) {
   const t = useText();
   return (
     <div>

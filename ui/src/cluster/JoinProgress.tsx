@@ -24,11 +24,20 @@ export function JoinProgress({ node, upid }: { node: string; upid: string }) {
   return (
     <div className="kv-progress">
       {state === "running" ? (
-        <Alert isInline variant="info" customIcon={<Spinner size="md" aria-hidden="true" />} title={t.join.working}>
+        <Alert
+          isInline
+          variant="info"
+          customIcon={<Spinner size="md" aria-hidden="true" />}
+          title={t.join.working}
+        >
           {t.join.patience}
         </Alert>
       ) : joined ? (
-        <Alert isInline variant={state === "ok" ? "success" : "warning"} title={state === "ok" ? t.join.done : t.join.doneWarnings} />
+        <Alert
+          isInline
+          variant={state === "ok" ? "success" : "warning"}
+          title={state === "ok" ? t.join.done : t.join.doneWarnings}
+        />
       ) : (
         <Alert isInline variant="danger" role="alert" title={t.join.failed}>
           {outcome}

@@ -34,7 +34,9 @@ export function LinkFields({ links, addresses, peers, errors, onChange }: Props)
           error={errors[`link${link.number}`]}
           onChange={(changes) => change(link.number, changes)}
           onRemove={
-            hasPriorities && link.number > 0 ? () => onChange(links.filter(({ number }) => number !== link.number)) : undefined
+            hasPriorities && link.number > 0
+              ? () => onChange(links.filter(({ number }) => number !== link.number))
+              : undefined
           }
         />
       ))}
@@ -100,7 +102,12 @@ function LinkRow({ link, addresses, peer, hasPriorities, error, onChange, onRemo
         />
       )}
       {onRemove && (
-        <Button variant="plain" aria-label={t.links.remove(link.number)} icon={<TrashIcon />} onClick={onRemove} />
+        <Button
+          variant="plain"
+          aria-label={t.links.remove(link.number)}
+          icon={<TrashIcon />}
+          onClick={onRemove}
+        />
       )}
     </div>
   );

@@ -11,7 +11,15 @@ import { useTaskFocus } from "../tasks/focus";
 import type { Guest } from "../tree/model";
 import { Dialog } from "../shell/Dialog";
 
-export function RemoveDialog({ node, guests, onClose }: { node: string; guests: Guest[]; onClose: () => void }) {
+export function RemoveDialog({
+  node,
+  guests,
+  onClose,
+}: {
+  node: string;
+  guests: Guest[];
+  onClose: () => void;
+}) {
   const t = useText();
   const [giveUp, setGiveUp] = useState(false);
   const { attempt, ...state } = useAttempt();
@@ -106,7 +114,12 @@ export function ExpectedDialog({ quorum, onClose }: { quorum: Quorum; onClose: (
         hint={t.expected.hint}
         error={errors.expected}
       />
-      <Checkbox id="sure" label={t.expected.sure(missing)} isChecked={confirmed} onChange={(_, checked) => setConfirmed(checked)} />
+      <Checkbox
+        id="sure"
+        label={t.expected.sure(missing)}
+        isChecked={confirmed}
+        onChange={(_, checked) => setConfirmed(checked)}
+      />
     </Dialog>
   );
 }

@@ -13,7 +13,15 @@ import type { Member } from "./members";
 
 const MAX_VOTES = 255;
 
-export function VotesDialog({ member, quorum, onClose }: { member: Member; quorum: Quorum; onClose: () => void }) {
+export function VotesDialog({
+  member,
+  quorum,
+  onClose,
+}: {
+  member: Member;
+  quorum: Quorum;
+  onClose: () => void;
+}) {
   const t = useText();
   const { follow } = useTaskFocus();
   const [text, setText] = useState(String(member.votes));
@@ -46,7 +54,9 @@ export function VotesDialog({ member, quorum, onClose }: { member: Member; quoru
         error={errors.votes}
       />
       <QuorumSummary title={t.votes.present} quorum={quorum} />
-      {preview && votes !== undefined && <QuorumSummary title={t.votes.then} quorum={quorumAfter(quorum, member.name, votes, preview)} />}
+      {preview && votes !== undefined && (
+        <QuorumSummary title={t.votes.then} quorum={quorumAfter(quorum, member.name, votes, preview)} />
+      )}
       {preview && preview.refusals.length > 0 && (
         <Alert isInline variant="danger" title={t.votes.refused}>
           {preview.refusals.join(" ")}

@@ -8,7 +8,13 @@ const ANSWER = {
   totem: { cluster_name: "home", version: "2", interface: { "0": { linknumber: "0" } } },
   nodelist: [
     { name: "pve2", pve_addr: "10.0.0.2", pve_fp: "", ring0_addr: "10.0.0.2" },
-    { name: "pve", pve_addr: "10.0.0.1", pve_fp: FINGERPRINT, ring1_addr: "10.1.0.1", ring0_addr: "10.0.0.1" },
+    {
+      name: "pve",
+      pve_addr: "10.0.0.1",
+      pve_fp: FINGERPRINT,
+      ring1_addr: "10.1.0.1",
+      ring0_addr: "10.0.0.1",
+    },
   ],
 };
 /** Made by kvorum.cluster.join_token.Ticket. */

@@ -56,11 +56,18 @@ export function readInvitation(text: string): Invitation | undefined {
 }
 
 function readInformation(encoded: string): Invitation | undefined {
-  const information: unknown = JSON.parse(new TextDecoder("utf-8", { fatal: true }).decode(decodeBase64(encoded)));
+  const information: unknown = JSON.parse(
+    new TextDecoder("utf-8", { fatal: true }).decode(decodeBase64(encoded)),
+  );
   if (!isRecord(information)) return undefined;
   const { ipAddress: address, fingerprint, peerLinks, ring_addr: rings, totem } = information;
-  if (typeof address !== "string" || typeof fingerprint !== "string" || !FINGERPRINT.test(fingerprint)) return undefined;
-  const entries = isRecord(peerLinks) ? Object.entries(peerLinks) : Array.isArray(rings) ? Object.entries(rings) : [];
+  if (typeof address !== "string" || typeof fingerprint !== "string" || !FINGERPRINT.test(fingerprint))
+    return undefined;
+  const entries = isRecord(peerLinks)
+    ? Object.entries(peerLinks)
+    : Array.isArray(rings)
+      ? Object.entries(rings)
+      : [];
   const links = new Map<number, string>();
   for (const [number, value] of entries) if (/^[0-7]$/.test(number)) links.set(Number(number), String(value));
   const cluster = isRecord(totem) && typeof totem.cluster_name === "string" ? totem.cluster_name : undefined;
@@ -69,12 +76,17 @@ function readInformation(encoded: string): Invitation | undefined {
 
 /** Parses a join token. It encodes the MessagePack array [1, address, certificate digest, {link: address}, secret]. */
 function readToken(encoded: string): Invitation | undefined {
-  const reader = new MessagePackReader(decodeBase64(encoded.slice(TOKEN_PREFIX.length).replaceAll("-", "+").replaceAll("_", "/")));
+  const reader = new MessagePackReader(
+    decodeBase64(encoded.slice(TOKEN_PREFIX.length).replaceAll("-", "+").replaceAll("_", "/")),
+  );
   const [version, address, digest, links, secret] = reader.list();
   if (version !== 1 || typeof address !== "string" || !(links instanceof Map)) return undefined;
   if (!(digest instanceof Uint8Array) || digest.length !== 32) return undefined;
   if (!(secret instanceof Uint8Array) || secret.length !== 16) return undefined;
-  const fingerprint = [...digest].map((byte) => byte.toString(16).padStart(2, "0")).join(":").toUpperCase();
+  const fingerprint = [...digest]
+    .map((byte) => byte.toString(16).padStart(2, "0"))
+    .join(":")
+    .toUpperCase();
   const addresses = new Map<number, string>();
   for (const [number, value] of links) {
     if (typeof number === "number" && typeof value === "string") addresses.set(number, value);
@@ -91,14 +103,16 @@ class MessagePackReader {
 
   list(): Packed[] {
     const value = this.value();
-    if (!Array.isArray(value) || this.offset !== this.bytes.length) throw new Error("no list, or more than one");
+    if (!Array.isArray(value) || this.offset !== this.bytes.length)
+      throw new Error("no list, or more than one");
     return value;
   }
 
   private value(): Packed {
     const kind = this.byte();
     if (kind < 0x80) return kind;
-    if (kind < 0x90) return new Map(Array.from({ length: kind & 15 }, () => [this.value(), this.value()] as const));
+    if (kind < 0x90)
+      return new Map(Array.from({ length: kind & 15 }, () => [this.value(), this.value()] as const));
     if (kind < 0xa0) return Array.from({ length: kind & 15 }, () => this.value());
     if (kind < 0xc0) return this.text(kind & 31);
     if (kind === 0xc4) return this.take(this.byte());

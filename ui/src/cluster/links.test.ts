@@ -2,7 +2,14 @@ import { expect, test } from "vitest";
 import { isInNetwork, linkParameters, linksTo, nodeAddresses, addLink } from "./links";
 
 const ADDRESSES = nodeAddresses([
-  { iface: "eno1", active: 1, address: "10.0.0.2", cidr: "10.0.0.2/24", address6: "fd00::2", cidr6: "fd00::2/64" },
+  {
+    iface: "eno1",
+    active: 1,
+    address: "10.0.0.2",
+    cidr: "10.0.0.2/24",
+    address6: "fd00::2",
+    cidr6: "fd00::2/64",
+  },
   { iface: "eno2", active: 1, address: "10.1.0.2", cidr: "10.1.0.2/24" },
   { iface: "eno3", active: 0, address: "10.2.0.2", cidr: "10.2.0.2/24" },
   { iface: "vmbr1", active: 1 },
@@ -27,7 +34,15 @@ test("each link gets an address in the peer's network, and no address is used tw
     [1, "10.0.0.2"],
     [3, ""],
   ]);
-  expect(linksTo(new Map([[0, "10.0.0.1"], [1, "10.0.0.9"]]), ADDRESSES)[1]?.address).toBe("");
+  expect(
+    linksTo(
+      new Map([
+        [0, "10.0.0.1"],
+        [1, "10.0.0.9"],
+      ]),
+      ADDRESSES,
+    )[1]?.address,
+  ).toBe("");
 });
 
 test("a new link gets the lowest free number and an unused address, up to eight links", () => {
@@ -37,7 +52,10 @@ test("a new link gets the lowest free number and an unused address, up to eight 
     [0, "10.0.0.2"],
     [1, "fd00::2"],
   ]);
-  links = addLink(links.filter(({ number }) => number !== 0), ADDRESSES);
+  links = addLink(
+    links.filter(({ number }) => number !== 0),
+    ADDRESSES,
+  );
   expect(links.map(({ number }) => number)).toEqual([0, 1]);
   for (let round = 0; round < 9; round++) links = addLink(links, ADDRESSES);
   expect(links.length).toBe(8);

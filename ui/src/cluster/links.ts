@@ -49,7 +49,9 @@ export function linksTo(peers: ReadonlyMap<number, string>, addresses: readonly 
 export function addLink(links: readonly Link[], addresses: readonly NodeAddress[]): Link[] {
   const numbers = new Set(links.map(({ number }) => number));
   const used = new Set(links.map(({ address }) => address));
-  const number = Array.from({ length: MAX_LINKS }, (_, candidate) => candidate).find((candidate) => !numbers.has(candidate));
+  const number = Array.from({ length: MAX_LINKS }, (_, candidate) => candidate).find(
+    (candidate) => !numbers.has(candidate),
+  );
   if (number === undefined) return [...links];
   const address = addresses.find((candidate) => !used.has(candidate.address))?.address ?? "";
   return [...links, { number, address, priority: "" }].sort((a, b) => a.number - b.number);
@@ -70,13 +72,18 @@ export function linkParameters(links: readonly Link[]): Record<string, string> {
 export function isInNetwork(cidr: string, address: string): boolean {
   const [network = "", length = ""] = cidr.split("/");
   const [networkBits, addressBits] = [bitsOf(network), bitsOf(address)];
-  if (networkBits === undefined || addressBits === undefined || networkBits.length !== addressBits.length) return false;
+  if (networkBits === undefined || addressBits === undefined || networkBits.length !== addressBits.length)
+    return false;
   return networkBits.slice(0, Number(length)) === addressBits.slice(0, Number(length));
 }
 
 /** Returns an IP address as a string of bits, or undefined if it is invalid. */
 function bitsOf(address: string): string | undefined {
-  if (/^\d+(\.\d+){3}$/.test(address)) return address.split(".").map((part) => bits(Number(part), 8)).join("");
+  if (/^\d+(\.\d+){3}$/.test(address))
+    return address
+      .split(".")
+      .map((part) => bits(Number(part), 8))
+      .join("");
   if (!address.includes(":")) return undefined;
   const [head = "", tail] = address.toLowerCase().split("::");
   const [left, right] = [head, tail ?? ""].map((part) => part.split(":").filter(Boolean));

@@ -54,9 +54,20 @@ export default function ConsoleTab({ guest, config, refused }: Props) {
         </ToggleGroup>
       )}
       {active === "display" ? (
-        <DisplayConsole key={guest.node} node={guest.node} vmid={guest.vmid} name={name} spice={hasSpice(config)} />
+        <DisplayConsole
+          key={guest.node}
+          node={guest.node}
+          vmid={guest.vmid}
+          name={name}
+          spice={hasSpice(config)}
+        />
       ) : (
-        <TerminalConsole key={`${guest.node} ${active}`} path={guestPath(guest.node, guest.vmid)} serial={active} label={name} />
+        <TerminalConsole
+          key={`${guest.node} ${active}`}
+          path={guestPath(guest.node, guest.vmid)}
+          serial={active}
+          label={name}
+        />
       )}
     </>
   );

@@ -84,10 +84,20 @@ export function DisplayConsole({ node, vmid, name, spice }: Props) {
           if (event.key.length > 1 && event.key in KEYS) press([event.key]);
         }}
       />
-      <Button className="kv-touch" size="sm" variant="secondary" onClick={() => keyboardInput.current?.focus()}>
+      <Button
+        className="kv-touch"
+        size="sm"
+        variant="secondary"
+        onClick={() => keyboardInput.current?.focus()}
+      >
         {t.console.keyboard}
       </Button>
-      <Button size="sm" variant="secondary" isDisabled={connection.state.kind !== "open"} onClick={() => press(COMBINATIONS[0])}>
+      <Button
+        size="sm"
+        variant="secondary"
+        isDisabled={connection.state.kind !== "open"}
+        onClick={() => press(COMBINATIONS[0])}
+      >
         {t.console.combination(COMBINATIONS[0])}
       </Button>
       <MoreKeys disabled={connection.state.kind !== "open"} onPress={press} />

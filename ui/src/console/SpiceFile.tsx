@@ -16,7 +16,10 @@ export function SpiceFile({ path, vmid }: { path: string; vmid: number }) {
     setLoading(true);
     setFailure("");
     try {
-      save(await readFile("spiceconfig", `${path}/spiceproxy`, { proxy: location.hostname }), `vm-${vmid}.vv`);
+      save(
+        await readFile("spiceconfig", `${path}/spiceproxy`, { proxy: location.hostname }),
+        `vm-${vmid}.vv`,
+      );
     } catch (error) {
       setFailure((error as Error).message);
     } finally {
@@ -26,7 +29,13 @@ export function SpiceFile({ path, vmid }: { path: string; vmid: number }) {
   return (
     <>
       {failure !== "" && <span role="alert">{failure}</span>}
-      <Button size="sm" variant="secondary" isDisabled={loading} title={t.console.spiceHint} onClick={() => void download()}>
+      <Button
+        size="sm"
+        variant="secondary"
+        isDisabled={loading}
+        title={t.console.spiceHint}
+        onClick={() => void download()}
+      >
         SPICE
       </Button>
     </>

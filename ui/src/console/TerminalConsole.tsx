@@ -67,5 +67,13 @@ export function TerminalConsole({ path, serial, label }: { path: string; serial?
     [path, serial],
   );
   const { screen, state, reconnect } = useConsole(open);
-  return <Screen screen={screen} state={state} onReconnect={reconnect} kind="terminal" label={t.console.terminalOf(label)} />;
+  return (
+    <Screen
+      screen={screen}
+      state={state}
+      onReconnect={reconnect}
+      kind="terminal"
+      label={t.console.terminalOf(label)}
+    />
+  );
 }

@@ -17,5 +17,9 @@ export function hasSpice(config: Readonly<Record<string, string | number>>): boo
 }
 
 function displayOf(config: Readonly<Record<string, string | number>>): string {
-  return String(config.vga ?? "std").replace(/^type=/, "").split(",")[0] ?? "";
+  return (
+    String(config.vga ?? "std")
+      .replace(/^type=/, "")
+      .split(",")[0] ?? ""
+  );
 }

@@ -19,7 +19,10 @@ export async function requestConsole(
 export function openSocket(path: string, offer: ConsoleOffer): WebSocket {
   const query = new URLSearchParams({ port: String(offer.port), vncticket: offer.ticket });
   const scheme = location.protocol === "https:" ? "wss" : "ws";
-  const socket = new WebSocket(`${scheme}://${location.host}/api2/json${path}/vncwebsocket?${query.toString()}`, ["binary"]);
+  const socket = new WebSocket(
+    `${scheme}://${location.host}/api2/json${path}/vncwebsocket?${query.toString()}`,
+    ["binary"],
+  );
   socket.binaryType = "arraybuffer";
   return socket;
 }

@@ -16,7 +16,10 @@ class StyleSubstitute {
     const element = createPlainElement("span");
     element.hidden = true;
     const { sheet } = this;
-    Object.defineProperty(element, "textContent", { set: (text: string) => sheet.replaceSync(text), get: () => "" });
+    Object.defineProperty(element, "textContent", {
+      set: (text: string) => sheet.replaceSync(text),
+      get: () => "",
+    });
     const remove = element.remove.bind(element);
     element.remove = () => {
       document.adoptedStyleSheets = document.adoptedStyleSheets.filter((other) => other !== sheet);
@@ -32,7 +35,8 @@ class StyleSubstitute {
  * elements through the real document, even when it is given `strictDocument()`.
  */
 export function withStyleSubstitutes(open: () => void): void {
-  const value = (tag: string) => (tag === "style" ? new StyleSubstitute().element() : createPlainElement(tag));
+  const value = (tag: string) =>
+    tag === "style" ? new StyleSubstitute().element() : createPlainElement(tag);
   Object.defineProperty(document, "createElement", { value, configurable: true });
   try {
     open();
@@ -46,7 +50,8 @@ export function strictDocument(): Document {
   return new Proxy(document, {
     get(target, name) {
       if (name === "createElement") {
-        return (tag: string) => (tag === "style" ? new StyleSubstitute().element() : target.createElement(tag));
+        return (tag: string) =>
+          tag === "style" ? new StyleSubstitute().element() : target.createElement(tag);
       }
       const value: unknown = Reflect.get(target, name, target);
       return typeof value === "function" ? (value.bind(target) as unknown) : value;

@@ -9,14 +9,21 @@ export interface Session {
 }
 
 /** A function that opens a console in `screen`. It calls `onEnded` once when the session ends, with the server's reason if any. */
-export type Open<S extends Session> = (screen: HTMLElement, onEnded: (reason: string) => void, onOpened: () => void) => Promise<S>;
+export type Open<S extends Session> = (
+  screen: HTMLElement,
+  onEnded: (reason: string) => void,
+  onOpened: () => void,
+) => Promise<S>;
 
 /** Opens a console and returns its state. Memoize `open`, because a new function reconnects the console. */
 export function useConsole<S extends Session>(open: Open<S>) {
   const screen = useRef<HTMLDivElement>(null);
   const session = useRef<S>(undefined);
   const [attempt, setAttempt] = useState(0);
-  const [latest, setLatest] = useState<{ attempt: number; state: State }>({ attempt: 0, state: { kind: "opening" } });
+  const [latest, setLatest] = useState<{ attempt: number; state: State }>({
+    attempt: 0,
+    state: { kind: "opening" },
+  });
   useEffect(() => {
     const element = screen.current;
     if (!element) return;

@@ -16,11 +16,34 @@ import { stepProblem, settingsOf, stepOf, STEPS, type Draft, type Step } from ".
 import { StepFields } from "./StepFields";
 
 const PARAMETERS = [
-  ...["vmid", "name", "onboot", "ostype", "ide0", "ide2", "agent", "serial0", "sockets", "cores", "cpu", "cpulimit", "memory", "balloon"],
+  ...[
+    "vmid",
+    "name",
+    "onboot",
+    "ostype",
+    "ide0",
+    "ide2",
+    "agent",
+    "serial0",
+    "sockets",
+    "cores",
+    "cpu",
+    "cpulimit",
+    "memory",
+    "balloon",
+  ],
   ...["net0", "scsi0", "scsi1", "scsi2", "scsi3", "sata0", "sata1", "sata2", "sata3"],
 ];
 
-export default function CreateWizard({ cluster, node, onClose }: { cluster: Cluster; node: string; onClose: () => void }) {
+export default function CreateWizard({
+  cluster,
+  node,
+  onClose,
+}: {
+  cluster: Cluster;
+  node: string;
+  onClose: () => void;
+}) {
   const t = useText();
   const { follow } = useTaskFocus();
   const [step, setStep] = useState<Step>("general");
@@ -31,7 +54,8 @@ export default function CreateWizard({ cluster, node, onClose }: { cluster: Clus
     void nextId().then((vmid) => setDraft((before) => (before.vmid === "" ? { ...before, vmid } : before)));
   }, []);
   // `next` is based on the last rendered draft. If the server has suggested a VM id since that render, keep the id.
-  const change = (next: Draft) => setDraft((before) => (next.vmid === draft.vmid ? { ...next, vmid: before.vmid } : next));
+  const change = (next: Draft) =>
+    setDraft((before) => (next.vmid === draft.vmid ? { ...next, vmid: before.vmid } : next));
   // When the server rejects a different field than before, go to the step that contains that field.
   const invalidField = Object.keys(errors)[0];
   const [handledField, setHandledField] = useState<string>();
@@ -58,11 +82,17 @@ export default function CreateWizard({ cluster, node, onClose }: { cluster: Clus
         <div className="kv-wizard">
           <ol className="kv-steps" aria-label={t.wizard.steps}>
             {STEPS.map((listedStep) => (
-              <li key={listedStep} data-wrong={Object.keys(errors).some((name) => stepOf(name) === listedStep)}>
+              <li
+                key={listedStep}
+                data-wrong={Object.keys(errors).some((name) => stepOf(name) === listedStep)}
+              >
                 <button
                   type="button"
                   aria-current={listedStep === step ? "step" : undefined}
-                  disabled={firstIncomplete !== undefined && STEPS.indexOf(listedStep) > STEPS.indexOf(firstIncomplete)}
+                  disabled={
+                    firstIncomplete !== undefined &&
+                    STEPS.indexOf(listedStep) > STEPS.indexOf(firstIncomplete)
+                  }
                   onClick={() => setStep(listedStep)}
                 >
                   {t.wizard.names[listedStep]}
@@ -74,7 +104,12 @@ export default function CreateWizard({ cluster, node, onClose }: { cluster: Clus
             id="create-form"
             onSubmit={(event) => {
               event.preventDefault();
-              if (stepProblem(step, draft, usedIds) === undefined && !working && !hasUnparsableField(event.currentTarget)) next();
+              if (
+                stepProblem(step, draft, usedIds) === undefined &&
+                !working &&
+                !hasUnparsableField(event.currentTarget)
+              )
+                next();
             }}
           >
             {step === "confirm" ? (
@@ -107,11 +142,19 @@ export default function CreateWizard({ cluster, node, onClose }: { cluster: Clus
           type="submit"
           form="create-form"
           isLoading={working}
-          isDisabled={working || stepProblem(step, draft, usedIds) !== undefined || (step === "confirm" && !cluster.quorate)}
+          isDisabled={
+            working ||
+            stepProblem(step, draft, usedIds) !== undefined ||
+            (step === "confirm" && !cluster.quorate)
+          }
         >
           {step === "confirm" ? t.wizard.create : t.wizard.next}
         </Button>
-        <Button variant="secondary" isDisabled={stepIndex === 0} onClick={() => setStep(STEPS[stepIndex - 1] ?? "general")}>
+        <Button
+          variant="secondary"
+          isDisabled={stepIndex === 0}
+          onClick={() => setStep(STEPS[stepIndex - 1] ?? "general")}
+        >
           {t.wizard.back}
         </Button>
         <Button variant="link" onClick={onClose}>

@@ -9,7 +9,16 @@ import { systemNames } from "../options/systems";
 import { CheckField, plain, SelectField } from "../shell/fields";
 import { Field } from "../shell/form";
 import type { Cluster } from "../tree/model";
-import { busOf, generalProblems, needsDrivers, WINDOWS_11, withDrivers, withSystem, type Draft, type Step } from "./model";
+import {
+  busOf,
+  generalProblems,
+  needsDrivers,
+  WINDOWS_11,
+  withDrivers,
+  withSystem,
+  type Draft,
+  type Step,
+} from "./model";
 
 interface Props {
   step: Exclude<Step, "confirm">;
@@ -26,7 +35,10 @@ export function StepFields({ step, draft, cluster, errors, onChange }: Props) {
   const t = useText();
   const set = (changes: Partial<Draft>) => onChange({ ...draft, ...changes });
   const { node } = draft;
-  const problems = generalProblems(draft, cluster.guests.map(({ vmid }) => vmid));
+  const problems = generalProblems(
+    draft,
+    cluster.guests.map(({ vmid }) => vmid),
+  );
   switch (step) {
     case "general":
       return (
@@ -36,17 +48,48 @@ export function StepFields({ step, draft, cluster, errors, onChange }: Props) {
             label={t.node}
             value={node}
             options={plain(cluster.nodes.filter(({ state }) => state === "online").map(({ name }) => name))}
-            onChange={(next) => set({ node: next, cd: NO_CD, drivers: NO_CD, disks: draft.disks.map((disk) => ({ ...disk, storage: "", image: "" })) })}
+            onChange={(next) =>
+              set({
+                node: next,
+                cd: NO_CD,
+                drivers: NO_CD,
+                disks: draft.disks.map((disk) => ({ ...disk, storage: "", image: "" })),
+              })
+            }
           />
-          <Field id="vmid" label={t.backup.vmid} holds="whole" value={draft.vmid} onChange={(vmid) => set({ vmid })} error={problems.vmid ? t.wizard.vmidFaults[problems.vmid] : errors.vmid} />
-          <Field id="name" label={t.options.names.name} value={draft.name} onChange={(name) => set({ name })} error={problems.name ? t.wizard.nameFault : errors.name} />
-          <CheckField id="onboot" label={t.options.names.onboot} checked={draft.onboot} onChange={(onboot) => set({ onboot })} />
+          <Field
+            id="vmid"
+            label={t.backup.vmid}
+            holds="whole"
+            value={draft.vmid}
+            onChange={(vmid) => set({ vmid })}
+            error={problems.vmid ? t.wizard.vmidFaults[problems.vmid] : errors.vmid}
+          />
+          <Field
+            id="name"
+            label={t.options.names.name}
+            value={draft.name}
+            onChange={(name) => set({ name })}
+            error={problems.name ? t.wizard.nameFault : errors.name}
+          />
+          <CheckField
+            id="onboot"
+            label={t.options.names.onboot}
+            checked={draft.onboot}
+            onChange={(onboot) => set({ onboot })}
+          />
         </>
       );
     case "system":
       return (
         <>
-          <CdFields node={node} label={t.wizard.cd} cd={draft.cd} onChange={(cd) => set({ cd })} error={errors.ide2} />
+          <CdFields
+            node={node}
+            label={t.wizard.cd}
+            cd={draft.cd}
+            onChange={(cd) => set({ cd })}
+            error={errors.ide2}
+          />
           <SelectField
             id="ostype"
             label={t.options.names.ostype}
@@ -67,8 +110,18 @@ export function StepFields({ step, draft, cluster, errors, onChange }: Props) {
               error={errors.ide0}
             />
           )}
-          <CheckField id="agent" label={t.options.names.agent} checked={draft.agent} onChange={(agent) => set({ agent })} />
-          <CheckField id="serial" label={t.wizard.serial} checked={draft.serial} onChange={(serial) => set({ serial })} />
+          <CheckField
+            id="agent"
+            label={t.options.names.agent}
+            checked={draft.agent}
+            onChange={(agent) => set({ agent })}
+          />
+          <CheckField
+            id="serial"
+            label={t.wizard.serial}
+            checked={draft.serial}
+            onChange={(serial) => set({ serial })}
+          />
         </>
       );
     case "disks":
@@ -94,7 +147,9 @@ export function StepFields({ step, draft, cluster, errors, onChange }: Props) {
             checked={draft.nic === undefined}
             onChange={(none) => set({ nic: none ? undefined : DEFAULT_NIC })}
           />
-          {draft.nic && <NicFields node={node} nic={draft.nic} onChange={(nic) => set({ nic })} error={errors.net0} />}
+          {draft.nic && (
+            <NicFields node={node} nic={draft.nic} onChange={(nic) => set({ nic })} error={errors.net0} />
+          )}
         </>
       );
   }
@@ -135,11 +190,24 @@ function Disks({ draft, errors, onChange }: Pick<Props, "draft" | "errors" | "on
           size="sm"
           variant="secondary"
           isDisabled={disks.length >= MAX_DISKS}
-          onClick={() => onChange({ ...draft, disks: [...disks, { ...DEFAULT_DISK, storage: disks.at(-1)?.storage ?? "", format: disks.at(-1)?.format ?? "" }] })}
+          onClick={() =>
+            onChange({
+              ...draft,
+              disks: [
+                ...disks,
+                { ...DEFAULT_DISK, storage: disks.at(-1)?.storage ?? "", format: disks.at(-1)?.format ?? "" },
+              ],
+            })
+          }
         >
           {t.wizard.addDisk}
         </Button>
-        <Button size="sm" variant="link" isDisabled={disks.length === 0} onClick={() => onChange({ ...draft, disks: disks.slice(0, -1) })}>
+        <Button
+          size="sm"
+          variant="link"
+          isDisabled={disks.length === 0}
+          onClick={() => onChange({ ...draft, disks: disks.slice(0, -1) })}
+        >
           {t.wizard.removeDisk}
         </Button>
       </div>

@@ -1,6 +1,14 @@
 import { expect, test } from "vitest";
 import { diskValue } from "../hardware/disk";
-import { generalProblems, stepProblem, settingsOf, stepOf, withDrivers, withSystem, type Draft } from "./model";
+import {
+  generalProblems,
+  stepProblem,
+  settingsOf,
+  stepOf,
+  withDrivers,
+  withSystem,
+  type Draft,
+} from "./model";
 
 const DRAFT: Draft = {
   node: "pve",
@@ -20,9 +28,13 @@ const DRAFT: Draft = {
 };
 const parametersOf = (draft: Partial<Draft>) =>
   Object.fromEntries(
-    Object.entries(settingsOf({ ...DRAFT, ...draft }, ({ storage, gib }) => `${storage}:${gib}`, ({ volume }) => `${volume},media=cdrom`)).filter(
-      ([, value]) => value !== undefined,
-    ),
+    Object.entries(
+      settingsOf(
+        { ...DRAFT, ...draft },
+        ({ storage, gib }) => `${storage}:${gib}`,
+        ({ volume }) => `${volume},media=cdrom`,
+      ),
+    ).filter(([, value]) => value !== undefined),
   );
 
 test("a draft is converted to API parameters", () => {
@@ -43,7 +55,9 @@ test.each<[string, Partial<Draft>]>([
   ["an image", { cd: { storage: "local", volume: "local:iso/x.iso" } }],
   ["no disk", { disks: [] }],
   ["no disk and no card", { disks: [], nic: undefined }],
-])("the server chooses the boot order of a guest with %s", (_, draft) => expect(parametersOf(draft)).not.toHaveProperty("boot"));
+])("the server chooses the boot order of a guest with %s", (_, draft) =>
+  expect(parametersOf(draft)).not.toHaveProperty("boot"),
+);
 
 const image = "local:import/a.qcow2";
 test.each<[string, Partial<Draft>, string]>([
@@ -60,12 +74,23 @@ test("Windows gets SATA and an E1000 card unless it has the VirtIO driver CD", (
   expect(parametersOf(draft)).toMatchObject({ sata0: "local:8", net0: "e1000,bridge=vmbr0" });
   const drivers = { storage: "local", volume: "local:iso/virtio-win.iso" };
   const withVirtio = withDrivers(draft, drivers);
-  expect(parametersOf(withVirtio)).toMatchObject({ scsi0: "local:8", net0: "virtio,bridge=vmbr0", ide0: "local:iso/virtio-win.iso,media=cdrom" });
+  expect(parametersOf(withVirtio)).toMatchObject({
+    scsi0: "local:8",
+    net0: "virtio,bridge=vmbr0",
+    ide0: "local:iso/virtio-win.iso,media=cdrom",
+  });
   expect(parametersOf(withSystem(withVirtio, "l26"))).toEqual(parametersOf({}));
 });
 
 test("a disk from an image may have any size", () => {
-  const disk = { file: "", storage: "local", gib: "", format: "qcow2", image: "local:import/a.qcow2", options: {} };
+  const disk = {
+    file: "",
+    storage: "local",
+    gib: "",
+    format: "qcow2",
+    image: "local:import/a.qcow2",
+    options: {},
+  };
   expect(diskValue(disk)).toBe("local:0,import-from=local:import/a.qcow2,format=qcow2");
   expect(stepProblem("disks", { ...DRAFT, disks: [disk] })).toBeUndefined();
 });
@@ -84,14 +109,22 @@ test("Windows 11 gets what it needs to install", () => {
   expect(parametersOf({ ...draft, disks: [] })).not.toHaveProperty("efidisk0");
 });
 
-test.each([["vmid", "general"], ["ide2", "system"], ["scsi1", "disks"], ["scsihw", "disks"], ["cores", "cpu"], ["balloon", "memory"], ["net0", "network"], ["args", "confirm"]])(
-  "%s belongs to the step %s",
-  (parameter, step) => expect(stepOf(parameter)).toBe(step),
-);
+test.each([
+  ["vmid", "general"],
+  ["ide2", "system"],
+  ["scsi1", "disks"],
+  ["scsihw", "disks"],
+  ["cores", "cpu"],
+  ["balloon", "memory"],
+  ["net0", "network"],
+  ["args", "confirm"],
+])("%s belongs to the step %s", (parameter, step) => expect(stepOf(parameter)).toBe(step));
 
 test("each step reports its missing or invalid field", () => {
   expect(stepProblem("general", { ...DRAFT, vmid: "" })).toBe("vmid");
-  expect(stepProblem("disks", { ...DRAFT, disks: [{ file: "", storage: "", gib: "8", format: "", options: {} }] })).toBe("storage");
+  expect(
+    stepProblem("disks", { ...DRAFT, disks: [{ file: "", storage: "", gib: "8", format: "", options: {} }] }),
+  ).toBe("storage");
   expect(stepProblem("system", { ...DRAFT, cd: { storage: "local", volume: "" } })).toBe("image");
   expect(stepProblem("memory", { ...DRAFT, memory: "much" })).toBe("memory");
   expect(stepProblem("confirm", DRAFT)).toBeUndefined();

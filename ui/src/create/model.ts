@@ -35,7 +35,8 @@ export interface Draft {
 }
 
 /** Returns the bus for the disks. It is SCSI, except that Windows without a driver CD gets SATA. */
-export const busOf = ({ ostype, drivers }: Draft): "sata" | "scsi" => (needsDrivers(ostype) && drivers.volume === "" ? "sata" : "scsi");
+export const busOf = ({ ostype, drivers }: Draft): "sata" | "scsi" =>
+  needsDrivers(ostype) && drivers.volume === "" ? "sata" : "scsi";
 
 /**
  * Returns the API parameters that create the guest.
@@ -43,7 +44,11 @@ export const busOf = ({ ostype, drivers }: Draft): "sata" | "scsi" => (needsDriv
  * The boot order is normally left to the server, so that it also covers disks and images that are added later. The wizard sets it
  * only if an empty disk comes before an imported disk. The guest then boots from the imported disk.
  */
-export function settingsOf(draft: Draft, printDisk: (disk: DiskForm) => string, printCd: (cd: CdForm) => string): Settings {
+export function settingsOf(
+  draft: Draft,
+  printDisk: (disk: DiskForm) => string,
+  printCd: (cd: CdForm) => string,
+): Settings {
   const bus = busOf(draft);
   const disks = Object.fromEntries(draft.disks.map((disk, number) => [`${bus}${number}`, printDisk(disk)]));
   const imported = draft.disks.findIndex(({ image }) => image);
@@ -89,7 +94,9 @@ function uefiSettings(disk: DiskForm | undefined): Settings {
 export function withSystem(draft: Draft, ostype: string): Draft {
   const next = withSupportedNic({ ...draft, ostype });
   if (ostype !== WINDOWS_11) return next;
-  const disks = draft.disks.map((disk, number) => (number === 0 && Number(disk.gib) < 64 ? { ...disk, gib: "64" } : disk));
+  const disks = draft.disks.map((disk, number) =>
+    number === 0 && Number(disk.gib) < 64 ? { ...disk, gib: "64" } : disk,
+  );
   return { ...next, disks, memory: Number(draft.memory) < 4096 ? "4096" : draft.memory };
 }
 
@@ -115,7 +122,10 @@ export function stepOf(parameter: string): Step {
 const NAME = /^(?=.{1,253}$)[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?(\.[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?)*$/i;
 
 /** Checks the id and the name as the server would, so that the first step can show errors. `usedIds` lists the ids in use. */
-export function generalProblems({ vmid, name }: Pick<Draft, "vmid" | "name">, usedIds: readonly number[]): { vmid?: "range" | "taken"; name?: "form" } {
+export function generalProblems(
+  { vmid, name }: Pick<Draft, "vmid" | "name">,
+  usedIds: readonly number[],
+): { vmid?: "range" | "taken"; name?: "form" } {
   const id = Number(vmid);
   const outOfRange = /^\d+$/.test(vmid) && (id < 100 || id > 999_999_999);
   return {
@@ -125,14 +135,26 @@ export function generalProblems({ vmid, name }: Pick<Draft, "vmid" | "name">, us
 }
 
 /** Returns what is missing or invalid in a step, or undefined if the user may go on. */
-export function stepProblem(step: Step, draft: Draft, usedIds: readonly number[] = []): "vmid" | "name" | "storage" | "image" | "memory" | "cpu" | undefined {
+export function stepProblem(
+  step: Step,
+  draft: Draft,
+  usedIds: readonly number[] = [],
+): "vmid" | "name" | "storage" | "image" | "memory" | "cpu" | undefined {
   if (step === "general" && !/^\d+$/.test(draft.vmid)) return "vmid";
   if (step === "general") {
     const problems = generalProblems(draft, usedIds);
     return problems.vmid ? "vmid" : problems.name && "name";
   }
-  if (step === "system" && [draft.cd, draft.drivers].some(({ storage, volume }) => storage !== "" && volume === "")) return "image";
-  if (step === "disks" && draft.disks.some(({ storage, gib, image }) => storage === "" || (!image && !(Number(gib) > 0)))) return "storage";
+  if (
+    step === "system" &&
+    [draft.cd, draft.drivers].some(({ storage, volume }) => storage !== "" && volume === "")
+  )
+    return "image";
+  if (
+    step === "disks" &&
+    draft.disks.some(({ storage, gib, image }) => storage === "" || (!image && !(Number(gib) > 0)))
+  )
+    return "storage";
   if (step === "memory" && !/^\d+$/.test(draft.memory)) return "memory";
   if (step === "cpu" && !(Number(draft.cpu.cores) > 0 && Number(draft.cpu.sockets) > 0)) return "cpu";
   return undefined;

@@ -17,14 +17,20 @@ const StoragesTab = laterView(async () => (await import("../storage/StoragesTab"
 const JobsTab = laterView(async () => (await import("../backup/JobsTab")).JobsTab);
 const HaTab = laterView(async () => (await import("../ha/HaTab")).HaTab);
 const RealmsTab = laterView(async () => (await import("../realms/RealmsTab")).RealmsTab);
-const NotificationsTab = laterView(async () => (await import("../notifications/NotificationsTab")).NotificationsTab);
+const NotificationsTab = laterView(
+  async () => (await import("../notifications/NotificationsTab")).NotificationsTab,
+);
 
 export function Datacenter({ cluster, tab = "summary" }: { cluster: Cluster; tab?: Tab<"datacenter"> }) {
   const t = useText();
   const canAudit = useRights()("/", "Sys.Audit");
   const guestsPanel = () => (
     <Panel title={t.guests}>
-      {cluster.guests.length > 0 ? <GuestsTable guests={cluster.guests} showNode /> : <p className="kv-quiet">{t.noGuests}</p>}
+      {cluster.guests.length > 0 ? (
+        <GuestsTable guests={cluster.guests} showNode />
+      ) : (
+        <p className="kv-quiet">{t.noGuests}</p>
+      )}
     </Panel>
   );
   const views: Record<Tab<"datacenter">, () => ReactNode> = {

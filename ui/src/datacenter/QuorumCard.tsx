@@ -21,14 +21,7 @@ export function QuorumCard({ quorum, showLosses = false, action }: Props) {
   const [first, ...others] = explainQuorum(quorum, t);
   const rest = [...(lossText ? [lossText] : []), ...others, ...refusedEdits(quorum, t)];
   return (
-    <Panel
-      title={t.quorum.title}
-      aside={
-        quorum.clustered && (
-          <Verdict quorum={quorum} />
-        )
-      }
-    >
+    <Panel title={t.quorum.title} aside={quorum.clustered && <Verdict quorum={quorum} />}>
       <div className="kv-quorum">
         {quorum.clustered && (
           <div className="kv-votes">

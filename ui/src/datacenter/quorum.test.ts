@@ -2,7 +2,15 @@ import { describe, expect, test } from "vitest";
 import type { ClusterStatusRow, ConfiguredNode } from "../api/types";
 import { de } from "../i18n/de";
 import { en } from "../i18n/en";
-import { recoveryOptions, explainQuorum, lossesText, toleratedFailures, readQuorum, refusedEdits, quorumHealth } from "./quorum";
+import {
+  recoveryOptions,
+  explainQuorum,
+  lossesText,
+  toleratedFailures,
+  readQuorum,
+  refusedEdits,
+  quorumHealth,
+} from "./quorum";
 
 /** Builds a cluster from a text such as "a:1 b:2 -c:1". Each word is a node with its votes, and a dash marks it as offline. */
 function cluster(text: string, quorate: boolean) {
@@ -84,7 +92,10 @@ describe("quorum health", () => {
 describe("recovery options", () => {
   test("each node that has enough votes alone", () => {
     const quorum = cluster("a -b -c", false);
-    expect(recoveryOptions(quorum).map((option) => option.map((voter) => voter.name))).toEqual([["b"], ["c"]]);
+    expect(recoveryOptions(quorum).map((option) => option.map((voter) => voter.name))).toEqual([
+      ["b"],
+      ["c"],
+    ]);
     expect(explainQuorum(quorum, en)).toEqual([
       "1 of 3 votes are present, 2 are needed.",
       "1 more vote brings it back. Switch on: b or c.",
@@ -153,7 +164,13 @@ describe("what the server adds", () => {
     const set = { count: 2, of: ["a", "b", "c"] };
     const three = readQuorum(status, [], { total: 3, present: 3, needed: 2, losses: [[set]] });
     expect(lossesText(three, en)).toBe("Quorum is lost if these fail at once: any 2 of a, b, c.");
-    const mixed = [[{ count: 1, of: ["a"] }], [{ count: 1, of: ["b", "c"] }, { count: 2, of: ["d", "e"] }]];
+    const mixed = [
+      [{ count: 1, of: ["a"] }],
+      [
+        { count: 1, of: ["b", "c"] },
+        { count: 2, of: ["d", "e"] },
+      ],
+    ];
     expect(lossesText({ ...three, answer: { losses: mixed } }, en)).toContain("a; b or c and d and e.");
     expect(lossesText({ ...three, answer: { losses: [[{ count: 1, of: ["a"] }]] } }, en)).toBeUndefined();
     expect(lossesText({ ...three, answer: { losses: Array(9).fill([set]) } }, en)).toMatch(/; …\.$/);

@@ -110,7 +110,8 @@ export function recoveryOptions(quorum: Quorum): Voter[][] {
 export function explainQuorum(quorum: Quorum, t: Dictionary): string[] {
   if (!quorum.clustered) return [t.quorum.standalone];
   const votesText = t.quorum.votes(quorum.present, quorum.expected, quorum.needed);
-  if (!quorum.quorate && quorum.present >= quorum.needed) return [votesText, t.quorum.held(quorum.answer?.reason ?? "?")];
+  if (!quorum.quorate && quorum.present >= quorum.needed)
+    return [votesText, t.quorum.held(quorum.answer?.reason ?? "?")];
   if (!quorum.quorate) return [votesText, recoveryText(quorum, t)];
   const offline = quorum.voters.filter((voter) => !voter.online).map((voter) => voter.name);
   return [
@@ -138,7 +139,9 @@ const MAX_LOSS_SETS = 8;
 export function lossesText(quorum: Quorum, t: Dictionary): string | undefined {
   const sets = quorum.answer?.losses ?? [];
   if (!quorum.quorate || !sets.some((set) => sizeOf(set) > 1)) return undefined;
-  const texts = sets.slice(0, MAX_LOSS_SETS).map((set) => set.map((choice) => choiceText(choice, t)).join(` ${t.quorum.both} `));
+  const texts = sets
+    .slice(0, MAX_LOSS_SETS)
+    .map((set) => set.map((choice) => choiceText(choice, t)).join(` ${t.quorum.both} `));
   return t.quorum.losses(texts.join("; ") + (sets.length > MAX_LOSS_SETS ? "; …" : ""));
 }
 
@@ -151,7 +154,9 @@ const sizeOf = (set: LossChoice[]): number => set.reduce((total, { count }) => t
 
 /** Describes the refused edits of corosync.conf. */
 export function refusedEdits(quorum: Quorum, t: Dictionary): string[] {
-  return Object.entries(quorum.answer?.refused ?? {}).map(([node, reason]) => t.quorum.refusedEdit(node, reason));
+  return Object.entries(quorum.answer?.refused ?? {}).map(([node, reason]) =>
+    t.quorum.refusedEdit(node, reason),
+  );
 }
 
 /** Describes what would restore quorum. */

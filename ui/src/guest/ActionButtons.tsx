@@ -59,7 +59,10 @@ function MoreMenu({ guest, choices, refusal }: { guest: Guest; choices: Choice[]
   const t = useText();
   const { begin } = useGuestActions();
   return (
-    <Menu label={t.guest.moreWord} isDisabled={choices.every(({ privilege }) => refusal(privilege) !== undefined)}>
+    <Menu
+      label={t.guest.moreWord}
+      isDisabled={choices.every(({ privilege }) => refusal(privilege) !== undefined)}
+    >
       {choices.map(({ action, possible, privilege }) => (
         <DropdownItem
           key={action}

@@ -25,11 +25,7 @@ export function ConfirmPower({ guest, action, onConfirm, onClose }: Props) {
   const forced = action === "stop" || action === "reset";
   return (
     <Modal isOpen variant="small" aria-labelledby="confirm-title" onClose={onClose}>
-      <ModalHeader
-        title={title}
-        labelId="confirm-title"
-        titleIconVariant={forced ? "warning" : undefined}
-      />
+      <ModalHeader title={title} labelId="confirm-title" titleIconVariant={forced ? "warning" : undefined} />
       <ModalBody>{text}</ModalBody>
       <ModalFooter>
         <Button variant={forced ? "danger" : "primary"} onClick={onConfirm}>

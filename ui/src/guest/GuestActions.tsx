@@ -115,7 +115,14 @@ function ActionDialog({ dialog, cluster, onConfirm, onClose }: ActionDialogProps
   // Look the guest up again, so that the dialog shows the guest's current state.
   const guest = cluster.guests.find(({ vmid }) => vmid === dialog.guest.vmid) ?? dialog.guest;
   if (needsConfirmation(action)) {
-    return <ConfirmPower guest={guest} action={action} onConfirm={() => onConfirm(guest, action)} onClose={onClose} />;
+    return (
+      <ConfirmPower
+        guest={guest}
+        action={action}
+        onConfirm={() => onConfirm(guest, action)}
+        onClose={onClose}
+      />
+    );
   }
   if (action === "migrate") return <MigrateDialog guest={guest} cluster={cluster} onClose={onClose} />;
   const Dialog = LAZY_DIALOGS[action];

@@ -52,7 +52,10 @@ export function GuestView({ guest: listedGuest, cluster, tab = "summary" }: Prop
   const t = useText();
   const status = useGuestStatus(listedGuest.node, listedGuest.vmid);
   const config = useGuestConfig(listedGuest.node, listedGuest.vmid);
-  const guest = withLiveState(listedGuest, status.isPlaceholderData || status.isError ? undefined : status.data);
+  const guest = withLiveState(
+    listedGuest,
+    status.isPlaceholderData || status.isError ? undefined : status.data,
+  );
   const nodeNames = (offline: boolean) =>
     cluster.nodes.filter(({ state }) => (state === "offline") === offline).map(({ name }) => name);
   const scope = { nodes: nodeNames(false), offline: nodeNames(true), vmid: guest.vmid };
@@ -83,7 +86,15 @@ export function GuestView({ guest: listedGuest, cluster, tab = "summary" }: Prop
       </header>
       {status.error && <Alert isInline variant="warning" title={status.error.message} />}
       <PlaceTabs route={{ view: "guest", vmid: guest.vmid, tab }} />
-      {readOnly && <Alert className="kv-readonly" isInline isPlain variant="info" title={t.rights.readOnly(privileges[0] ?? "")} />}
+      {readOnly && (
+        <Alert
+          className="kv-readonly"
+          isInline
+          isPlain
+          variant="info"
+          title={t.rights.readOnly(privileges[0] ?? "")}
+        />
+      )}
       {views[tab]()}
     </>
   );
@@ -126,7 +137,9 @@ function Summary({ guest, status, config, scope }: SummaryProps) {
             </div>
           )}
           {tasks?.length === 0 && (
-            <p className="kv-quiet">{unreachableNodes.length > 0 ? t.tasks.silent(unreachableNodes.join(", ")) : emptyText}</p>
+            <p className="kv-quiet">
+              {unreachableNodes.length > 0 ? t.tasks.silent(unreachableNodes.join(", ")) : emptyText}
+            </p>
           )}
         </Panel>
       </div>
@@ -148,11 +161,15 @@ function StatusFacts({ guest, status }: { guest: Guest; status: GuestStatus | un
   const t = useText();
   const running = guest.state === "running";
   const figures = { ...status, ...guest.resource };
-  const differingQmpStatus = status?.qmpstatus !== undefined && status.qmpstatus !== guest.state ? status.qmpstatus : undefined;
+  const differingQmpStatus =
+    status?.qmpstatus !== undefined && status.qmpstatus !== guest.state ? status.qmpstatus : undefined;
   return (
     <Facts
       facts={[
-        [t.fact.state, [t.state[guest.state], differingQmpStatus && `(${differingQmpStatus})`].filter(Boolean).join(" ")],
+        [
+          t.fact.state,
+          [t.state[guest.state], differingQmpStatus && `(${differingQmpStatus})`].filter(Boolean).join(" "),
+        ],
         [t.fact.node, <a href={hrefOf({ view: "node", node: guest.node })}>{guest.node}</a>],
         [t.fact.ha, status?.ha?.managed ? stateLabel(status.ha.state ?? "-", t) : undefined],
         [t.fact.lock, guest.lock],
@@ -165,7 +182,10 @@ function StatusFacts({ guest, status }: { guest: Guest; status: GuestStatus | un
           <ByteUsage name={t.fact.memory} used={running ? (figures.mem ?? 0) : 0} total={figures.maxmem} />,
         ],
         [t.fact.uptime, running && figures.uptime !== undefined ? duration(figures.uptime) : undefined],
-        [t.fact.machine, [status?.["running-machine"], status?.["running-qemu"]].filter(Boolean).join(", QEMU ")],
+        [
+          t.fact.machine,
+          [status?.["running-machine"], status?.["running-qemu"]].filter(Boolean).join(", QEMU "),
+        ],
         [t.fact.process, status?.pid],
         [t.fact.tags, figures.tags?.split(/[;, ]/).join(", ")],
       ]}

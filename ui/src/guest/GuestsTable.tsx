@@ -60,7 +60,9 @@ function GuestRow({ guest, showNode }: { guest: Guest; showNode: boolean }) {
         </td>
       )}
       <td className="kv-wide">{running && <CpuUsage share={cpu} cpus={maxcpu} />}</td>
-      <td className={showNode ? "kv-wide" : undefined}>{running && <ByteUsage name={t.fact.memory} used={mem} total={maxmem} />}</td>
+      <td className={showNode ? "kv-wide" : undefined}>
+        {running && <ByteUsage name={t.fact.memory} used={mem} total={maxmem} />}
+      </td>
       <td className="kv-wide">{running && uptime !== undefined && duration(uptime)}</td>
     </tr>
   );

@@ -98,9 +98,16 @@ export function MigrateDialog({ guest, cluster, onClose }: Props) {
               readOnly
             />
           </FormGroup>
-          {disks.length > 0 && <Alert isInline isPlain variant="info" title={t.migrate.localDisks(disks.join(", "))} />}
+          {disks.length > 0 && (
+            <Alert isInline isPlain variant="info" title={t.migrate.localDisks(disks.join(", "))} />
+          )}
           {resources.length > 0 && (
-            <Alert isInline isPlain variant="warning" title={t.migrate.localResources(resources.join(", "))} />
+            <Alert
+              isInline
+              isPlain
+              variant="warning"
+              title={t.migrate.localResources(resources.join(", "))}
+            />
           )}
         </Form>
       </ModalBody>

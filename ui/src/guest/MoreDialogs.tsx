@@ -40,7 +40,13 @@ export function RemoveDialog({ guest, onClose }: Props) {
       onClose={onClose}
     >
       <p>{t.guest.removeText}</p>
-      <Field id="typed" label={t.guest.typeId(guest.vmid)} holds="whole" value={typedId} onChange={setTypedId} />
+      <Field
+        id="typed"
+        label={t.guest.typeId(guest.vmid)}
+        holds="whole"
+        value={typedId}
+        onChange={setTypedId}
+      />
     </Dialog>
   );
 }
@@ -80,7 +86,9 @@ export function CloneDialog({ guest, onClose }: Props) {
   const [snapshot, setSnapshot] = useState("");
   const [storage, setStorage] = useState("");
   const [target, setTarget] = useState(guest.node);
-  const nodes = (useResources().data ?? []).filter((row) => row.type === "node" && row.status === "online").map((row) => row.node ?? "");
+  const nodes = (useResources().data ?? [])
+    .filter((row) => row.type === "node" && row.status === "online")
+    .map((row) => row.node ?? "");
   const { errors, attempt, ...state } = useAttempt("target", "newid", "name", "storage", "snapname", "full");
   useEffect(() => {
     void nextId().then((id) => setNewid((current) => (current === "" ? id : current)));
@@ -108,8 +116,21 @@ export function CloneDialog({ guest, onClose }: Props) {
       onSubmit={() => void submit()}
       onClose={onClose}
     >
-      <Field id="newid" label={t.backup.vmid} holds="whole" value={newid} onChange={setNewid} error={errors.newid} />
-      <Field id="clonename" label={t.options.names.name} value={name} onChange={setName} error={errors.name} />
+      <Field
+        id="newid"
+        label={t.backup.vmid}
+        holds="whole"
+        value={newid}
+        onChange={setNewid}
+        error={errors.newid}
+      />
+      <Field
+        id="clonename"
+        label={t.options.names.name}
+        value={name}
+        onChange={setName}
+        error={errors.name}
+      />
       {nodes.length > 1 && (
         <SelectField
           id="target"
@@ -122,7 +143,13 @@ export function CloneDialog({ guest, onClose }: Props) {
         />
       )}
       {isTemplate && (
-        <CheckField id="full" label={t.guest.full} description={t.guest.fullText} checked={full} onChange={setFullChoice} />
+        <CheckField
+          id="full"
+          label={t.guest.full}
+          description={t.guest.fullText}
+          checked={full}
+          onChange={setFullChoice}
+        />
       )}
       {snapshots.length > 0 && (
         <SelectField

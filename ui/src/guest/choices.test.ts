@@ -40,5 +40,7 @@ test.each([
 
 test("a hibernated guest can only be resumed, managed by HA or removed", () => {
   const offered = choicesFor(guest("stopped", "suspended"), clusterOf(2)).filter(({ possible }) => possible);
-  expect(offered.map(({ action, primary }) => `${action}${primary ? "!" : ""}`).join(" ")).toBe("resume! ha remove");
+  expect(offered.map(({ action, primary }) => `${action}${primary ? "!" : ""}`).join(" ")).toBe(
+    "resume! ha remove",
+  );
 });

@@ -25,7 +25,10 @@ test("every other node is a target, the one with most free memory first, offline
 });
 
 test("the list keeps its order while the use of memory changes", () => {
-  const nodes = cluster.nodes.map((member) => ({ ...member, resource: load(member.name, member.name === "b" ? 1 : 31) }));
+  const nodes = cluster.nodes.map((member) => ({
+    ...member,
+    resource: load(member.name, member.name === "b" ? 1 : 31),
+  }));
   expect(targetsFor(guest, nodes, null, en, cluster.nodes).map(({ name }) => name)).toEqual(["d", "b", "c"]);
 });
 
@@ -40,5 +43,7 @@ test("a target that the server refuses shows the server's reason", () => {
 });
 
 test("a CD drive does not count as a local disk", () => {
-  expect(localDisks({ local_disks: [{ volid: "local:1" }, { volid: "none", cdrom: 1 }] })).toEqual(["local:1"]);
+  expect(localDisks({ local_disks: [{ volid: "local:1" }, { volid: "none", cdrom: 1 }] })).toEqual([
+    "local:1",
+  ]);
 });

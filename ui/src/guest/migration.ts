@@ -40,11 +40,7 @@ export function targetsFor(
     );
 }
 
-function obstacleAt(
-  node: Node,
-  check: MigrationCheck | null | undefined,
-  t: Dictionary,
-): string | undefined {
+function obstacleAt(node: Node, check: MigrationCheck | null | undefined, t: Dictionary): string | undefined {
   if (node.state !== "online") return t.migrate.isOffline;
   const refusal = check?.not_allowed_nodes?.[node.name];
   if (refusal) {

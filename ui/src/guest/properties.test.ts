@@ -6,7 +6,9 @@ test("a disk's text is read and printed back", () => {
   const disk = readProperties(text, "file");
   expect(disk).toEqual({ file: "local:100/vm-100-disk-0.qcow2", discard: "on", size: "8G" });
   expect(printProperties(disk, "file")).toBe(text);
-  expect(printProperties({ ...disk, discard: undefined, cache: "" }, "file")).toBe("local:100/vm-100-disk-0.qcow2,size=8G");
+  expect(printProperties({ ...disk, discard: undefined, cache: "" }, "file")).toBe(
+    "local:100/vm-100-disk-0.qcow2,size=8G",
+  );
 });
 
 test.each([
@@ -18,8 +20,12 @@ test.each([
 });
 
 test("a card is printed with and without an address", () => {
-  expect(printNic({ model: "virtio", mac: "", options: { bridge: "vmbr0", tag: undefined } })).toBe("virtio,bridge=vmbr0");
-  expect(printNic({ model: "virtio", mac: "BC:24:11:00:00:01", options: { tag: "7" } })).toBe("virtio=BC:24:11:00:00:01,tag=7");
+  expect(printNic({ model: "virtio", mac: "", options: { bridge: "vmbr0", tag: undefined } })).toBe(
+    "virtio,bridge=vmbr0",
+  );
+  expect(printNic({ model: "virtio", mac: "BC:24:11:00:00:01", options: { tag: "7" } })).toBe(
+    "virtio=BC:24:11:00:00:01,tag=7",
+  );
 });
 
 test("a new key gets the lowest free number", () => {

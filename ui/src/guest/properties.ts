@@ -14,10 +14,17 @@ export function readProperties(text: string, defaultKey: string): Properties {
 }
 
 /** Builds a property string. It begins with the bare value of the property `defaultKey`. Other properties are left out if empty. */
-export function printProperties(properties: Readonly<Record<string, string | undefined>>, defaultKey: string): string {
-  const rest = Object.entries(properties).filter(([key, value]) => key !== defaultKey && value !== undefined && value !== "");
+export function printProperties(
+  properties: Readonly<Record<string, string | undefined>>,
+  defaultKey: string,
+): string {
+  const rest = Object.entries(properties).filter(
+    ([key, value]) => key !== defaultKey && value !== undefined && value !== "",
+  );
   const head = properties[defaultKey];
-  return [...(head === undefined ? [] : [head]), ...rest.map(([key, value]) => `${key}=${value ?? ""}`)].join(",");
+  return [...(head === undefined ? [] : [head]), ...rest.map(([key, value]) => `${key}=${value ?? ""}`)].join(
+    ",",
+  );
 }
 
 export interface Nic {
@@ -33,10 +40,22 @@ export function readNic(text: string): Nic {
   const { model, macaddr, ...rest } = readProperties(text, "model");
   const modelKey = Object.keys(rest).find((key) => !NIC_OPTIONS.has(key));
   const options = Object.fromEntries(Object.entries(rest).filter(([key]) => NIC_OPTIONS.has(key)));
-  return { model: modelKey ?? model ?? "", mac: macaddr ?? (modelKey === undefined ? "" : (rest[modelKey] ?? "")), options };
+  return {
+    model: modelKey ?? model ?? "",
+    mac: macaddr ?? (modelKey === undefined ? "" : (rest[modelKey] ?? "")),
+    options,
+  };
 }
 
-export function printNic({ model, mac, options }: { model: string; mac: string; options: Record<string, string | undefined> }): string {
+export function printNic({
+  model,
+  mac,
+  options,
+}: {
+  model: string;
+  mac: string;
+  options: Record<string, string | undefined>;
+}): string {
   return printProperties({ model: mac === "" ? model : `${model}=${mac}`, ...options }, "model");
 }
 

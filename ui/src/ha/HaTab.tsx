@@ -11,7 +11,18 @@ import { Table, wide } from "../shell/Table";
 import { StateText } from "../tree/icons";
 import type { Cluster, Guest } from "../tree/model";
 import { ConfirmOffDialog, RemoveDialog, ResourceDialog } from "./dialogs";
-import { missingDaemons, nameOf, readHa, riskOf, stateLabel, vmidOf, waitReason, awaitsConfirmation, type HaStatus, type ManagedGuest } from "./model";
+import {
+  missingDaemons,
+  nameOf,
+  readHa,
+  riskOf,
+  stateLabel,
+  vmidOf,
+  waitReason,
+  awaitsConfirmation,
+  type HaStatus,
+  type ManagedGuest,
+} from "./model";
 import { Rules } from "./Rules";
 
 const ENABLE_COMMAND = "systemctl enable --now pve-ha-lrm pve-ha-crm";
@@ -24,11 +35,17 @@ export function HaTab({ cluster }: { cluster: Cluster }) {
   const hasRight = useRights();
   const [dialog, setDialog] = useState<DialogState>();
   if (!status.data) {
-    return status.error ? <Alert isInline variant="warning" title={status.error.message} /> : <Spinner aria-label={t.loading} />;
+    return status.error ? (
+      <Alert isInline variant="warning" title={status.error.message} />
+    ) : (
+      <Spinner aria-label={t.loading} />
+    );
   }
   const ha = readHa(status.data, cluster.nodes);
   const managedIds = new Set(ha.managed.filter(({ request }) => request !== undefined).map(({ sid }) => sid));
-  const unmanaged = cluster.guests.filter(({ vmid, state }) => state !== "template" && !managedIds.has(`vm:${vmid}`));
+  const unmanaged = cluster.guests.filter(
+    ({ vmid, state }) => state !== "template" && !managedIds.has(`vm:${vmid}`),
+  );
   const rightsRefusal = hasRight("/", "Sys.Console") ? undefined : t.rights.lacks("Sys.Console");
   const refused = cluster.quorate ? rightsRefusal : t.cluster.needsQuorum;
   const close = () => setDialog(undefined);
@@ -38,20 +55,39 @@ export function HaTab({ cluster }: { cluster: Cluster }) {
       <Panel
         title={t.ha.resources}
         aside={
-          <Act name={t.ha.add} primary refused={refused ?? (unmanaged.length === 0 ? t.ha.allManaged : undefined)} onClick={() => setDialog({ action: "add" })} />
+          <Act
+            name={t.ha.add}
+            primary
+            refused={refused ?? (unmanaged.length === 0 ? t.ha.allManaged : undefined)}
+            onClick={() => setDialog({ action: "add" })}
+          />
         }
       >
         {ha.managed.length > 0 ? (
-          <Resources ha={ha} receivedAt={status.dataUpdatedAt} guests={cluster.guests} refused={refused} onOpen={setDialog} />
+          <Resources
+            ha={ha}
+            receivedAt={status.dataUpdatedAt}
+            guests={cluster.guests}
+            refused={refused}
+            onOpen={setDialog}
+          />
         ) : (
           <p className="kv-quiet">{t.ha.none}</p>
         )}
       </Panel>
       <Rules cluster={cluster} refused={refused} />
       {dialog?.action === "add" && <ResourceDialog guests={unmanaged} onClose={close} />}
-      {dialog?.action === "edit" && <ResourceDialog guests={cluster.guests} managed={dialog.managed} onClose={close} />}
+      {dialog?.action === "edit" && (
+        <ResourceDialog guests={cluster.guests} managed={dialog.managed} onClose={close} />
+      )}
       {dialog?.action === "confirm" && <ConfirmOffDialog node={dialog.managed.node} onClose={close} />}
-      {dialog?.action === "remove" && <RemoveDialog sid={dialog.managed.sid} name={nameOf(dialog.managed.sid, cluster.guests)} onClose={close} />}
+      {dialog?.action === "remove" && (
+        <RemoveDialog
+          sid={dialog.managed.sid}
+          name={nameOf(dialog.managed.sid, cluster.guests)}
+          onClose={close}
+        />
+      )}
     </div>
   );
 }
@@ -66,7 +102,12 @@ function Daemons({ ha }: { ha: HaStatus }) {
       {missing !== undefined && (
         <Alert isInline variant="warning" title={missing}>
           <p>{t.ha.enable}</p>
-          <ClipboardCopy isReadOnly hoverTip={t.cluster.copy} clickTip={t.cluster.copied} textAriaLabel={t.ha.enable}>
+          <ClipboardCopy
+            isReadOnly
+            hoverTip={t.cluster.copy}
+            clickTip={t.cluster.copied}
+            textAriaLabel={t.ha.enable}
+          >
             {ENABLE_COMMAND}
           </ClipboardCopy>
         </Alert>
@@ -105,7 +146,10 @@ interface ResourcesProps {
 
 function Resources({ ha, receivedAt, guests, refused, onOpen }: ResourcesProps) {
   const t = useText();
-  const elapsed = useElapsedSeconds(receivedAt, ha.managed.some(({ fencing, waits }) => (fencing ?? waits) !== undefined));
+  const elapsed = useElapsedSeconds(
+    receivedAt,
+    ha.managed.some(({ fencing, waits }) => (fencing ?? waits) !== undefined),
+  );
   return (
     <Table columns={[t.column.name, t.column.state, wide(t.column.node), t.ha.waitsFor, wide(t.ha.comment)]}>
       {ha.managed.map((managed) => {
@@ -116,19 +160,38 @@ function Resources({ ha, receivedAt, guests, refused, onOpen }: ResourcesProps) 
               <a href={hrefOf({ view: "guest", vmid: vmidOf(managed.sid) })}>{name}</a>
             </th>
             <td>
-              <StateText state={COLOUR_STATES[managed.state] ?? managed.state} text={stateLabel(managed.state, t)} />
+              <StateText
+                state={COLOUR_STATES[managed.state] ?? managed.state}
+                text={stateLabel(managed.state, t)}
+              />
             </td>
             <td className="kv-wide">{managed.node}</td>
-            <td>{waitReason(managed, ha, t, elapsed) ?? <span className="kv-bad">{riskOf(managed, t)}</span>}</td>
+            <td>
+              {waitReason(managed, ha, t, elapsed) ?? <span className="kv-bad">{riskOf(managed, t)}</span>}
+            </td>
             <td className="kv-wide">{managed.comment}</td>
             <td className="kv-acts">
               {managed.request !== undefined && (
                 <span>
                   {awaitsConfirmation(managed, ha) && (
-                    <Act name={t.ha.isOff(managed.node)} refused={refused} onClick={() => onOpen({ action: "confirm", managed })} />
+                    <Act
+                      name={t.ha.isOff(managed.node)}
+                      refused={refused}
+                      onClick={() => onOpen({ action: "confirm", managed })}
+                    />
                   )}
-                  <Act name={t.ha.edit} label={t.ha.editThis(name)} refused={refused} onClick={() => onOpen({ action: "edit", managed })} />
-                  <Act name={t.account.remove} label={t.ha.removeThis(name)} refused={refused} onClick={() => onOpen({ action: "remove", managed })} />
+                  <Act
+                    name={t.ha.edit}
+                    label={t.ha.editThis(name)}
+                    refused={refused}
+                    onClick={() => onOpen({ action: "edit", managed })}
+                  />
+                  <Act
+                    name={t.account.remove}
+                    label={t.ha.removeThis(name)}
+                    refused={refused}
+                    onClick={() => onOpen({ action: "remove", managed })}
+                  />
                 </span>
               )}
             </td>
@@ -140,4 +203,10 @@ function Resources({ ha, receivedAt, guests, refused, onOpen }: ResourcesProps) 
 }
 
 /** Maps HA states to the guest and node states whose colours they use. */
-const COLOUR_STATES: Readonly<Record<string, string>> = { started: "running", error: "offline", fence: "offline", recovery: "unknown", freeze: "unknown" };
+const COLOUR_STATES: Readonly<Record<string, string>> = {
+  started: "running",
+  error: "offline",
+  fence: "offline",
+  recovery: "unknown",
+  freeze: "unknown",
+};

@@ -30,11 +30,17 @@ export function OutlookTable({ guests }: { guests: readonly Guest[] }) {
                   <a href={hrefOf({ view: "node", node: row.node })}>{row.node}</a>
                 </th>
                 <td>
-                  <OutcomeList outcomes={row.guests.filter(({ target }) => target !== undefined)} guests={guests} />
+                  <OutcomeList
+                    outcomes={row.guests.filter(({ target }) => target !== undefined)}
+                    guests={guests}
+                  />
                 </td>
                 <td>
                   {!row.quorate && <div className="kv-bad">{t.ha.outlook.noMajority}</div>}
-                  <OutcomeList outcomes={row.guests.filter(({ target }) => target === undefined)} guests={guests} />
+                  <OutcomeList
+                    outcomes={row.guests.filter(({ target }) => target === undefined)}
+                    guests={guests}
+                  />
                 </td>
               </tr>
             ))}
@@ -73,7 +79,11 @@ export function NodeOutlookPanel({ node, guests }: { node: string; guests: reado
   return (
     <Panel title={t.ha.outlook.of(node)}>
       {!row.quorate && <p className="kv-bad">{t.ha.outlook.noMajority}</p>}
-      {row.guests.length === 0 ? <p className="kv-quiet">{t.ha.outlook.empty}</p> : <Facts facts={factsOf(row, guests, t)} />}
+      {row.guests.length === 0 ? (
+        <p className="kv-quiet">{t.ha.outlook.empty}</p>
+      ) : (
+        <Facts facts={factsOf(row, guests, t)} />
+      )}
     </Panel>
   );
 }

@@ -3,7 +3,15 @@
 import { useState } from "react";
 import { Alert, FormGroup } from "@patternfly/react-core";
 import { useDigest } from "../api/digest";
-import { addRule, changeRule, removeRule, rulePath, useHaResources, useHaRules, type HaRule } from "../api/ha";
+import {
+  addRule,
+  changeRule,
+  removeRule,
+  rulePath,
+  useHaResources,
+  useHaRules,
+  type HaRule,
+} from "../api/ha";
 import { useText } from "../i18n/text";
 import { Dialog } from "../shell/Dialog";
 import { CheckField, SelectField } from "../shell/fields";
@@ -12,7 +20,17 @@ import { Act, Panel } from "../shell/parts";
 import { Table } from "../shell/Table";
 import type { Cluster } from "../tree/model";
 import { nameOf, ruleText } from "./model";
-import { isNodeRule, isComplete, compatibleKinds, NEW_RULE, printRule, readRule, RULE_KINDS, type RuleForm, type RuleKind } from "./ruleForm";
+import {
+  isNodeRule,
+  isComplete,
+  compatibleKinds,
+  NEW_RULE,
+  printRule,
+  readRule,
+  RULE_KINDS,
+  type RuleForm,
+  type RuleKind,
+} from "./ruleForm";
 
 type DialogState = { action: "add" } | { action: "edit" | "remove"; rule: HaRule };
 
@@ -28,7 +46,12 @@ export function Rules({ cluster, refused }: { cluster: Cluster; refused: string 
     <Panel
       title={t.ha.rules}
       aside={
-        <Act name={t.ha.add} label={t.ha.ruleAdd} refused={refused ?? (sids.length === 0 ? t.ha.ruleNoVms : undefined)} onClick={() => setDialog({ action: "add" })} />
+        <Act
+          name={t.ha.add}
+          label={t.ha.ruleAdd}
+          refused={refused ?? (sids.length === 0 ? t.ha.ruleNoVms : undefined)}
+          onClick={() => setDialog({ action: "add" })}
+        />
       }
     >
       {error && <Alert isInline variant="warning" title={error.message} />}
@@ -42,14 +65,26 @@ export function Rules({ cluster, refused }: { cluster: Cluster; refused: string 
                 {ruleText(rule, cluster.guests, t)}
                 {Boolean(rule.disable) && ` (${t.ha.ruleOff})`}
                 {rule.comment && <div className="kv-quiet">{rule.comment}</div>}
-                {rule["kvorum-group"] && <div className="kv-quiet">{t.ha.ruleOfGroup(rule["kvorum-group"])}</div>}
+                {rule["kvorum-group"] && (
+                  <div className="kv-quiet">{t.ha.ruleOfGroup(rule["kvorum-group"])}</div>
+                )}
                 {rule["kvorum-trouble"] && <div className="kv-bad">{rule["kvorum-trouble"]}</div>}
               </td>
               <td className="kv-acts">
                 {rule["kvorum-group"] === undefined && (
                   <span>
-                    <Act name={t.ha.edit} label={t.ha.ruleEdit(rule.rule)} refused={refused} onClick={() => setDialog({ action: "edit", rule })} />
-                    <Act name={t.account.remove} label={t.ha.ruleRemove(rule.rule)} refused={refused} onClick={() => setDialog({ action: "remove", rule })} />
+                    <Act
+                      name={t.ha.edit}
+                      label={t.ha.ruleEdit(rule.rule)}
+                      refused={refused}
+                      onClick={() => setDialog({ action: "edit", rule })}
+                    />
+                    <Act
+                      name={t.account.remove}
+                      label={t.ha.ruleRemove(rule.rule)}
+                      refused={refused}
+                      onClick={() => setDialog({ action: "remove", rule })}
+                    />
                   </span>
                 )}
               </td>
@@ -58,7 +93,9 @@ export function Rules({ cluster, refused }: { cluster: Cluster; refused: string 
         </Table>
       )}
       {dialog?.action === "add" && <RuleDialog cluster={cluster} managed={sids} onClose={close} />}
-      {dialog?.action === "edit" && <RuleDialog cluster={cluster} managed={sids} rule={dialog.rule} onClose={close} />}
+      {dialog?.action === "edit" && (
+        <RuleDialog cluster={cluster} managed={sids} rule={dialog.rule} onClose={close} />
+      )}
       {dialog?.action === "remove" && <RemoveDialog name={dialog.rule.rule} onClose={close} />}
     </Panel>
   );
@@ -101,7 +138,16 @@ function RuleDialog({ cluster, managed, rule, onClose }: DialogProps) {
       onSubmit={() => void submit()}
       onClose={onClose}
     >
-      {!before && <Field id="rule" label={t.column.name} value={form.name} onChange={(name) => set({ name })} hint={t.ha.ruleNameText} error={errors.rule} />}
+      {!before && (
+        <Field
+          id="rule"
+          label={t.column.name}
+          value={form.name}
+          onChange={(name) => set({ name })}
+          hint={t.ha.ruleNameText}
+          error={errors.rule}
+        />
+      )}
       <SelectField
         id="kind"
         label={t.ha.rule}
@@ -116,16 +162,36 @@ function RuleDialog({ cluster, managed, rule, onClose }: DialogProps) {
             id={sid}
             label={nameOf(sid, cluster.guests)}
             checked={form.resources.includes(sid)}
-            onChange={(on) => set({ resources: on ? [...form.resources, sid] : form.resources.filter((other) => other !== sid) })}
+            onChange={(on) =>
+              set({
+                resources: on ? [...form.resources, sid] : form.resources.filter((other) => other !== sid),
+              })
+            }
           />
         ))}
         <Help id="resources" error={errors.resources} />
       </FormGroup>
       {isNodeRule(form.kind) && (
-        <NodeFields names={cluster.nodes.map(({ name }) => name)} priorities={form.nodes} error={errors.nodes} onChange={(nodes) => set({ nodes })} />
+        <NodeFields
+          names={cluster.nodes.map(({ name }) => name)}
+          priorities={form.nodes}
+          error={errors.nodes}
+          onChange={(nodes) => set({ nodes })}
+        />
       )}
-      <CheckField id="active" label={t.ha.ruleActive} checked={form.active} onChange={(active) => set({ active })} />
-      <Field id="comment" label={t.ha.comment} value={form.comment} onChange={(comment) => set({ comment })} error={errors.comment} />
+      <CheckField
+        id="active"
+        label={t.ha.ruleActive}
+        checked={form.active}
+        onChange={(active) => set({ active })}
+      />
+      <Field
+        id="comment"
+        label={t.ha.comment}
+        value={form.comment}
+        onChange={(comment) => set({ comment })}
+        error={errors.comment}
+      />
     </Dialog>
   );
 }
@@ -141,12 +207,18 @@ interface NodeFieldsProps {
 function NodeFields({ names, priorities, error, onChange }: NodeFieldsProps) {
   const t = useText();
   const nodes = [...new Set([...names, ...Object.keys(priorities)])];
-  const without = (name: string) => Object.fromEntries(Object.entries(priorities).filter(([node]) => node !== name));
+  const without = (name: string) =>
+    Object.fromEntries(Object.entries(priorities).filter(([node]) => node !== name));
   return (
     <FormGroup role="group" label={t.ha.ruleNodes} fieldId="nodes">
       {nodes.map((name) => (
         <div key={name} className="kv-chosen">
-          <CheckField id={`node-${name}`} label={name} checked={name in priorities} onChange={(on) => onChange(on ? { ...priorities, [name]: "0" } : without(name))} />
+          <CheckField
+            id={`node-${name}`}
+            label={name}
+            checked={name in priorities}
+            onChange={(on) => onChange(on ? { ...priorities, [name]: "0" } : without(name))}
+          />
           {name in priorities && (
             <label>
               {t.ha.rulePriority}
@@ -176,7 +248,14 @@ function RemoveDialog({ name, onClose }: { name: string; onClose: () => void }) 
       onClose();
     });
   return (
-    <Dialog title={t.ha.ruleRemoveAsk(name)} attempt={{ failure, working }} submit={t.account.remove} danger onSubmit={() => void submit()} onClose={onClose}>
+    <Dialog
+      title={t.ha.ruleRemoveAsk(name)}
+      attempt={{ failure, working }}
+      submit={t.account.remove}
+      danger
+      onSubmit={() => void submit()}
+      onClose={onClose}
+    >
       <p>{t.ha.ruleRemoveText}</p>
     </Dialog>
   );

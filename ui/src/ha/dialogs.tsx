@@ -3,7 +3,14 @@
 import { useState } from "react";
 import { Alert, Spinner } from "@patternfly/react-core";
 import { useDigest } from "../api/digest";
-import { addResource, changeResource, confirmOff, removeResource, resourcePath, useHaResources } from "../api/ha";
+import {
+  addResource,
+  changeResource,
+  confirmOff,
+  removeResource,
+  resourcePath,
+  useHaResources,
+} from "../api/ha";
 import { useText } from "../i18n/text";
 import { Dialog } from "../shell/Dialog";
 import { SelectField } from "../shell/fields";
@@ -21,7 +28,11 @@ export function GuestDialog({ guest, onClose }: { guest: Guest; onClose: () => v
   const name = nameOf(sid, [guest]);
   if (!resources.data) {
     return (
-      <Dialog title={t.ha.editOf(name)} attempt={{ failure: resources.error?.message, working: false }} onClose={onClose}>
+      <Dialog
+        title={t.ha.editOf(name)}
+        attempt={{ failure: resources.error?.message, working: false }}
+        onClose={onClose}
+      >
         {resources.isPending && <Spinner aria-label={t.loading} />}
       </Dialog>
     );
@@ -29,7 +40,9 @@ export function GuestDialog({ guest, onClose }: { guest: Guest; onClose: () => v
   const row = resources.data.find((resource) => resource.sid === sid);
   const managed = row && readSettings(row, row.state);
   if (managed && removing) return <RemoveDialog sid={sid} name={name} onClose={onClose} />;
-  return <ResourceDialog guests={[guest]} managed={managed} onRemove={() => setRemoving(true)} onClose={onClose} />;
+  return (
+    <ResourceDialog guests={[guest]} managed={managed} onRemove={() => setRemoving(true)} onClose={onClose} />
+  );
 }
 
 interface ResourceProps {
@@ -111,8 +124,24 @@ export function ResourceDialog({ onRemove, onClose, ...props }: ResourceProps) {
         hint={t.ha.requests[request as Request]}
         error={errors.state}
       />
-      <Field id="max_restart" label={t.ha.maxRestart} holds="whole" value={maxRestart} onChange={setMaxRestart} hint={t.ha.maxRestartText} error={errors.max_restart} />
-      <Field id="max_relocate" label={t.ha.maxRelocate} holds="whole" value={maxRelocate} onChange={setMaxRelocate} hint={t.ha.maxRelocateText} error={errors.max_relocate} />
+      <Field
+        id="max_restart"
+        label={t.ha.maxRestart}
+        holds="whole"
+        value={maxRestart}
+        onChange={setMaxRestart}
+        hint={t.ha.maxRestartText}
+        error={errors.max_restart}
+      />
+      <Field
+        id="max_relocate"
+        label={t.ha.maxRelocate}
+        holds="whole"
+        value={maxRelocate}
+        onChange={setMaxRelocate}
+        hint={t.ha.maxRelocateText}
+        error={errors.max_relocate}
+      />
       <Field id="comment" label={t.ha.comment} value={comment} onChange={setComment} error={errors.comment} />
     </Dialog>
   );
@@ -127,7 +156,14 @@ export function ConfirmOffDialog({ node, onClose }: { node: string; onClose: () 
       onClose();
     });
   return (
-    <Dialog title={t.ha.isOffAsk(node)} attempt={{ failure, working }} submit={t.ha.isOff(node)} danger onSubmit={() => void submit()} onClose={onClose}>
+    <Dialog
+      title={t.ha.isOffAsk(node)}
+      attempt={{ failure, working }}
+      submit={t.ha.isOff(node)}
+      danger
+      onSubmit={() => void submit()}
+      onClose={onClose}
+    >
       <p>{t.ha.isOffText(node)}</p>
     </Dialog>
   );

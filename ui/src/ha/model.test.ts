@@ -2,7 +2,18 @@ import { describe, expect, test } from "vitest";
 import type { HaRow, HaRule } from "../api/ha";
 import { en } from "../i18n/en";
 import type { Guest } from "../tree/model";
-import { byPriority, outcomeText, missingDaemons, readHa, readSettings, riskOf, ruleText, stateLabel, waitReason, awaitsConfirmation } from "./model";
+import {
+  byPriority,
+  outcomeText,
+  missingDaemons,
+  readHa,
+  readSettings,
+  riskOf,
+  ruleText,
+  stateLabel,
+  waitReason,
+  awaitsConfirmation,
+} from "./model";
 
 const NODES = [
   { name: "n1", state: "online" },
@@ -10,7 +21,12 @@ const NODES = [
   { name: "n3", state: "offline" },
 ] as const;
 const QUORUM: HaRow = { type: "quorum", node: "n1", status: "OK", quorate: true };
-const MASTER: HaRow = { type: "master", node: "n1", status: "n1 (active, Thu Dec 24 00:00:00 2026)", timestamp: 9 };
+const MASTER: HaRow = {
+  type: "master",
+  node: "n1",
+  status: "n1 (active, Thu Dec 24 00:00:00 2026)",
+  timestamp: 9,
+};
 const DEAD: HaRow = { ...MASTER, status: "n1 (old timestamp - dead?, Thu Dec 24 00:00:00 2026)" };
 const agent = (node: string, state: string): HaRow => ({
   type: "lrm",
@@ -18,7 +34,11 @@ const agent = (node: string, state: string): HaRow => ({
   status: `${node} (${state}, watchdog standby, Thu Dec 24 00:00:00 2026)`,
   timestamp: 9,
 });
-const silent = (node: string): HaRow => ({ type: "lrm", node, status: `${node} (unable to read lrm status)` });
+const silent = (node: string): HaRow => ({
+  type: "lrm",
+  node,
+  status: `${node} (unable to read lrm status)`,
+});
 const ALL = [QUORUM, MASTER, agent("n1", "active"), agent("n2", "idle"), silent("n3")];
 
 const guest = (vmid: number, name: string): Guest => ({
@@ -34,7 +54,11 @@ const GUESTS = [guest(100, "web"), guest(101, "database")];
 test("each node's agent has a state, even if the agent does not report", () => {
   const states = (rows: HaRow[]) => readHa(rows, NODES).agents.map(({ state }) => state);
   expect(states(ALL)).toEqual(["active", "idle", "offline"]);
-  expect(states([QUORUM, MASTER, agent("n1", "maintenance mode"), silent("n2")])).toEqual(["maintenance", "missing", "offline"]);
+  expect(states([QUORUM, MASTER, agent("n1", "maintenance mode"), silent("n2")])).toEqual([
+    "maintenance",
+    "missing",
+    "offline",
+  ]);
 });
 
 test.each<[string, HaRow[], string | undefined]>([
@@ -74,7 +98,14 @@ describe("what a guest waits for", () => {
     [{ silent: 3 }, "n3, last seen 5s ago"],
     [{ silent: 3, unprotected: 1 as const }, en.ha.waits.unprotected("n3")],
   ])("a lost node: %j", (fencing, sentence) => {
-    const row: HaRow = { type: "service", sid: "vm:100", node: "n3", state: "fence", status: "", "kvorum-fencing": fencing };
+    const row: HaRow = {
+      type: "service",
+      sid: "vm:100",
+      node: "n3",
+      state: "fence",
+      status: "",
+      "kvorum-fencing": fencing,
+    };
     const ha = readHa([...ALL, row], NODES);
     expect(ha.managed.map((managed) => waitReason(managed, ha, en, 2))).toEqual([sentence]);
   });
@@ -88,7 +119,14 @@ describe("what a guest waits for", () => {
     ["freeze", { cause: "agent" }, en.ha.waits.agent("n3")],
     ["error", { cause: "error" }, en.ha.waits.error],
   ])("%s, as the master says: %j", (state, reported, sentence) => {
-    const row: HaRow = { type: "service", sid: "vm:100", node: "n3", state, status: "", "kvorum-waits": reported };
+    const row: HaRow = {
+      type: "service",
+      sid: "vm:100",
+      node: "n3",
+      state,
+      status: "",
+      "kvorum-waits": reported,
+    };
     const ha = readHa([...ALL, row], NODES);
     expect(ha.managed.map((managed) => waitReason(managed, ha, en, 2))).toEqual([sentence]);
     const withoutQuorum = ha.managed.map((managed) => waitReason(managed, { ...ha, quorate: false }, en));
@@ -102,7 +140,14 @@ test.each<[string, string, Partial<HaRow>, boolean]>([
   ["lost", "n3", { "kvorum-fencing": { silent: 3 } }, false],
   ["lost", "n3", { "kvorum-fencing": { silent: 3, unprotected: 1 } }, true],
 ])("whether a guest that is %s on %s waits for a confirmation: %j", (condition, node, fields, expected) => {
-  const row: HaRow = { type: "service", sid: "vm:100", node, state: condition === "frozen" ? "freeze" : "fence", status: "", ...fields };
+  const row: HaRow = {
+    type: "service",
+    sid: "vm:100",
+    node,
+    state: condition === "frozen" ? "freeze" : "fence",
+    status: "",
+    ...fields,
+  };
   const ha = readHa([...ALL, row], NODES);
   expect(ha.managed.map((managed) => awaitsConfirmation(managed, ha))).toEqual([expected]);
 });
@@ -111,9 +156,16 @@ test.each<[string, Partial<HaRow>, string | undefined]>([
   ["nothing", {}, undefined],
   ["no room", { "kvorum-lacks": "memory" }, en.ha.risks.room],
   ["no replica", { "kvorum-lacks": "replica" }, en.ha.risks.replica],
-  ["a failover", { "kvorum-lacks": "replica", "kvorum-failover": { node: "n3", point: 1, lost: 12.4 } }, en.ha.risks.failover("n3", "12s")],
+  [
+    "a failover",
+    { "kvorum-lacks": "replica", "kvorum-failover": { node: "n3", point: 1, lost: 12.4 } },
+    en.ha.risks.failover("n3", "12s"),
+  ],
 ])("what threatens a guest: %s", (_, reported, sentence) => {
-  const ha = readHa([...ALL, { type: "service", sid: "vm:100", node: "n1", state: "started", status: "", ...reported }], NODES);
+  const ha = readHa(
+    [...ALL, { type: "service", sid: "vm:100", node: "n1", state: "started", status: "", ...reported }],
+    NODES,
+  );
   expect(ha.managed.map((managed) => riskOf(managed, en))).toEqual([sentence]);
 });
 
@@ -128,12 +180,20 @@ test.each<[Partial<HaRule>, string]>([
   [{ type: "resource-affinity", affinity: "positive" }, "100 web, vm:7: always on the same node"],
   [{ type: "resource-affinity", affinity: "negative" }, "100 web, vm:7: never on the same node"],
 ])("the rule %j in words", (rule, sentence) => {
-  expect(ruleText({ rule: "r", type: "node-affinity", resources: "vm:100,vm:7", ...rule }, GUESTS, en)).toBe(sentence);
+  expect(ruleText({ rule: "r", type: "node-affinity", resources: "vm:100,vm:7", ...rule }, GUESTS, en)).toBe(
+    sentence,
+  );
 });
 
 test("settings that are not configured have the server's defaults", () => {
   const row = { sid: "vm:100", state: "enabled" };
-  expect(readSettings(row, row.state)).toEqual({ sid: "vm:100", request: "started", maxRestart: 1, maxRelocate: 1, comment: "" });
+  expect(readSettings(row, row.state)).toEqual({
+    sid: "vm:100",
+    request: "started",
+    maxRestart: 1,
+    maxRelocate: 1,
+    comment: "",
+  });
 });
 
 test("a state without a translation is shown unchanged", () => {
@@ -143,6 +203,8 @@ test("a state without a translation is shown unchanged", () => {
 
 test("a guest's outcome is shown with its cause", () => {
   expect(outcomeText({ vmid: 100, target: "n2" }, en)).toBe("starts on n2");
-  expect(outcomeText({ vmid: 100, target: "n2", cause: "memory" }, en)).toBe("starts on n2: no other node has enough free memory");
+  expect(outcomeText({ vmid: 100, target: "n2", cause: "memory" }, en)).toBe(
+    "starts on n2: no other node has enough free memory",
+  );
   expect(outcomeText({ vmid: 100, cause: "news" }, en)).toBe("stays off: news");
 });

@@ -54,16 +54,29 @@ export function readHa(rows: readonly HaRow[], nodes: readonly Pick<Node, "name"
     master: master && { node: master.node ?? "", alive: master.status.includes("(active") },
     disarmed: rows.some((row) => row["armed-state"]?.startsWith("disarm")),
     agents: nodes.map(({ name, state }) => {
-      const report = rows.find((row) => row.type === "lrm" && row.node === name && row.timestamp !== undefined);
+      const report = rows.find(
+        (row) => row.type === "lrm" && row.node === name && row.timestamp !== undefined,
+      );
       if (state === "offline") return { node: name, state };
-      return { node: name, state: report ? ((AGENT.exec(report.status)?.[1] ?? "idle") as Agent["state"]) : "missing" };
+      return {
+        node: name,
+        state: report ? ((AGENT.exec(report.status)?.[1] ?? "idle") as Agent["state"]) : "missing",
+      };
     }),
     managed: rows.filter(({ type }) => type === "service").map(readManaged),
   };
 }
 
 function readManaged(row: HaRow): ManagedGuest {
-  return { ...readSettings(row, row.request_state), node: row.node ?? "", state: row.state ?? "", shortage: row["kvorum-lacks"], failover: row["kvorum-failover"], fencing: row["kvorum-fencing"], waits: row["kvorum-waits"] };
+  return {
+    ...readSettings(row, row.request_state),
+    node: row.node ?? "",
+    state: row.state ?? "",
+    shortage: row["kvorum-lacks"],
+    failover: row["kvorum-failover"],
+    fencing: row["kvorum-fencing"],
+    waits: row["kvorum-waits"],
+  };
 }
 
 /** Returns the HA settings in a row. The requested state `enabled` is an older name for `started`. */
@@ -101,7 +114,12 @@ const SETTLED = new Set(["started", "stopped", "disabled", "ignored"]);
  * Returns what a guest is waiting for, or undefined if it has reached its requested state. `elapsed` is the age of the server's
  * answer in seconds.
  */
-export function waitReason(managed: ManagedGuest, ha: HaStatus, t: Dictionary, elapsed = 0): string | undefined {
+export function waitReason(
+  managed: ManagedGuest,
+  ha: HaStatus,
+  t: Dictionary,
+  elapsed = 0,
+): string | undefined {
   const { state, node, fencing } = managed;
   const { waits } = t.ha;
   const reason = ha.quorate && ha.master?.alive ? masterWaitReason(managed, t, elapsed) : undefined;
@@ -164,8 +182,11 @@ export function nameOf(sid: string, guests: readonly Guest[]): string {
 
 /** Returns a sentence that describes a rule. */
 export function ruleText(rule: HaRule, guests: readonly Guest[], t: Dictionary): string {
-  const guestNames = splitList(rule.resources).map((sid) => nameOf(sid, guests)).join(", ");
-  if (rule.type === "resource-affinity") return rule.affinity === "negative" ? t.ha.apart(guestNames) : t.ha.together(guestNames);
+  const guestNames = splitList(rule.resources)
+    .map((sid) => nameOf(sid, guests))
+    .join(", ");
+  if (rule.type === "resource-affinity")
+    return rule.affinity === "negative" ? t.ha.apart(guestNames) : t.ha.together(guestNames);
   const placement = byPriority(rule.nodes)
     .map((names) => names.join(` ${t.quorum.or} `))
     .join(`, ${t.ha.otherwise} `);

@@ -1,19 +1,44 @@
 import { expect, test } from "vitest";
 import { isComplete, compatibleKinds, NEW_RULE, printRule, readRule } from "./ruleForm";
 
-const nodeRule = { rule: "fast", type: "node-affinity", resources: "vm:100,vm:101", nodes: "n1:2,n2" } as const;
-const apartRule = { rule: "dns", type: "resource-affinity", resources: "vm:1,vm:2", affinity: "negative", disable: 1 } as const;
+const nodeRule = {
+  rule: "fast",
+  type: "node-affinity",
+  resources: "vm:100,vm:101",
+  nodes: "n1:2,n2",
+} as const;
+const apartRule = {
+  rule: "dns",
+  type: "resource-affinity",
+  resources: "vm:1,vm:2",
+  affinity: "negative",
+  disable: 1,
+} as const;
 
 test("a rule is read, and printed as it was", () => {
   expect(readRule(nodeRule)).toMatchObject({ kind: "preferred", nodes: { n1: "2", n2: "0" }, active: true });
-  expect(printRule(readRule(nodeRule))).toEqual({ type: "node-affinity", resources: "vm:100,vm:101", nodes: "n1:2,n2", strict: 0 });
+  expect(printRule(readRule(nodeRule))).toEqual({
+    type: "node-affinity",
+    resources: "vm:100,vm:101",
+    nodes: "n1:2,n2",
+    strict: 0,
+  });
   expect(readRule(apartRule)).toMatchObject({ kind: "apart", resources: ["vm:1", "vm:2"], active: false });
-  expect(printRule(readRule(apartRule))).toEqual({ type: "resource-affinity", resources: "vm:1,vm:2", affinity: "negative", disable: 1 });
+  expect(printRule(readRule(apartRule))).toEqual({
+    type: "resource-affinity",
+    resources: "vm:1,vm:2",
+    affinity: "negative",
+    disable: 1,
+  });
 });
 
 test("only the changes and the rule's type are sent", () => {
   const before = readRule(nodeRule);
-  expect(printRule({ ...before, kind: "only", comment: "x" }, before)).toEqual({ type: "node-affinity", strict: 1, comment: "x" });
+  expect(printRule({ ...before, kind: "only", comment: "x" }, before)).toEqual({
+    type: "node-affinity",
+    strict: 1,
+    comment: "x",
+  });
   expect(compatibleKinds("only")).toEqual(["preferred", "only"]);
   expect(compatibleKinds("together")).toEqual(["together", "apart"]);
 });

@@ -19,7 +19,14 @@ export interface RuleForm {
   comment: string;
 }
 
-export const NEW_RULE: RuleForm = { name: "", kind: "preferred", resources: [], nodes: {}, active: true, comment: "" };
+export const NEW_RULE: RuleForm = {
+  name: "",
+  kind: "preferred",
+  resources: [],
+  nodes: {},
+  active: true,
+  comment: "",
+};
 
 export const isNodeRule = (kind: RuleKind): boolean => kind === "preferred" || kind === "only";
 
@@ -35,7 +42,9 @@ export function readRule(rule: HaRule): RuleForm {
     name: rule.rule,
     kind: rule.type === "node-affinity" ? nodeKind : resourceKind,
     resources: splitList(rule.resources),
-    nodes: Object.fromEntries(splitList(rule.nodes).map((entry) => [entry.split(":")[0] ?? "", entry.split(":")[1] ?? "0"])),
+    nodes: Object.fromEntries(
+      splitList(rule.nodes).map((entry) => [entry.split(":")[0] ?? "", entry.split(":")[1] ?? "0"]),
+    ),
     active: !rule.disable,
     comment: rule.comment ?? "",
   };
@@ -45,7 +54,9 @@ export function readRule(rule: HaRule): RuleForm {
  * Returns whether the rule can be saved. It needs a name. A node rule also needs a VM and a node, and other rules need two VMs.
  */
 export function isComplete({ name, kind, resources, nodes }: RuleForm): boolean {
-  const hasMembers = isNodeRule(kind) ? resources.length > 0 && Object.keys(nodes).length > 0 : resources.length > 1;
+  const hasMembers = isNodeRule(kind)
+    ? resources.length > 0 && Object.keys(nodes).length > 0
+    : resources.length > 1;
   return name !== "" && hasMembers;
 }
 
@@ -54,11 +65,16 @@ export function printRule(form: RuleForm, before?: RuleForm): Parameters {
   const newSettings = settingsOf(form);
   const oldSettings = before ? settingsOf(before) : { comment: "", disable: 0 };
   const changed = Object.entries(newSettings).filter(([key, value]) => value !== oldSettings[key]);
-  return { type: isNodeRule(form.kind) ? "node-affinity" : "resource-affinity", ...Object.fromEntries(changed) };
+  return {
+    type: isNodeRule(form.kind) ? "node-affinity" : "resource-affinity",
+    ...Object.fromEntries(changed),
+  };
 }
 
 function settingsOf({ kind, resources, nodes, active, comment }: RuleForm): Record<string, string | number> {
-  const entries = Object.entries(nodes).map(([node, priority]) => (Number(priority) > 0 ? `${node}:${priority}` : node));
+  const entries = Object.entries(nodes).map(([node, priority]) =>
+    Number(priority) > 0 ? `${node}:${priority}` : node,
+  );
   return {
     resources: resources.join(),
     ...(isNodeRule(kind)

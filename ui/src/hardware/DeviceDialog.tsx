@@ -13,12 +13,22 @@ import type { Guest } from "../tree/model";
 import { driveFile } from "./describe";
 import { diskValue, DEFAULT_DISK, readDisk } from "./disk";
 import { BUSES, CdFields, cdValue, DiskFields, readCd } from "./drives";
-import { CpuFields, cpuSettings, MemoryFields, memorySettings, NicFields, DEFAULT_NIC, ChoiceField } from "./fields";
+import {
+  CpuFields,
+  cpuSettings,
+  MemoryFields,
+  memorySettings,
+  NicFields,
+  DEFAULT_NIC,
+  ChoiceField,
+} from "./fields";
 import { printNic, readNic } from "../guest/properties";
 import { nextSettingsOf, usedKeysOf, type DeviceKind, type Device, type Values } from "./model";
 
 /** The dialog to open, for an existing device or a new one. */
-export type DeviceRequest = { action: "add"; kind: DeviceKind } | { action: "edit" | "grow" | "attach" | "remove"; kind: DeviceKind; device: Device };
+export type DeviceRequest =
+  | { action: "add"; kind: DeviceKind }
+  | { action: "edit" | "grow" | "attach" | "remove"; kind: DeviceKind; device: Device };
 
 interface Props {
   guest: Guest;
@@ -34,7 +44,8 @@ export function DeviceDialog({ guest, rows, request, onClose }: Props) {
   const common = { guest, config: nextSettings, onClose };
   if (request.action === "remove") return <RemoveDialog {...common} device={request.device} />;
   if (request.action === "grow") return <GrowDialog {...common} disk={request.device.key} />;
-  if (request.action === "attach") return <AttachDialog {...common} device={request.device} usedKeys={usedKeys} />;
+  if (request.action === "attach")
+    return <AttachDialog {...common} device={request.device} usedKeys={usedKeys} />;
   const device = request.action === "edit" ? request.device : undefined;
   if (kind === "disk") return <DiskDialog {...common} device={device} usedKeys={usedKeys} />;
   if (kind === "cd") return <CdDialog {...common} device={device} usedKeys={usedKeys} />;
@@ -64,7 +75,17 @@ interface FormProps extends GuestProps {
   children: (errors: Readonly<Record<string, string>>) => ReactNode;
 }
 
-function SettingsDialog({ guest, config, onClose, title, getChanges, asTask = false, ready = true, fields, children }: FormProps) {
+function SettingsDialog({
+  guest,
+  config,
+  onClose,
+  title,
+  getChanges,
+  asTask = false,
+  ready = true,
+  fields,
+  children,
+}: FormProps) {
   const t = useText();
   const { follow } = useTaskFocus();
   const { errors, attempt, ...state } = useAttempt(...fields);
@@ -72,18 +93,32 @@ function SettingsDialog({ guest, config, onClose, title, getChanges, asTask = fa
     attempt(async () => {
       const changes = { ...getChanges(), digest: config.digest };
       if (asTask) follow(await setDevices(guest.node, guest.vmid, changes));
-      else if (Object.entries(changes).some(([key, value]) => key !== "digest" && value !== undefined)) await setOptions(guest.node, guest.vmid, changes);
+      else if (Object.entries(changes).some(([key, value]) => key !== "digest" && value !== undefined))
+        await setOptions(guest.node, guest.vmid, changes);
       onClose();
     });
   return (
-    <Dialog title={title} attempt={state} submit={t.hardware.save} ready={ready} onSubmit={() => void submit()} onClose={onClose}>
+    <Dialog
+      title={title}
+      attempt={state}
+      submit={t.hardware.save}
+      ready={ready}
+      onSubmit={() => void submit()}
+      onClose={onClose}
+    >
       {children(errors)}
       <Edited settings={config} names={fields} />
     </Dialog>
   );
 }
 
-function DiskDialog({ guest, config, onClose, device, usedKeys }: GuestProps & { device: Device | undefined; usedKeys: string[] }) {
+function DiskDialog({
+  guest,
+  config,
+  onClose,
+  device,
+  usedKeys,
+}: GuestProps & { device: Device | undefined; usedKeys: string[] }) {
   const t = useText();
   const text = device?.next?.[device.key];
   const [bus, setBus] = useState("scsi");
@@ -103,16 +138,35 @@ function DiskDialog({ guest, config, onClose, device, usedKeys }: GuestProps & {
       {(errors) => (
         <>
           {device === undefined && (
-            <SelectField id="bus" label={t.hardware.bus} value={bus} options={BUSES} onChange={setBus} hint={key} />
+            <SelectField
+              id="bus"
+              label={t.hardware.bus}
+              value={bus}
+              options={BUSES}
+              onChange={setBus}
+              hint={key}
+            />
           )}
-          <DiskFields node={guest.node} disk={disk} onChange={setDisk} isNew={device === undefined} error={errors[key]} />
+          <DiskFields
+            node={guest.node}
+            disk={disk}
+            onChange={setDisk}
+            isNew={device === undefined}
+            error={errors[key]}
+          />
         </>
       )}
     </SettingsDialog>
   );
 }
 
-function CdDialog({ guest, config, onClose, device, usedKeys }: GuestProps & { device: Device | undefined; usedKeys: string[] }) {
+function CdDialog({
+  guest,
+  config,
+  onClose,
+  device,
+  usedKeys,
+}: GuestProps & { device: Device | undefined; usedKeys: string[] }) {
   const t = useText();
   const key = device?.key ?? (usedKeys.includes("ide2") ? freeKey("ide", usedKeys) : "ide2");
   const [cd, setCd] = useState(readCd(driveFile(device?.next?.[key] ?? "none")));
@@ -130,7 +184,13 @@ function CdDialog({ guest, config, onClose, device, usedKeys }: GuestProps & { d
   );
 }
 
-function NicDialog({ guest, config, onClose, device, usedKeys }: GuestProps & { device: Device | undefined; usedKeys: string[] }) {
+function NicDialog({
+  guest,
+  config,
+  onClose,
+  device,
+  usedKeys,
+}: GuestProps & { device: Device | undefined; usedKeys: string[] }) {
   const t = useText();
   const key = device?.key ?? freeKey("net", usedKeys);
   const text = device?.next?.[key];
@@ -180,7 +240,9 @@ function MemoryDialog({ guest, config, onClose, settings }: GuestProps & { setti
       ready={memory !== ""}
       fields={["memory", "balloon"]}
     >
-      {(errors) => <MemoryFields {...{ memory, balloon, errors }} onMemory={setMemory} onBalloon={setBalloon} />}
+      {(errors) => (
+        <MemoryFields {...{ memory, balloon, errors }} onMemory={setMemory} onBalloon={setBalloon} />
+      )}
     </SettingsDialog>
   );
 }
@@ -207,7 +269,13 @@ function CpuDialog({ guest, config, onClose, settings }: GuestProps & { settings
   );
 }
 
-function ChoiceDialog({ guest, config, onClose, name, settings }: GuestProps & { name: DeviceKind; settings: Values }) {
+function ChoiceDialog({
+  guest,
+  config,
+  onClose,
+  name,
+  settings,
+}: GuestProps & { name: DeviceKind; settings: Values }) {
   const t = useText();
   const [value, setValue] = useState(settings[name] ?? "");
   return (
@@ -219,7 +287,9 @@ function ChoiceDialog({ guest, config, onClose, name, settings }: GuestProps & {
       getChanges={() => (value === "" ? (name in settings ? { delete: name } : {}) : { [name]: value })}
       fields={[name]}
     >
-      {(errors) => <ChoiceField node={guest.node} name={name} value={value} onChange={setValue} error={errors[name]} />}
+      {(errors) => (
+        <ChoiceField node={guest.node} name={name} value={value} onChange={setValue} error={errors[name]} />
+      )}
     </SettingsDialog>
   );
 }
@@ -243,13 +313,27 @@ function GrowDialog({ guest, config, onClose, disk }: GuestProps & { disk: strin
       onSubmit={() => void submit()}
       onClose={onClose}
     >
-      <Field id="size" label={t.hardware.growBy} holds="GiB" value={gib} onChange={setGib} hint={t.hardware.growText} error={errors.size} />
+      <Field
+        id="size"
+        label={t.hardware.growBy}
+        holds="GiB"
+        value={gib}
+        onChange={setGib}
+        hint={t.hardware.growText}
+        error={errors.size}
+      />
       <Edited settings={config} names={[disk]} />
     </Dialog>
   );
 }
 
-function AttachDialog({ guest, config, onClose, device, usedKeys }: GuestProps & { device: Device; usedKeys: string[] }) {
+function AttachDialog({
+  guest,
+  config,
+  onClose,
+  device,
+  usedKeys,
+}: GuestProps & { device: Device; usedKeys: string[] }) {
   const t = useText();
   const [bus, setBus] = useState("scsi");
   const key = freeKey(bus, usedKeys);
@@ -263,7 +347,15 @@ function AttachDialog({ guest, config, onClose, device, usedKeys }: GuestProps &
       fields={[key]}
     >
       {(errors) => (
-        <SelectField id="bus" label={t.hardware.bus} value={bus} options={plain(BUSES.map(({ value }) => value))} onChange={setBus} hint={key} error={errors[key]} />
+        <SelectField
+          id="bus"
+          label={t.hardware.bus}
+          value={bus}
+          options={plain(BUSES.map(({ value }) => value))}
+          onChange={setBus}
+          hint={key}
+          error={errors[key]}
+        />
       )}
     </SettingsDialog>
   );
@@ -278,7 +370,11 @@ function RemoveDialog({ guest, config, onClose, device }: GuestProps & { device:
     device.kind === "disk"
       ? [t.hardware.detachOf(device.key), t.hardware.detachText, t.hardware.detach]
       : destroys
-        ? [t.hardware.destroyOf(driveFile(device.next?.[device.key] ?? "")), t.hardware.destroyText, t.hardware.destroy]
+        ? [
+            t.hardware.destroyOf(driveFile(device.next?.[device.key] ?? "")),
+            t.hardware.destroyText,
+            t.hardware.destroy,
+          ]
         : [t.hardware.removeOf(device.key), t.hardware.removeText, t.hardware.remove];
   const submit = () =>
     attempt(async () => {
@@ -287,7 +383,14 @@ function RemoveDialog({ guest, config, onClose, device }: GuestProps & { device:
       onClose();
     });
   return (
-    <Dialog title={title} attempt={{ failure, working }} submit={submitLabel} danger={destroys} onSubmit={() => void submit()} onClose={onClose}>
+    <Dialog
+      title={title}
+      attempt={{ failure, working }}
+      submit={submitLabel}
+      danger={destroys}
+      onSubmit={() => void submit()}
+      onClose={onClose}
+    >
       <p>{text}</p>
       <Edited settings={config} names={[device.key]} />
     </Dialog>

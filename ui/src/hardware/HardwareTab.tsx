@@ -12,7 +12,17 @@ import type { Guest } from "../tree/model";
 import { describe, nameOf } from "./describe";
 import { DeviceDialog, type DeviceRequest } from "./DeviceDialog";
 import { MakeDialog, type SpecialKind } from "./MakeDialog";
-import { hasCloudInit, hasDialog, isMovable, devicesOf, nextSettingsOf, usedKeysOf, hasPendingChanges, type DeviceKind, type Device } from "./model";
+import {
+  hasCloudInit,
+  hasDialog,
+  isMovable,
+  devicesOf,
+  nextSettingsOf,
+  usedKeysOf,
+  hasPendingChanges,
+  type DeviceKind,
+  type Device,
+} from "./model";
 import { MoveDialog } from "./MoveDialog";
 
 const COMMON_KINDS: readonly DeviceKind[] = ["disk", "cd", "nic", "serial"];
@@ -30,32 +40,46 @@ export default function HardwareTab({ guest, refusal }: { guest: Guest; refusal:
   const [specialKind, setSpecialKind] = useState<SpecialKind>();
   const [move, setMove] = useState<{ disk: string; toGuest: boolean }>();
   const [failure, setFailure] = useState<string>();
-  if (pending.data === undefined) return pending.error && <Alert isInline variant="warning" title={pending.error.message} />;
+  if (pending.data === undefined)
+    return pending.error && <Alert isInline variant="warning" title={pending.error.message} />;
   const rows: PendingRow[] = pending.data;
   const devices = devicesOf(rows);
   const readOnly = guest.state === "template";
   const revert = async (device: Device) => {
     setFailure(undefined);
     try {
-      await setOptions(guest.node, guest.vmid, { revert: device.pendingKeys.join(","), digest: nextSettingsOf(rows).digest });
+      await setOptions(guest.node, guest.vmid, {
+        revert: device.pendingKeys.join(","),
+        digest: nextSettingsOf(rows).digest,
+      });
     } catch (error) {
       setFailure((error as Error).message);
     }
   };
   const usedKeys = usedKeysOf(rows);
-  const specialKinds: SpecialKind[] = ["import", ...SINGLE_DEVICES.filter(([, key]) => !usedKeys.includes(key)).map(([kind]) => kind)];
+  const specialKinds: SpecialKind[] = [
+    "import",
+    ...SINGLE_DEVICES.filter(([, key]) => !usedKeys.includes(key)).map(([kind]) => kind),
+  ];
   if (!hasCloudInit(rows)) specialKinds.push("cloudinit");
   return (
     <Panel
       title={t.tab.hardware}
       aside={
         !readOnly && (
-          <AddMenu refusal={refusal} specialKinds={specialKinds} onAdd={(kind) => setRequest({ action: "add", kind })} onAddSpecial={setSpecialKind} />
+          <AddMenu
+            refusal={refusal}
+            specialKinds={specialKinds}
+            onAdd={(kind) => setRequest({ action: "add", kind })}
+            onAddSpecial={setSpecialKind}
+          />
         )
       }
     >
       {failure && <Alert className="kv-failure" isInline variant="danger" role="alert" title={failure} />}
-      {devices.some(hasPendingChanges) && <Alert isInline isPlain variant="info" title={t.hardware.waiting} />}
+      {devices.some(hasPendingChanges) && (
+        <Alert isInline isPlain variant="info" title={t.hardware.waiting} />
+      )}
       <Settings>
         {devices.map((device) => (
           <Row
@@ -69,9 +93,13 @@ export default function HardwareTab({ guest, refusal }: { guest: Guest; refusal:
           />
         ))}
       </Settings>
-      {specialKind && <MakeDialog guest={guest} rows={rows} kind={specialKind} onClose={() => setSpecialKind(undefined)} />}
+      {specialKind && (
+        <MakeDialog guest={guest} rows={rows} kind={specialKind} onClose={() => setSpecialKind(undefined)} />
+      )}
       {move && <MoveDialog guest={guest} {...move} onClose={() => setMove(undefined)} />}
-      {request && <DeviceDialog guest={guest} rows={rows} request={request} onClose={() => setRequest(undefined)} />}
+      {request && (
+        <DeviceDialog guest={guest} rows={rows} request={request} onClose={() => setRequest(undefined)} />
+      )}
     </Panel>
   );
 }
@@ -110,14 +138,30 @@ function Row({ device, refused, readOnly, onRequest, onMove, onRevert }: RowProp
               {t.hardware.revert}
             </Button>
           )}
-          {!readOnly && <DeviceMenu device={device} refused={refused} label={`${name} ${shownKey}`.trim()} onRequest={onRequest} onMove={onMove} />}
+          {!readOnly && (
+            <DeviceMenu
+              device={device}
+              refused={refused}
+              label={`${name} ${shownKey}`.trim()}
+              onRequest={onRequest}
+              onMove={onMove}
+            />
+          )}
         </span>
       </td>
     </tr>
   );
 }
 
-const REMOVABLE_KINDS: ReadonlySet<DeviceKind> = new Set(["cd", "cloudinit", "disk", "nic", "serial", "unused", "other"]);
+const REMOVABLE_KINDS: ReadonlySet<DeviceKind> = new Set([
+  "cd",
+  "cloudinit",
+  "disk",
+  "nic",
+  "serial",
+  "unused",
+  "other",
+]);
 
 interface DeviceMenuProps {
   device: Device;
@@ -139,12 +183,20 @@ function DeviceMenu({ device, refused, label, onRequest, onMove }: DeviceMenuPro
   return (
     <Menu look="dots" label={t.guest.actionsOf(label)} isDisabled={refused !== undefined}>
       {items.map(([action, text]) => (
-        <DropdownItem key={action} onClick={() => onRequest({ action, kind, device })} isDanger={action === "remove" && kind === "unused"}>
+        <DropdownItem
+          key={action}
+          onClick={() => onRequest({ action, kind, device })}
+          isDanger={action === "remove" && kind === "unused"}
+        >
           {text}
         </DropdownItem>
       ))}
-      {(isMovable(device) || kind === "unused") && <DropdownItem onClick={() => onMove(false)}>{t.parts.move}</DropdownItem>}
-      {(kind === "disk" || kind === "unused") && <DropdownItem onClick={() => onMove(true)}>{t.parts.give}</DropdownItem>}
+      {(isMovable(device) || kind === "unused") && (
+        <DropdownItem onClick={() => onMove(false)}>{t.parts.move}</DropdownItem>
+      )}
+      {(kind === "disk" || kind === "unused") && (
+        <DropdownItem onClick={() => onMove(true)}>{t.parts.give}</DropdownItem>
+      )}
     </Menu>
   );
 }
@@ -159,9 +211,14 @@ interface AddMenuProps {
 function AddMenu({ refusal, specialKinds, onAdd, onAddSpecial }: AddMenuProps) {
   const t = useText();
   const isRefused = (kind: DeviceKind) => refusal(rightFor(kind)) !== undefined;
-  const isSpecialRefused = (kind: SpecialKind) => isRefused(kind === "import" || kind === "cloudinit" ? "disk" : "other");
+  const isSpecialRefused = (kind: SpecialKind) =>
+    isRefused(kind === "import" || kind === "cloudinit" ? "disk" : "other");
   return (
-    <Menu look="secondary" label={t.hardware.add} isDisabled={COMMON_KINDS.every(isRefused) && specialKinds.every(isSpecialRefused)}>
+    <Menu
+      look="secondary"
+      label={t.hardware.add}
+      isDisabled={COMMON_KINDS.every(isRefused) && specialKinds.every(isSpecialRefused)}
+    >
       {COMMON_KINDS.map((kind) => (
         <DropdownItem key={kind} isDisabled={isRefused(kind)} onClick={() => onAdd(kind)}>
           {t.hardware.kinds[kind]}

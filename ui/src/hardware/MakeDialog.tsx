@@ -34,9 +34,17 @@ export function MakeDialog({ guest, rows, kind, onClose }: Props) {
   const [volume, setVolume] = useState("");
   const [path, setPath] = useState("");
   const [bootFirst, setBootFirst] = useState(false);
-  const key = { efi: "efidisk0", tpm: "tpmstate0", rng: "rng0", import: freeKey(bus, usedKeys), cloudinit: freeKey(bus, usedKeys) }[kind];
+  const key = {
+    efi: "efidisk0",
+    tpm: "tpmstate0",
+    rng: "rng0",
+    import: freeKey(bus, usedKeys),
+    cloudinit: freeKey(bus, usedKeys),
+  }[kind];
   const { errors, attempt, ...state } = useAttempt(key, "storage");
-  const hasDisk = Object.entries(settings).some(([name, value]) => /^(ide|sata|scsi|virtio)\d+$/.test(name) && !value.includes("media=cdrom"));
+  const hasDisk = Object.entries(settings).some(
+    ([name, value]) => /^(ide|sata|scsi|virtio)\d+$/.test(name) && !value.includes("media=cdrom"),
+  );
   const boot = bootFirst ? { boot: bootOrder([{ key, on: true }, ...bootDevices(settings)]) } : {};
   const source = path.trim() === "" ? volume : path.trim();
   const defaultFormat = defaultFormatOn(storage, useStorages(guest.node).data);
@@ -51,7 +59,9 @@ export function MakeDialog({ guest, rows, kind, onClose }: Props) {
   const ready = kind === "rng" || (storage !== "" && (kind !== "import" || source !== ""));
   const submit = () =>
     attempt(async () => {
-      follow(await setDevices(guest.node, guest.vmid, { ...settingsByKind[kind](), digest: settings.digest }));
+      follow(
+        await setDevices(guest.node, guest.vmid, { ...settingsByKind[kind](), digest: settings.digest }),
+      );
       onClose();
     });
   return (
@@ -66,18 +76,52 @@ export function MakeDialog({ guest, rows, kind, onClose }: Props) {
       <p>{t.parts.texts[kind]}</p>
       {kind === "efi" && settings.bios !== "ovmf" && <p className="kv-quiet">{t.parts.needsOvmf}</p>}
       {(kind === "import" || kind === "cloudinit") && (
-        <SelectField id="bus" label={t.hardware.bus} value={bus} options={BUSES} onChange={setBus} hint={key} />
+        <SelectField
+          id="bus"
+          label={t.hardware.bus}
+          value={bus}
+          options={BUSES}
+          onChange={setBus}
+          hint={key}
+        />
       )}
       {kind === "import" && (
         <>
-          <ImportField node={guest.node} value={volume} onChange={setVolume} isDisabled={path.trim() !== ""} />
+          <ImportField
+            node={guest.node}
+            value={volume}
+            onChange={setVolume}
+            isDisabled={path.trim() !== ""}
+          />
           <Field id="path" label={t.parts.path} value={path} onChange={setPath} hint={t.parts.pathHint} />
         </>
       )}
-      {kind !== "rng" && <StorageField node={guest.node} content="images" value={storage} onChange={setStorage} error={errors[key] ?? errors.storage} />}
-      {kind === "import" && hasDisk && <CheckField id="boots" label={t.parts.boots} description={t.parts.bootsText} checked={bootFirst} onChange={setBootFirst} />}
+      {kind !== "rng" && (
+        <StorageField
+          node={guest.node}
+          content="images"
+          value={storage}
+          onChange={setStorage}
+          error={errors[key] ?? errors.storage}
+        />
+      )}
+      {kind === "import" && hasDisk && (
+        <CheckField
+          id="boots"
+          label={t.parts.boots}
+          description={t.parts.bootsText}
+          checked={bootFirst}
+          onChange={setBootFirst}
+        />
+      )}
       {kind === "efi" && (
-        <CheckField id="keys" label={t.parts.keys} description={t.parts.keysText} checked={enrollKeys} onChange={setEnrollKeys} />
+        <CheckField
+          id="keys"
+          label={t.parts.keys}
+          description={t.parts.keysText}
+          checked={enrollKeys}
+          onChange={setEnrollKeys}
+        />
       )}
     </Dialog>
   );

@@ -34,7 +34,11 @@ function MoveToStorage({ guest, disk, onClose }: DiskProps) {
   const { errors, attempt, ...state } = useAttempt("storage", "format");
   const submit = () =>
     attempt(async () => {
-      const parameters = { storage, format: format === "" ? undefined : format, delete: deleteSource ? 1 : undefined };
+      const parameters = {
+        storage,
+        format: format === "" ? undefined : format,
+        delete: deleteSource ? 1 : undefined,
+      };
       follow(await moveDisk(guest.node, guest.vmid, disk, parameters));
       onClose();
     });
@@ -48,7 +52,13 @@ function MoveToStorage({ guest, disk, onClose }: DiskProps) {
       onClose={onClose}
     >
       <p>{t.parts.moveText}</p>
-      <StorageField node={guest.node} content="images" value={storage} onChange={setStorage} error={errors.storage} />
+      <StorageField
+        node={guest.node}
+        content="images"
+        value={storage}
+        onChange={setStorage}
+        error={errors.storage}
+      />
       <SelectField
         id="format"
         label={t.hardware.format}
@@ -57,7 +67,13 @@ function MoveToStorage({ guest, disk, onClose }: DiskProps) {
         onChange={setFormat}
         error={errors.format}
       />
-      <CheckField id="delete" label={t.parts.goes} description={t.parts.goesText} checked={deleteSource} onChange={setDeleteSource} />
+      <CheckField
+        id="delete"
+        label={t.parts.goes}
+        description={t.parts.goesText}
+        checked={deleteSource}
+        onChange={setDeleteSource}
+      />
     </Dialog>
   );
 }
@@ -65,7 +81,9 @@ function MoveToStorage({ guest, disk, onClose }: DiskProps) {
 function MoveToGuest({ guest, disk, onClose }: DiskProps) {
   const t = useText();
   const { follow } = useTaskFocus();
-  const guests = (useResources().data ?? []).filter((row) => row.type === "qemu" && row.node === guest.node && row.vmid !== guest.vmid);
+  const guests = (useResources().data ?? []).filter(
+    (row) => row.type === "qemu" && row.node === guest.node && row.vmid !== guest.vmid,
+  );
   const [target, setTarget] = useState("");
   const [key, setKey] = useState(disk);
   const { errors, attempt, ...state } = useAttempt("target-vmid", "target-disk");
@@ -95,7 +113,14 @@ function MoveToGuest({ guest, disk, onClose }: DiskProps) {
         onChange={setTarget}
         error={errors["target-vmid"]}
       />
-      <Field id="target-disk" label={t.parts.targetKey} value={key} onChange={setKey} hint={t.parts.targetKeyHint} error={errors["target-disk"]} />
+      <Field
+        id="target-disk"
+        label={t.parts.targetKey}
+        value={key}
+        onChange={setKey}
+        hint={t.parts.targetKeyHint}
+        error={errors["target-disk"]}
+      />
     </Dialog>
   );
 }

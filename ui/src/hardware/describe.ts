@@ -70,7 +70,9 @@ function describeCpu(settings: Values, t: Dictionary): string {
 
 function describeDisk(value: string): string {
   const { file = "", size, ...options } = readProperties(value, "file");
-  const rest = Object.entries(options).filter(([key]) => key !== "media").map(([key, option]) => (option === "1" || option === "on" ? key : `${key} ${option}`));
+  const rest = Object.entries(options)
+    .filter(([key]) => key !== "media")
+    .map(([key, option]) => (option === "1" || option === "on" ? key : `${key} ${option}`));
   return [file, size && formatSize(size), ...rest].filter(Boolean).join(", ");
 }
 

@@ -23,7 +23,13 @@ export interface DiskForm {
   options: Record<string, string | undefined>;
 }
 
-export const DEFAULT_DISK: DiskForm = { file: "", storage: "", gib: "32", format: "", options: { discard: "on", ssd: "1" } };
+export const DEFAULT_DISK: DiskForm = {
+  file: "",
+  storage: "",
+  gib: "32",
+  format: "",
+  options: { discard: "on", ssd: "1" },
+};
 
 export function readDisk(text: string): DiskForm {
   const { file = "", ...options } = readProperties(text, "file");
@@ -38,5 +44,7 @@ export function diskValue({ file, storage, gib, image, format, options }: DiskFo
 
 /** Returns the storages of a node that accept this content. */
 export function storagesFor(rows: readonly StorageRow[] | undefined, content: string): StorageRow[] {
-  return (rows ?? []).filter((row) => row.active !== 0 && row.active !== false && row.content.split(",").includes(content));
+  return (rows ?? []).filter(
+    (row) => row.active !== 0 && row.active !== false && row.content.split(",").includes(content),
+  );
 }

@@ -30,9 +30,12 @@ interface DiskProps {
 export function DiskFields({ node, disk, onChange, isNew, error, prefix = "" }: DiskProps) {
   const { t } = useLanguage();
   const storages = useStorages(node).data;
-  const set = (options: Record<string, string | undefined>) => onChange({ ...disk, options: { ...disk.options, ...options } });
-  const selectStorage = (storage: string) => onChange({ ...disk, storage, format: defaultFormatOn(storage, storages) });
-  const defaultStorage = isNew && disk.storage === "" ? storagesFor(storages, "images")[0]?.storage : undefined;
+  const set = (options: Record<string, string | undefined>) =>
+    onChange({ ...disk, options: { ...disk.options, ...options } });
+  const selectStorage = (storage: string) =>
+    onChange({ ...disk, storage, format: defaultFormatOn(storage, storages) });
+  const defaultStorage =
+    isNew && disk.storage === "" ? storagesFor(storages, "images")[0]?.storage : undefined;
   useEffect(() => {
     if (defaultStorage !== undefined) selectStorage(defaultStorage);
   });
@@ -40,10 +43,23 @@ export function DiskFields({ node, disk, onChange, isNew, error, prefix = "" }: 
     <>
       {isNew && (
         <>
-          <StorageField id={`${prefix}storage`} node={node} content="images" value={disk.storage} onChange={selectStorage} />
+          <StorageField
+            id={`${prefix}storage`}
+            node={node}
+            content="images"
+            value={disk.storage}
+            onChange={selectStorage}
+          />
           <div className="kv-pair">
             {!disk.image && (
-              <Field id={`${prefix}gib`} label={t.hardware.gib} holds="GiB" value={disk.gib} onChange={(gib) => onChange({ ...disk, gib })} error={error} />
+              <Field
+                id={`${prefix}gib`}
+                label={t.hardware.gib}
+                holds="GiB"
+                value={disk.gib}
+                onChange={(gib) => onChange({ ...disk, gib })}
+                error={error}
+              />
             )}
             <SelectField
               id={`${prefix}format`}
@@ -71,7 +87,12 @@ export function DiskFields({ node, disk, onChange, isNew, error, prefix = "" }: 
         checked={disk.options.discard === "on"}
         onChange={(on) => set({ discard: on ? "on" : undefined })}
       />
-      <CheckField id={`${prefix}ssd`} label={t.hardware.ssd} checked={disk.options.ssd === "1"} onChange={(on) => set({ ssd: on ? "1" : undefined })} />
+      <CheckField
+        id={`${prefix}ssd`}
+        label={t.hardware.ssd}
+        checked={disk.options.ssd === "1"}
+        onChange={(on) => set({ ssd: on ? "1" : undefined })}
+      />
       <CheckField
         id={`${prefix}nobackup`}
         label={t.hardware.noBackup}
@@ -80,8 +101,20 @@ export function DiskFields({ node, disk, onChange, isNew, error, prefix = "" }: 
       />
       {!isNew && (
         <div className="kv-pair">
-          <Field id={`${prefix}mbps_rd`} label={t.hardware.readLimit} holds="MB/s" value={disk.options.mbps_rd ?? ""} onChange={(text) => set({ mbps_rd: text })} />
-          <Field id={`${prefix}mbps_wr`} label={t.hardware.writeLimit} holds="MB/s" value={disk.options.mbps_wr ?? ""} onChange={(text) => set({ mbps_wr: text })} />
+          <Field
+            id={`${prefix}mbps_rd`}
+            label={t.hardware.readLimit}
+            holds="MB/s"
+            value={disk.options.mbps_rd ?? ""}
+            onChange={(text) => set({ mbps_rd: text })}
+          />
+          <Field
+            id={`${prefix}mbps_wr`}
+            label={t.hardware.writeLimit}
+            holds="MB/s"
+            value={disk.options.mbps_wr ?? ""}
+            onChange={(text) => set({ mbps_wr: text })}
+          />
         </div>
       )}
     </>
@@ -101,7 +134,17 @@ interface StorageProps {
 }
 
 /** Selects a storage of the node that accepts this content. Shows the free space of each. */
-export function StorageField({ id, node, content, value, onChange, emptyLabel, label, hint, error }: StorageProps) {
+export function StorageField({
+  id,
+  node,
+  content,
+  value,
+  onChange,
+  emptyLabel,
+  label,
+  hint,
+  error,
+}: StorageProps) {
   const { t, language } = useLanguage();
   const storages = useStorages(node);
   const rows = storagesFor(storages.data, content);
@@ -117,7 +160,11 @@ export function StorageField({ id, node, content, value, onChange, emptyLabel, l
       value={value}
       options={[{ value: "", label: emptyLabel ?? t.hardware.choose }, ...options]}
       onChange={onChange}
-      error={error ?? storages.error?.message ?? (storages.data && rows.length === 0 ? t.hardware.noStorage(node) : undefined)}
+      error={
+        error ??
+        storages.error?.message ??
+        (storages.data && rows.length === 0 ? t.hardware.noStorage(node) : undefined)
+      }
     />
   );
 }
@@ -161,7 +208,9 @@ export function CdFields({ node, prefix = "", label, hint, cd, onChange, error }
         emptyLabel={t.hardware.emptyDrive}
         onChange={(storage) => onChange({ storage, volume: "" })}
       />
-      {cd.storage !== "" && <IsoField node={node} prefix={prefix} cd={cd} onChange={onChange} error={error} />}
+      {cd.storage !== "" && (
+        <IsoField node={node} prefix={prefix} cd={cd} onChange={onChange} error={error} />
+      )}
     </>
   );
 }
@@ -171,7 +220,9 @@ function IsoField({ node, prefix = "", cd, onChange, error }: CdProps) {
   const volumes = useVolumes(node, cd.storage, "iso");
   const options = (volumes.data ?? []).map(({ volid, size }) => ({
     value: volid,
-    label: [volid.replace(/^[^:]*:(iso\/)?/, ""), size !== undefined && bytes(size, language)].filter(Boolean).join(", "),
+    label: [volid.replace(/^[^:]*:(iso\/)?/, ""), size !== undefined && bytes(size, language)]
+      .filter(Boolean)
+      .join(", "),
   }));
   return (
     <SelectField
@@ -180,7 +231,11 @@ function IsoField({ node, prefix = "", cd, onChange, error }: CdProps) {
       value={cd.volume}
       options={[{ value: "", label: t.hardware.choose }, ...options]}
       onChange={(volume) => onChange({ ...cd, volume })}
-      error={error ?? volumes.error?.message ?? (volumes.data?.length === 0 ? t.hardware.noImage(cd.storage) : undefined)}
+      error={
+        error ??
+        volumes.error?.message ??
+        (volumes.data?.length === 0 ? t.hardware.noImage(cd.storage) : undefined)
+      }
     />
   );
 }
@@ -198,12 +253,22 @@ interface ImportProps {
 }
 
 /** Selects a disk image to import from the node's storages. */
-export function ImportField({ node, prefix = "", label, emptyLabel, value, onChange, isDisabled }: ImportProps) {
+export function ImportField({
+  node,
+  prefix = "",
+  label,
+  emptyLabel,
+  value,
+  onChange,
+  isDisabled,
+}: ImportProps) {
   const { t, language } = useLanguage();
   const storages = storagesFor(useStorages(node).data, "import");
   const [storage, setStorage] = useState("");
   const selected = storage === "" ? (storages[0]?.storage ?? "") : storage;
-  const images = (useVolumes(node, selected || "local", "import").data ?? []).filter(({ volid }) => /\.(qcow2|raw|vmdk|img|vdi|vhdx)$/.test(volid));
+  const images = (useVolumes(node, selected || "local", "import").data ?? []).filter(({ volid }) =>
+    /\.(qcow2|raw|vmdk|img|vdi|vhdx)$/.test(volid),
+  );
   return (
     <>
       {storages.length > 1 && (
@@ -222,7 +287,10 @@ export function ImportField({ node, prefix = "", label, emptyLabel, value, onCha
         isDisabled={isDisabled ?? false}
         options={[
           { value: "", label: emptyLabel ?? (images.length === 0 ? t.parts.noImport : t.hardware.choose) },
-          ...images.map(({ volid, size }) => ({ value: volid, label: [volid, size !== undefined && bytes(size, language)].filter(Boolean).join(", ") })),
+          ...images.map(({ volid, size }) => ({
+            value: volid,
+            label: [volid, size !== undefined && bytes(size, language)].filter(Boolean).join(", "),
+          })),
         ]}
         onChange={onChange}
       />

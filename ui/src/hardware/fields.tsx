@@ -21,7 +21,14 @@ export function MemoryFields({ memory, balloon, errors, onMemory, onBalloon }: M
   const t = useText();
   return (
     <>
-      <Field id="memory" label={t.hardware.memoryMib} holds="MiB" value={memory} onChange={onMemory} error={errors.memory} />
+      <Field
+        id="memory"
+        label={t.hardware.memoryMib}
+        holds="MiB"
+        value={memory}
+        onChange={onMemory}
+        error={errors.memory}
+      />
       <Field
         id="balloon"
         label={t.hardware.balloonMib}
@@ -62,8 +69,22 @@ export function CpuFields({ node, cpu, onChange, errors }: CpuProps) {
   return (
     <>
       <div className="kv-pair">
-        <Field id="sockets" label={t.hardware.sockets} holds="whole" value={cpu.sockets} onChange={(sockets) => set({ sockets })} error={errors.sockets} />
-        <Field id="cores" label={t.hardware.cores} holds="whole" value={cpu.cores} onChange={(cores) => set({ cores })} error={errors.cores} />
+        <Field
+          id="sockets"
+          label={t.hardware.sockets}
+          holds="whole"
+          value={cpu.sockets}
+          onChange={(sockets) => set({ sockets })}
+          error={errors.sockets}
+        />
+        <Field
+          id="cores"
+          label={t.hardware.cores}
+          holds="whole"
+          value={cpu.cores}
+          onChange={(cores) => set({ cores })}
+          error={errors.cores}
+        />
       </div>
       <SelectField
         id="cpu"
@@ -91,8 +112,12 @@ const CPU_DEFAULTS: Readonly<Record<string, string>> = { sockets: "1", cores: "1
 /** Returns the parameters for the CPU settings that differ from `settings`. An emptied field deletes its setting. */
 export function cpuSettings({ sockets, cores, type, limit }: CpuForm, settings: Values): Settings {
   const values = { sockets, cores, cpu: type, cpulimit: limit };
-  const changed = Object.entries(values).filter(([key, value]) => value !== "" && value !== (settings[key] ?? CPU_DEFAULTS[key]));
-  const deleted = Object.entries(values).flatMap(([key, value]) => (value === "" && key in settings ? [key] : []));
+  const changed = Object.entries(values).filter(
+    ([key, value]) => value !== "" && value !== (settings[key] ?? CPU_DEFAULTS[key]),
+  );
+  const deleted = Object.entries(values).flatMap(([key, value]) =>
+    value === "" && key in settings ? [key] : [],
+  );
   return { ...Object.fromEntries(changed), delete: deleted.length > 0 ? deleted.join(",") : undefined };
 }
 
@@ -115,9 +140,13 @@ interface NicProps {
 export function NicFields({ node, nic, onChange, error }: NicProps) {
   const t = useText();
   const bridges = useBridges(node);
-  const bridgeRows = (bridges.data ?? []).filter(({ type, iface }) => type === "bridge" || type === "OVSBridge" || iface.startsWith("vmbr"));
+  const bridgeRows = (bridges.data ?? []).filter(
+    ({ type, iface }) => type === "bridge" || type === "OVSBridge" || iface.startsWith("vmbr"),
+  );
   const set = (key: string, value: string | undefined) => {
-    const options = Object.fromEntries(Object.entries({ ...nic.options, [key]: value }).filter(([, option]) => option)) as Record<string, string>;
+    const options = Object.fromEntries(
+      Object.entries({ ...nic.options, [key]: value }).filter(([, option]) => option),
+    ) as Record<string, string>;
     onChange({ ...nic, options });
   };
   return (
@@ -130,11 +159,36 @@ export function NicFields({ node, nic, onChange, error }: NicProps) {
         onChange={(bridge) => set("bridge", bridge)}
         error={error}
       />
-      <SelectField id="model" label={t.hardware.model} value={nic.model} options={MODELS} onChange={(model) => onChange({ ...nic, model })} />
-      <Field id="mac" label={t.hardware.mac} holds="mac" value={nic.mac} onChange={(mac) => onChange({ ...nic, mac })} placeholder={t.hardware.macMade} />
+      <SelectField
+        id="model"
+        label={t.hardware.model}
+        value={nic.model}
+        options={MODELS}
+        onChange={(model) => onChange({ ...nic, model })}
+      />
+      <Field
+        id="mac"
+        label={t.hardware.mac}
+        holds="mac"
+        value={nic.mac}
+        onChange={(mac) => onChange({ ...nic, mac })}
+        placeholder={t.hardware.macMade}
+      />
       <div className="kv-pair">
-        <Field id="tag" label={t.hardware.vlan} holds="whole" value={nic.options.tag ?? ""} onChange={(text) => set("tag", text)} />
-        <Field id="rate" label={t.hardware.rate} holds="MB/s" value={nic.options.rate ?? ""} onChange={(text) => set("rate", text)} />
+        <Field
+          id="tag"
+          label={t.hardware.vlan}
+          holds="whole"
+          value={nic.options.tag ?? ""}
+          onChange={(text) => set("tag", text)}
+        />
+        <Field
+          id="rate"
+          label={t.hardware.rate}
+          holds="MB/s"
+          value={nic.options.rate ?? ""}
+          onChange={(text) => set("rate", text)}
+        />
       </div>
       <CheckField
         id="link_down"

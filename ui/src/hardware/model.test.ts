@@ -16,15 +16,29 @@ const ROWS = [
 
 test("devices come in a fixed order, and their numbers sort numerically", () => {
   const devices = devicesOf(ROWS);
-  expect(devices.map(({ key }) => key)).toEqual(
-    ["memory", "cores", "bios", "vga", "machine", "scsihw", "ide2", "scsi2", "scsi10", "net0", "unused0"],
-  );
+  expect(devices.map(({ key }) => key)).toEqual([
+    "memory",
+    "cores",
+    "bios",
+    "vga",
+    "machine",
+    "scsihw",
+    "ide2",
+    "scsi2",
+    "scsi10",
+    "net0",
+    "unused0",
+  ]);
   expect(devices.map(({ kind }) => kind).slice(6)).toEqual(["cd", "disk", "disk", "nic", "unused"]);
 });
 
 test("pending values are kept apart from current values", () => {
   const byKey = Object.fromEntries(devicesOf(ROWS).map((device) => [device.key, device]));
-  expect(byKey.cores).toMatchObject({ current: { cores: "2" }, next: { cores: "4" }, pendingKeys: ["cores"] });
+  expect(byKey.cores).toMatchObject({
+    current: { cores: "2" },
+    next: { cores: "4" },
+    pendingKeys: ["cores"],
+  });
   expect(byKey.net0).toMatchObject({ next: undefined, pendingKeys: ["net0"] });
   expect(byKey.scsi2).toMatchObject({ current: undefined, next: { scsi2: "local:100/a.qcow2,size=1G" } });
   expect(byKey.memory && hasPendingChanges(byKey.memory)).toBe(false);
@@ -46,9 +60,14 @@ test("cloud-init drives and uncommon devices get their own names", () => {
   ];
   const added = devicesOf(rows).slice(6);
   expect(added.map((device) => `${nameOf(device, en)} ${device.key}`)).toEqual([
-    "Cloud-init drive ide0", "EFI disk efidisk0", "Device parallel0", "USB device usb1",
+    "Cloud-init drive ide0",
+    "EFI disk efidisk0",
+    "Device parallel0",
+    "USB device usb1",
   ]);
   const drive = added[0];
-  expect(drive && describe(drive.kind, drive.key, drive.current ?? {}, en)).toBe("local:100/vm-100-cloudinit.qcow2");
+  expect(drive && describe(drive.kind, drive.key, drive.current ?? {}, en)).toBe(
+    "local:100/vm-100-cloudinit.qcow2",
+  );
   expect(drive && hasDialog(drive.kind)).toBe(false);
 });

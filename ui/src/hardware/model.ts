@@ -51,14 +51,28 @@ const ORDER: readonly DeviceKind[] = ["cd", "cloudinit", "disk", "nic", "serial"
 export function devicesOf(rows: readonly PendingRow[]): Device[] {
   const builtIn = BUILT_IN.map(([kind, ...keys]) => {
     const deviceRows = rows.filter(({ key }) => keys.includes(key));
-    return { kind, key: keys[0] ?? "", current: valuesOf(deviceRows, "current"), next: valuesOf(deviceRows, "next"), pendingKeys: pendingKeysOf(deviceRows) };
+    return {
+      kind,
+      key: keys[0] ?? "",
+      current: valuesOf(deviceRows, "current"),
+      next: valuesOf(deviceRows, "next"),
+      pendingKeys: pendingKeysOf(deviceRows),
+    };
   });
   const devices = rows.flatMap((row): Device[] => {
     const kind = kindOf(row);
     if (kind === undefined) return [];
     const [current, next] = [valuesOf([row], "current"), valuesOf([row], "next")];
     const ifPresent = (settings: Values) => (row.key in settings ? settings : undefined);
-    return [{ kind, key: row.key, current: ifPresent(current), next: ifPresent(next), pendingKeys: pendingKeysOf([row]) }];
+    return [
+      {
+        kind,
+        key: row.key,
+        current: ifPresent(current),
+        next: ifPresent(next),
+        pendingKeys: pendingKeysOf([row]),
+      },
+    ];
   });
   const rank = ({ kind }: Device) => ORDER.indexOf(kind);
   devices.sort((a, b) => rank(a) - rank(b) || a.key.localeCompare(b.key, "en", { numeric: true }));
@@ -97,7 +111,8 @@ export function usedKeysOf(rows: readonly PendingRow[]): string[] {
 
 function kindOf({ key, value, pending }: PendingRow): DeviceKind | undefined {
   const text = String(pending ?? value ?? "");
-  if (DRIVE.test(key)) return CLOUD_INIT.test(text) ? "cloudinit" : text.includes("media=cdrom") ? "cd" : "disk";
+  if (DRIVE.test(key))
+    return CLOUD_INIT.test(text) ? "cloudinit" : text.includes("media=cdrom") ? "cd" : "disk";
   if (/^net\d+$/.test(key)) return "nic";
   if (/^serial\d+$/.test(key)) return "serial";
   if (/^unused\d+$/.test(key)) return "unused";

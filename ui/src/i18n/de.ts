@@ -24,7 +24,8 @@ export const de: Dictionary = {
   close: "Schließen",
   unknown: "unbekannt",
   loading: "Lädt…",
-  noAnswer: "Der Server antwortet nicht. Sie sehen den letzten bekannten Stand. Die Seite versucht es weiter.",
+  noAnswer:
+    "Der Server antwortet nicht. Sie sehen den letzten bekannten Stand. Die Seite versucht es weiter.",
   held: {
     title: "Live-Aktualisierungen kommen nicht an.",
     text: "Vermutlich hält ein Proxy zwischen Browser und Server Nachrichten zurück. Die Seite fragt stattdessen alle paar Sekunden nach. Schalten Sie im Proxy das Puffern von Antworten ab.",
@@ -66,8 +67,10 @@ export const de: Dictionary = {
   ...deStorage,
   ...deTrouble,
   keyErrors: {
-    unsupported: "Dieser Browser unterstützt hier keine Sicherheitsschlüssel. Aktualisieren Sie ihn, oder öffnen Sie die Seite über HTTPS.",
-    otherName: (host) => `Unter „${host}“ funktionieren Sicherheitsschlüssel nicht. Öffnen Sie die Seite unter dem Namen, der in der Cluster-Option „webauthn“ steht.`,
+    unsupported:
+      "Dieser Browser unterstützt hier keine Sicherheitsschlüssel. Aktualisieren Sie ihn, oder öffnen Sie die Seite über HTTPS.",
+    otherName: (host) =>
+      `Unter „${host}“ funktionieren Sicherheitsschlüssel nicht. Öffnen Sie die Seite unter dem Namen, der in der Cluster-Option „webauthn“ steht.`,
     known: "Dieser Sicherheitsschlüssel ist bereits registriert.",
     cancelled: "Der Sicherheitsschlüssel hat nicht geantwortet. Versuchen Sie es noch einmal.",
   },
@@ -82,11 +85,16 @@ export const de: Dictionary = {
     unreachable: "Der Server antwortet nicht.",
     atProvider: "Beim Anbieter anmelden",
     refused: (cause) => `Der Anbieter hat die Anmeldung abgelehnt: ${cause}`,
-    proof: { webauthn: "Sicherheitsschlüssel verwenden", totp: "Einmalpasswort", recovery: "Wiederherstellungsschlüssel" },
+    proof: {
+      webauthn: "Sicherheitsschlüssel verwenden",
+      totp: "Einmalpasswort",
+      recovery: "Wiederherstellungsschlüssel",
+    },
     keyHint: "Halten Sie Ihren Sicherheitsschlüssel bereit, oder verwenden Sie den Passkey dieses Geräts.",
     totpHint: "Die sechs Ziffern, die Ihre Authenticator-App gerade anzeigt.",
     recoveryHint: "Einer Ihrer Wiederherstellungsschlüssel. Jeder gilt für eine Anmeldung.",
-    recoveryLow: "Einer Ihrer Wiederherstellungsschlüssel. Jeder gilt für eine Anmeldung. Es sind nur noch wenige übrig: Erstellen Sie nach der Anmeldung neue.",
+    recoveryLow:
+      "Einer Ihrer Wiederherstellungsschlüssel. Jeder gilt für eine Anmeldung. Es sind nur noch wenige übrig: Erstellen Sie nach der Anmeldung neue.",
     instead: {
       webauthn: "Sicherheitsschlüssel verwenden",
       totp: "Einmalpasswort verwenden",
@@ -137,7 +145,8 @@ export const de: Dictionary = {
     remove: "Entfernen",
     removeThing: (name) => `${name} entfernen`,
     confirm: "Ihr eigenes Passwort, um Änderungen zu bestätigen",
-    tokensText: "Mit einem Token verwendet ein Programm die API in Ihrem Namen, ohne Ihr Passwort. Sie können jedes Token jederzeit entfernen.",
+    tokensText:
+      "Mit einem Token verwendet ein Programm die API in Ihrem Namen, ohne Ihr Passwort. Sie können jedes Token jederzeit entfernen.",
     noToken: "Sie haben keine API-Tokens.",
     token: "Token",
     comment: "Kommentar",
@@ -156,7 +165,8 @@ export const de: Dictionary = {
     differ: "Die beiden neuen Passwörter stimmen nicht überein.",
     changePassword: "Passwort ändern",
     passwordChanged: "Ihr Passwort wurde geändert.",
-    passwordElsewhere: (user) => `${user} ist ein Linux-Benutzer. Ändern Sie das Passwort auf dem Knoten mit „passwd“.`,
+    passwordElsewhere: (user) =>
+      `${user} ist ein Linux-Benutzer. Ändern Sie das Passwort auf dem Knoten mit „passwd“.`,
   },
   state: {
     running: "läuft",
@@ -224,7 +234,10 @@ export const de: Dictionary = {
   quorum: {
     title: "Quorum",
     quorate: "Quorum vorhanden",
-    fragile: { none: "Noch ein Ausfall verhindert Änderungen", some: "Noch ein Ausfall kann Änderungen verhindern" },
+    fragile: {
+      none: "Noch ein Ausfall verhindert Änderungen",
+      some: "Noch ein Ausfall kann Änderungen verhindern",
+    },
     lost: "Kein Quorum",
     standalone: "Dieser Knoten ist in keinem Cluster und braucht keine anderen Stimmen.",
     present: "Vorhandene Stimmen",
@@ -232,12 +245,17 @@ export const de: Dictionary = {
     expected: "Stimmen insgesamt",
     members: "Knoten online",
     votes: (present, expected, needed) => `${present} von ${expected} Stimmen sind da, ${needed} sind nötig.`,
-    anyMayFail: (count) => (count === 1 ? "Ein beliebiger Knoten kann ausfallen." : `${count} beliebige Knoten können gleichzeitig ausfallen.`),
+    anyMayFail: (count) =>
+      count === 1
+        ? "Ein beliebiger Knoten kann ausfallen."
+        : `${count} beliebige Knoten können gleichzeitig ausfallen.`,
     noneMayFail: "Fällt noch ein Knoten aus, sind keine Änderungen mehr möglich. Laufende VMs laufen weiter.",
-    someMayFail: (may, mayNot) => `${may} kann ausfallen. Fällt ${mayNot} aus, sind keine Änderungen mehr möglich.`,
+    someMayFail: (may, mayNot) =>
+      `${may} kann ausfallen. Fällt ${mayNot} aus, sind keine Änderungen mehr möglich.`,
     onlyNode: "Dies ist der einzige Knoten des Clusters.",
     offline: (names) => `Offline: ${names}.`,
-    bringsBack: (missing, names) => `${missing === 1 ? "1 weitere Stimme stellt" : `${missing} weitere Stimmen stellen`} es wieder her. Schalten Sie ${names} ein.`,
+    bringsBack: (missing, names) =>
+      `${missing === 1 ? "1 weitere Stimme stellt" : `${missing} weitere Stimmen stellen`} es wieder her. Schalten Sie ${names} ein.`,
     impossible: "Die ausgeschalteten Knoten haben nicht genug Stimmen für ein Quorum.",
     or: "oder",
     banner: "Kein Quorum: Dieser Teil des Clusters ist schreibgeschützt.",
@@ -246,9 +264,11 @@ export const de: Dictionary = {
     losses: (sets) => `Das Quorum geht verloren, wenn diese gleichzeitig ausfallen: ${sets}.`,
     both: "und",
     anyOf: (count, names) => `${count} beliebige von ${names}`,
-    refusedEdit: (node, why) => `Eine Änderung der corosync.conf auf ${node} wurde abgelehnt, und der Cluster behält seine Konfiguration: ${why}`,
+    refusedEdit: (node, why) =>
+      `Eine Änderung der corosync.conf auf ${node} wurde abgelehnt, und der Cluster behält seine Konfiguration: ${why}`,
     actionRefused: "Kein Quorum: Bis es zurück ist, sind keine Änderungen möglich.",
-    twoNodes: "Fällt einer der beiden Knoten aus, ist der andere schreibgeschützt. Fügen Sie eine dritte Stimme hinzu: einen dritten Knoten oder ein QDevice.",
+    twoNodes:
+      "Fällt einer der beiden Knoten aus, ist der andere schreibgeschützt. Fügen Sie eine dritte Stimme hinzu: einen dritten Knoten oder ein QDevice.",
   },
   guest: {
     start: "Starten",
@@ -267,15 +287,19 @@ export const de: Dictionary = {
     noTasks: "Für diese VM lief noch kein Task.",
     noOwnTasks: "Sie haben für diese VM noch keinen Task gestartet.",
     confirmStop: (name) => `${name} stoppen?`,
-    confirmStopText: "Das wirkt, als ob Sie den Stecker ziehen: Die VM wird nicht gefragt, und was sie noch nicht auf die Festplatte geschrieben hat, geht verloren.",
+    confirmStopText:
+      "Das wirkt, als ob Sie den Stecker ziehen: Die VM wird nicht gefragt, und was sie noch nicht auf die Festplatte geschrieben hat, geht verloren.",
     confirmShutdown: (name) => `${name} herunterfahren?`,
     confirmShutdownText: "Die VM wird aufgefordert herunterzufahren, wie mit ihrem Einschaltknopf.",
     confirmReboot: (name) => `${name} neu starten?`,
-    confirmRebootText: "Die VM wird aufgefordert herunterzufahren und dann neu gestartet. Ausstehende Änderungen werden wirksam.",
+    confirmRebootText:
+      "Die VM wird aufgefordert herunterzufahren und dann neu gestartet. Ausstehende Änderungen werden wirksam.",
     confirmHibernate: (name) => `${name} in den Ruhezustand versetzen?`,
-    confirmHibernateText: "Der Arbeitsspeicher wird auf die Festplatte geschrieben und die VM ausgeschaltet. Beim nächsten Start macht sie dort weiter.",
+    confirmHibernateText:
+      "Der Arbeitsspeicher wird auf die Festplatte geschrieben und die VM ausgeschaltet. Beim nächsten Start macht sie dort weiter.",
     confirmReset: (name) => `Reset von ${name}?`,
-    confirmResetText: "Das wirkt wie der Reset-Knopf: Die VM wird nicht gefragt, und was sie noch nicht auf die Festplatte geschrieben hat, geht verloren.",
+    confirmResetText:
+      "Das wirkt wie der Reset-Knopf: Die VM wird nicht gefragt, und was sie noch nicht auf die Festplatte geschrieben hat, geht verloren.",
     more: "Weitere Aktionen",
     moreWord: "Mehr",
     ha: "HA verwalten…",
@@ -283,13 +307,15 @@ export const de: Dictionary = {
     cloneOf: (name) => `${name} klonen`,
     cloneWord: "Klonen",
     full: "Vollständiger Klon",
-    fullText: "Kopiert alle Daten. Sonst ist der Klon verknüpft: Er ist sofort fertig, braucht aber diese Vorlage, solange es ihn gibt.",
+    fullText:
+      "Kopiert alle Daten. Sonst ist der Klon verknüpft: Er ist sofort fertig, braucht aber diese Vorlage, solange es ihn gibt.",
     ofSnapshot: "Zu klonender Stand",
     sameStorage: "wie beim Original",
     template: "In Vorlage umwandeln…",
     templateOf: (name) => `${name} in eine Vorlage umwandeln?`,
     templateWord: "Umwandeln",
-    templateText: "Eine Vorlage lässt sich nicht mehr starten, nur noch klonen. Sie können das nicht rückgängig machen.",
+    templateText:
+      "Eine Vorlage lässt sich nicht mehr starten, nur noch klonen. Sie können das nicht rückgängig machen.",
     remove: "Löschen…",
     removeOf: (name) => `${name} löschen?`,
     removeWord: "Löschen",

@@ -6,7 +6,8 @@ export const deBackupJobs: Shape<typeof enBackupJobs> = {
   backupJobs: {
     title: "Sicherungsjobs",
     none: "Es gibt noch keinen Sicherungsjob. Fügen Sie einen hinzu, damit Ihre VMs von selbst gesichert werden.",
-    uncovered: (count) => (count === 1 ? "1 VM ist in keinem Sicherungsjob" : `${count} VMs sind in keinem Sicherungsjob`),
+    uncovered: (count) =>
+      count === 1 ? "1 VM ist in keinem Sicherungsjob" : `${count} VMs sind in keinem Sicherungsjob`,
     guests: "VMs",
     nextRun: "Nächster Lauf",
     restoreTest: "Wiederherstellungstest",
@@ -72,7 +73,8 @@ export const deBackupJobs: Shape<typeof enBackupJobs> = {
       "keep-yearly": "Jährliche",
     },
     restoreTestLabel: "Nach jedem Lauf eine Sicherung testen",
-    restoreTestText: "Die Sicherung wird als VM ohne Netzwerk wiederhergestellt, gestartet, geprüft und gelöscht. Jeder Lauf testet eine andere VM.",
+    restoreTestText:
+      "Die Sicherung wird als VM ohne Netzwerk wiederhergestellt, gestartet, geprüft und gelöscht. Jeder Lauf testet eine andere VM.",
     enabled: "Der Job ist aktiv",
     comment: "Kommentar",
     more: "Weitere Einstellungen",

@@ -10,7 +10,8 @@ export const deCluster: Shape<typeof enCluster> = {
     name: "Name des Clusters",
     count: "Anzahl der Knoten",
     none: "Dieser Knoten ist in keinem Cluster.",
-    howTo: "Erstellen Sie hier einen Cluster, oder lassen Sie diesen Knoten einem beitreten. Dann zeigt eine Seite alle Knoten, und VMs lassen sich zwischen ihnen verschieben. Verwenden Sie drei Knoten oder mehr, oder zwei mit einem QDevice.",
+    howTo:
+      "Erstellen Sie hier einen Cluster, oder lassen Sie diesen Knoten einem beitreten. Dann zeigt eine Seite alle Knoten, und VMs lassen sich zwischen ihnen verschieben. Verwenden Sie drei Knoten oder mehr, oder zwei mit einem QDevice.",
     rootOnly: "Das kann nur root@pam, mit Passwort angemeldet.",
     down: (nodes: string) => `nicht zu ${nodes}`,
     loss: (share: number) => `${share} % verloren`,
@@ -54,7 +55,8 @@ export const deCluster: Shape<typeof enCluster> = {
     coded: "Beitrittsinformationen",
     copy: "Informationen kopieren",
     token: "Beitritt ohne Passwort",
-    tokenText: "Mit einem Beitritts-Token tritt ein Knoten ohne root-Passwort bei. Wer das Token hat, kann beitreten: Halten Sie es geheim.",
+    tokenText:
+      "Mit einem Beitritts-Token tritt ein Knoten ohne root-Passwort bei. Wer das Token hat, kann beitreten: Halten Sie es geheim.",
     make: "Beitritts-Token erstellen",
     minutes: "Gültigkeit (Minuten)",
     made: "Beitritts-Token für einen Knoten",
@@ -71,20 +73,26 @@ export const deCluster: Shape<typeof enCluster> = {
     title: "Cluster beitreten",
     assisted: "Geführter Beitritt: Beitrittsinformationen einfügen und Passwort eingeben.",
     paste: "Beitrittsinformationen oder Token",
-    pasteHint: "Der Text unter „Beitrittsinformationen“ auf einem Knoten des Clusters, oder ein Beitritts-Token.",
-    unreadable: "Das sind weder Beitrittsinformationen noch ein Beitritts-Token. Kopieren Sie den ganzen Text.",
+    pasteHint:
+      "Der Text unter „Beitrittsinformationen“ auf einem Knoten des Clusters, oder ein Beitritts-Token.",
+    unreadable:
+      "Das sind weder Beitrittsinformationen noch ein Beitritts-Token. Kopieren Sie den ganzen Text.",
     password: "Passwort",
     passwordHint: (address) => `Das root-Passwort von ${address}.`,
     tokenStands: "Mit einem Token brauchen Sie kein Passwort.",
     askFingerprint: "Anzeigen",
     compare: "Vergleichen Sie ihn mit dem Fingerabdruck, den der andere Knoten zeigt, bevor Sie fortfahren.",
-    guests: (count) => (count === 1 ? "Auf diesem Knoten gibt es 1 VM" : `Auf diesem Knoten gibt es ${count} VMs`),
-    guestsText: "Sie können sie behalten, wenn sie heruntergefahren sind und der Cluster ihre IDs nicht verwendet.",
+    guests: (count) =>
+      count === 1 ? "Auf diesem Knoten gibt es 1 VM" : `Auf diesem Knoten gibt es ${count} VMs`,
+    guestsText:
+      "Sie können sie behalten, wenn sie heruntergefahren sind und der Cluster ihre IDs nicht verwendet.",
     keepGuests: "VMs und Storages dieses Knotens behalten",
-    replaced: "Der Knoten übernimmt Benutzer, Storages und Einstellungen des Clusters und behält eine Kopie der eigenen. Sie bleiben angemeldet. Die Seite behält ihr Zertifikat, bis Sie das des Clusters übernehmen.",
+    replaced:
+      "Der Knoten übernimmt Benutzer, Storages und Einstellungen des Clusters und behält eine Kopie der eigenen. Sie bleiben angemeldet. Die Seite behält ihr Zertifikat, bis Sie das des Clusters übernehmen.",
     submit: (cluster) => (cluster ? `„${cluster}“ beitreten` : "Beitreten"),
     working: "Der Knoten tritt dem Cluster bei…",
-    patience: "Die Seite antwortet vielleicht einige Sekunden nicht, während der Knoten Konfiguration und Schlüssel wechselt.",
+    patience:
+      "Die Seite antwortet vielleicht einige Sekunden nicht, während der Knoten Konfiguration und Schlüssel wechselt.",
     done: "Der Knoten ist dem Cluster beigetreten.",
     doneWarnings: "Der Knoten ist dem Cluster beigetreten. Im Protokoll stehen Warnungen.",
     failed: "Der Beitritt ist fehlgeschlagen und wurde rückgängig gemacht.",
@@ -114,7 +122,8 @@ export const deCluster: Shape<typeof enCluster> = {
   expected: {
     open: "Ohne sie weitermachen…",
     title: "Erwartete Stimmen",
-    text: (missing) => `Tun Sie das nur, wenn diese Knoten aus sind und aus bleiben: ${missing}. Läuft einer davon und ist nur abgeschnitten, ändern beide Seiten die Konfiguration und starten womöglich dieselbe VM zweimal.`,
+    text: (missing) =>
+      `Tun Sie das nur, wenn diese Knoten aus sind und aus bleiben: ${missing}. Läuft einer davon und ist nur abgeschnitten, ändern beide Seiten die Konfiguration und starten womöglich dieselbe VM zweimal.`,
     field: "Erwartete Stimmen",
     hint: "Mit dieser Zahl rechnet Corosync, bis die fehlenden Knoten zurück sind.",
     sure: (missing) => `Ich habe geprüft, dass diese aus sind: ${missing}`,
@@ -123,10 +132,12 @@ export const deCluster: Shape<typeof enCluster> = {
   },
   removal: {
     open: (node) => `${node} aus dem Cluster entfernen`,
-    isRunning: (node) => `${node} läuft. Fahren Sie ihn zuerst herunter, oder verwenden Sie „Cluster verlassen“ auf seiner eigenen Seite.`,
+    isRunning: (node) =>
+      `${node} läuft. Fahren Sie ihn zuerst herunter, oder verwenden Sie „Cluster verlassen“ auf seiner eigenen Seite.`,
     isLocal: "Ein Knoten kann sich nicht selbst entfernen. Verwenden Sie „Cluster verlassen“.",
     title: (node) => `${node} aus dem Cluster entfernen?`,
-    text: (node) => `Das entfernt ${node} mit seinem Ordner, seinen Jobs und seinen Rechten. Schalten Sie ihn wieder ein, bleibt er schreibgeschützt, bis Sie dort „pvecm leave“ aufrufen.`,
+    text: (node) =>
+      `Das entfernt ${node} mit seinem Ordner, seinen Jobs und seinen Rechten. Schalten Sie ihn wieder ein, bleibt er schreibgeschützt, bis Sie dort „pvecm leave“ aufrufen.`,
     guests: (names) => `Diese VMs sind auf ihm: ${names}.`,
     giveUp: "Auch die Konfiguration seiner VMs löschen",
     submit: "Entfernen",
@@ -135,24 +146,28 @@ export const deCluster: Shape<typeof enCluster> = {
     open: "Cluster verlassen",
     title: (node) => `Soll ${node} den Cluster verlassen?`,
     text: "Der Knoten arbeitet danach allein, mit neuen Benutzern, Storages und Einstellungen. Er behält eine Kopie derer des Clusters. Verschieben Sie seine VMs vorher auf andere Knoten.",
-    reload: "Die Seite des Knotens bekommt ein neues Zertifikat. Laden Sie sie danach neu, und melden Sie sich wieder an.",
+    reload:
+      "Die Seite des Knotens bekommt ein neues Zertifikat. Laden Sie sie danach neu, und melden Sie sich wieder an.",
     submit: "Verlassen",
   },
   device: {
     title: "QDevice",
     none: "Es gibt kein QDevice.",
     text: "Ein QDevice gibt dem Cluster eine weitere Stimme, von einem Rechner außerhalb. Bei zwei Knoten kann dann jeder der beiden ausfallen.",
-    notNeeded: "Bei einer ungeraden Zahl von Knoten hilft ein QDevice wenig, und der Cluster hängt stärker von ihm ab.",
+    notNeeded:
+      "Bei einer ungeraden Zahl von Knoten hilft ein QDevice wenig, und der Cluster hängt stärker von ihm ab.",
     setup: "QDevice einrichten",
     remove: "QDevice entfernen",
     removeTitle: "QDevice entfernen?",
     removeText: "Stimmen und Quorum ändern sich sofort. Auf dem anderen Rechner ändert sich nichts.",
     address: "Adresse",
-    addressHint: "Ein Debian-Rechner außerhalb des Clusters, den root über SSH erreicht. Er kann keine VM dieses Clusters sein.",
+    addressHint:
+      "Ein Debian-Rechner außerhalb des Clusters, den root über SSH erreicht. Er kann keine VM dieses Clusters sein.",
     way: "Methode",
     ssh: "Über SSH, mit dem root-Passwort dieses Rechners",
     byHand: "Von Hand, ohne SSH",
-    byHandText: "Sie führen auf dem anderen Rechner einige Befehle aus und fügen die Ausgabe des letzten ein.",
+    byHandText:
+      "Sie führen auf dem anderen Rechner einige Befehle aus und fügen die Ausgabe des letzten ein.",
     password: "root-Passwort dieses Rechners",
     install: "Fehlende Pakete installieren: corosync-qnetd dort, corosync-qdevice auf den Knoten",
     next: "Weiter",
@@ -162,7 +177,8 @@ export const deCluster: Shape<typeof enCluster> = {
     ffsplit: "ffsplit: Zerfällt der Cluster in Hälften, arbeitet eine weiter",
     lms: "lms: Der letzte Knoten kann allein weiterarbeiten",
     heuristics: "Befehl, der zwischen den Seiten entscheidet (optional)",
-    heuristicsHint: "Das QDevice bevorzugt die Seite, auf der dieser Befehl gelingt, etwa: /usr/bin/ping -c 1 -W 1 192.0.2.1",
+    heuristicsHint:
+      "Das QDevice bevorzugt die Seite, auf der dieser Befehl gelingt, etwa: /usr/bin/ping -c 1 -W 1 192.0.2.1",
     hostKey: "SSH-Host-Schlüssel",
     compare: "Vergleichen Sie ihn mit der Ausgabe dieses Befehls auf dem Rechner:",
     submit: "Er stimmt überein: einrichten",
@@ -170,22 +186,42 @@ export const deCluster: Shape<typeof enCluster> = {
     commandsShown: "Führen Sie diese Befehle auf dem anderen Rechner aus:",
     answer: "Ausgabe des letzten Befehls",
     finish: "Einrichten",
-    fact: { "QNetd host": "Rechner", State: "Status", Algorithm: "Algorithmus", "Tie-breaker": "Bei Gleichstand", TLS: "TLS" },
+    fact: {
+      "QNetd host": "Rechner",
+      State: "Status",
+      Algorithm: "Algorithmus",
+      "Tie-breaker": "Bei Gleichstand",
+      TLS: "TLS",
+    },
   },
   caution: {
-    "same-votes": (q) => `Alle Knoten haben mehr als eine Stimme. Das hilft nicht: ${q.needed} von ${q.total} Stimmen sind nötig. Geben Sie nur einem Knoten mehr Stimmen, der mehr zählen soll als die anderen.`,
-    "two-nodes": () => "Fällt einer der beiden Knoten aus, ist der andere schreibgeschützt. Fügen Sie eine dritte Stimme hinzu: ein QDevice oder einen dritten Knoten.",
-    "heavy-node": (q) => `Fällt ${q.node} aus, sind die anderen Knoten schreibgeschützt: Er hat ${q.votes} von ${q.total} Stimmen. Das passt, wenn die anderen Knoten oft aus sind.`,
-    "ha-heavy-node": (q) => `Fällt ${q.node} aus, kann HA keine VMs neu starten, denn die anderen Knoten haben dann kein Quorum. Fügen Sie einen dritten Knoten oder ein QDevice hinzu.`,
-    "ha-two-nodes": () => "Fällt ein Knoten aus, kann HA keine VMs neu starten, denn der andere hat dann kein Quorum. Fügen Sie einen dritten Knoten oder ein QDevice hinzu.",
-    "device-away": () => "Die Stimme des QDevice fehlt. Prüfen Sie, ob sein Rechner läuft und erreichbar ist.",
-    "device-is-guest": () => "Das QDevice ist eine VM dieses Clusters: Fällt ihr Knoten aus, fehlen beide Stimmen. Betreiben Sie es auf einem Rechner außerhalb des Clusters.",
-    "device-odd-nodes": () => "Mit dem QDevice ist die Zahl der Stimmen gerade, daher können nicht mehr Knoten ausfallen als ohne. Entfernen Sie es, oder fügen Sie einen Knoten hinzu.",
-    "device-heavy": (q) => `Das QDevice hat so viele der ${q.total} Stimmen, dass die Knoten ohne das QDevice kein Quorum haben, selbst wenn alle online sind. Richten Sie es neu ein.`,
-    "even-split": (q) => `Zerfallen die ${q.total} Stimmen in zwei Hälften, hat keine ein Quorum. Fügen Sie einen Knoten oder ein QDevice hinzu.`,
-    "one-link": () => "Die Knoten haben nur einen Link: Ein defektes Kabel oder ein defekter Switch trennt den Cluster. Fügen Sie einen zweiten Link hinzu.",
-    "two-node-option": () => "In corosync.conf ist two_node gesetzt. Verlieren die beiden Knoten den Kontakt, gibt Corosync beiden ein Quorum, und Kvorum lässt dann keine Änderungen zu. Entfernen Sie two_node.",
-    "last-man-standing": () => "last_man_standing ist gesetzt: Knoten können nacheinander ausfallen, mit einigen Sekunden Abstand, aber nicht gleichzeitig.",
-    "wait-for-all": () => "wait_for_all ist gesetzt: Waren alle Knoten aus, gibt es erst wieder ein Quorum, wenn alle gleichzeitig online waren.",
+    "same-votes": (q) =>
+      `Alle Knoten haben mehr als eine Stimme. Das hilft nicht: ${q.needed} von ${q.total} Stimmen sind nötig. Geben Sie nur einem Knoten mehr Stimmen, der mehr zählen soll als die anderen.`,
+    "two-nodes": () =>
+      "Fällt einer der beiden Knoten aus, ist der andere schreibgeschützt. Fügen Sie eine dritte Stimme hinzu: ein QDevice oder einen dritten Knoten.",
+    "heavy-node": (q) =>
+      `Fällt ${q.node} aus, sind die anderen Knoten schreibgeschützt: Er hat ${q.votes} von ${q.total} Stimmen. Das passt, wenn die anderen Knoten oft aus sind.`,
+    "ha-heavy-node": (q) =>
+      `Fällt ${q.node} aus, kann HA keine VMs neu starten, denn die anderen Knoten haben dann kein Quorum. Fügen Sie einen dritten Knoten oder ein QDevice hinzu.`,
+    "ha-two-nodes": () =>
+      "Fällt ein Knoten aus, kann HA keine VMs neu starten, denn der andere hat dann kein Quorum. Fügen Sie einen dritten Knoten oder ein QDevice hinzu.",
+    "device-away": () =>
+      "Die Stimme des QDevice fehlt. Prüfen Sie, ob sein Rechner läuft und erreichbar ist.",
+    "device-is-guest": () =>
+      "Das QDevice ist eine VM dieses Clusters: Fällt ihr Knoten aus, fehlen beide Stimmen. Betreiben Sie es auf einem Rechner außerhalb des Clusters.",
+    "device-odd-nodes": () =>
+      "Mit dem QDevice ist die Zahl der Stimmen gerade, daher können nicht mehr Knoten ausfallen als ohne. Entfernen Sie es, oder fügen Sie einen Knoten hinzu.",
+    "device-heavy": (q) =>
+      `Das QDevice hat so viele der ${q.total} Stimmen, dass die Knoten ohne das QDevice kein Quorum haben, selbst wenn alle online sind. Richten Sie es neu ein.`,
+    "even-split": (q) =>
+      `Zerfallen die ${q.total} Stimmen in zwei Hälften, hat keine ein Quorum. Fügen Sie einen Knoten oder ein QDevice hinzu.`,
+    "one-link": () =>
+      "Die Knoten haben nur einen Link: Ein defektes Kabel oder ein defekter Switch trennt den Cluster. Fügen Sie einen zweiten Link hinzu.",
+    "two-node-option": () =>
+      "In corosync.conf ist two_node gesetzt. Verlieren die beiden Knoten den Kontakt, gibt Corosync beiden ein Quorum, und Kvorum lässt dann keine Änderungen zu. Entfernen Sie two_node.",
+    "last-man-standing": () =>
+      "last_man_standing ist gesetzt: Knoten können nacheinander ausfallen, mit einigen Sekunden Abstand, aber nicht gleichzeitig.",
+    "wait-for-all": () =>
+      "wait_for_all ist gesetzt: Waren alle Knoten aus, gibt es erst wieder ein Quorum, wenn alle gleichzeitig online waren.",
   },
 };

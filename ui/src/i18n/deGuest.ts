@@ -5,7 +5,14 @@ import { named, type enGuest } from "./enGuest";
 export const deGuest: Shape<typeof enGuest> = {
   console: {
     which: "Konsolen",
-    combination: (keys) => named(keys, { Control: "Strg", Delete: "Entf", Escape: "Esc", Backspace: "Rücktaste", Meta: "Windows" }),
+    combination: (keys) =>
+      named(keys, {
+        Control: "Strg",
+        Delete: "Entf",
+        Escape: "Esc",
+        Backspace: "Rücktaste",
+        Meta: "Windows",
+      }),
     display: "Bildschirm",
     serial: (name) => `Serielle Schnittstelle ${name.replace(/\D/g, "")}`,
     displayOf: (name) => `Bildschirm von ${name}`,
@@ -54,7 +61,8 @@ export const deGuest: Shape<typeof enGuest> = {
     nat: "NAT durch QEMU",
     onBridge: (bridge) => `an ${bridge}`,
     unplugged: "Kabel gezogen",
-    waiting: "Markierte Änderungen gelten nach einem Neustart von hier aus. Ein Neustart in der VM genügt nicht.",
+    waiting:
+      "Markierte Änderungen gelten nach einem Neustart von hier aus. Ein Neustart in der VM genügt nicht.",
     goes: "wird entfernt",
     revert: "Zurücknehmen",
     add: "Hinzufügen",
@@ -76,7 +84,8 @@ export const deGuest: Shape<typeof enGuest> = {
     destroyText: "Alle Daten auf der Festplatte gehen verloren.",
     remove: "Entfernen",
     removeOf: (name) => `${name} entfernen?`,
-    removeText: "Die VM verliert das Gerät sofort, oder beim nächsten Start, wenn es sich im Betrieb nicht entfernen lässt.",
+    removeText:
+      "Die VM verliert das Gerät sofort, oder beim nächsten Start, wenn es sich im Betrieb nicht entfernen lässt.",
     bus: "Bus",
     storage: "Storage",
     choose: "auswählen…",
@@ -97,7 +106,8 @@ export const deGuest: Shape<typeof enGuest> = {
     serialText: (name) => `Die VM bekommt ${name}. Sie finden die Schnittstelle unter Konsole.`,
     memoryMib: "Arbeitsspeicher (MiB)",
     balloonMib: "Minimum (MiB)",
-    balloonText: "Wird der Arbeitsspeicher auf dem Knoten knapp, kann die VM bis auf diesen Wert verkleinert werden. 0 schaltet Ballooning ab.",
+    balloonText:
+      "Wird der Arbeitsspeicher auf dem Knoten knapp, kann die VM bis auf diesen Wert verkleinert werden. 0 schaltet Ballooning ab.",
     sockets: "Sockel",
     cores: "Kerne je Sockel",
     cpuType: "CPU-Typ",
@@ -134,16 +144,19 @@ export const deGuest: Shape<typeof enGuest> = {
       reboot: "Neustart erlaubt",
     },
     otherSystem: "Anderes",
-    lacksParts: "Windows 11 braucht die Firmware OVMF (UEFI) und ein TPM. Fügen Sie beides unter Hardware hinzu.",
+    lacksParts:
+      "Windows 11 braucht die Firmware OVMF (UEFI) und ein TPM. Fügen Sie beides unter Hardware hinzu.",
     hints: {
       tags: "Wörter, getrennt durch „;“.",
-      startup: "Etwa order=1,up=30,down=60: die Position, die Pause nach dem Start und die Zeit zum Herunterfahren, in Sekunden.",
+      startup:
+        "Etwa order=1,up=30,down=60: die Position, die Pause nach dem Start und die Zeit zum Herunterfahren, in Sekunden.",
       hotplug: "Etwa disk,network,usb. 1 steht für die üblichen, 0 für nichts.",
     },
   },
   backup: {
     none: "Von dieser VM gibt es noch keine Sicherung.",
-    hidden: "Sie haben auf keinen Storage mit Sicherungen Zugriff. Sie brauchen dafür das Recht Datastore.AllocateSpace auf einem Storage.",
+    hidden:
+      "Sie haben auf keinen Storage mit Sicherungen Zugriff. Sie brauchen dafür das Recht Datastore.AllocateSpace auf einem Storage.",
     silent: (storages) => `Keine Antwort von: ${storages}`,
     on: (storage, node) => `${storage} auf ${node}`,
     make: "Jetzt sichern",
@@ -167,7 +180,8 @@ export const deGuest: Shape<typeof enGuest> = {
     restoreOf: (when) => `Sicherung vom ${when} wiederherstellen`,
     vmid: "VM-ID",
     vmidHint: "Mit einer anderen ID wird eine neue VM erstellt.",
-    overwrites: "Die VM bekommt Einstellungen und Festplatten der Sicherung. Später geschriebene Daten gehen verloren. Die VM muss aus sein.",
+    overwrites:
+      "Die VM bekommt Einstellungen und Festplatten der Sicherung. Später geschriebene Daten gehen verloren. Die VM muss aus sein.",
     beside: "Eine neue VM mit neuen Netzwerkadressen wird erstellt. Diese VM ändert sich nicht.",
     away: (node, vmid) =>
       `Die Sicherung liegt auf dem Knoten ${node}, also entsteht die neue VM dort. Um VM ${vmid} selbst wiederherzustellen, migrieren Sie sie zuerst nach ${node}.`,
@@ -219,7 +233,8 @@ export const deGuest: Shape<typeof enGuest> = {
       daily: "täglich",
       weekly: "wöchentlich",
     },
-    bootTestHint: "Das Ziel startet den neuesten Wiederherstellungspunkt ohne Netzwerk und löscht die Test-VM danach.",
+    bootTestHint:
+      "Das Ziel startet den neuesten Wiederherstellungspunkt ohne Netzwerk und löscht die Test-VM danach.",
     booted: (when) => `Starttest ${when} bestanden`,
     notBooted: (when) => `Starttest ${when} fehlgeschlagen`,
     points: "Wiederherstellungspunkte",
@@ -229,11 +244,13 @@ export const deGuest: Shape<typeof enGuest> = {
     space: "Größe",
     rollback: "Zurücksetzen",
     rollbackOf: (when) => `Auf den Wiederherstellungspunkt vom ${when} zurücksetzen`,
-    rollbackText: "Die VM muss aus sein. Ihre Festplatten bekommen wieder diesen Stand. Einstellungen und Snapshots bleiben. Der jetzige Stand wird vorher als Wiederherstellungspunkt gespeichert.",
+    rollbackText:
+      "Die VM muss aus sein. Ihre Festplatten bekommen wieder diesen Stand. Einstellungen und Snapshots bleiben. Der jetzige Stand wird vorher als Wiederherstellungspunkt gespeichert.",
     test: "Testen",
     testOf: (when) => `Wiederherstellungspunkt vom ${when} testen`,
     testIn: (target) => `Test-VM auf ${target} starten`,
-    testText: "Die neue VM bekommt eine Kopie dieser Festplatten und kein Netzwerk. Diese VM und ihre Replikation laufen weiter. Löschen Sie die neue VM nach dem Test.",
+    testText:
+      "Die neue VM bekommt eine Kopie dieser Festplatten und kein Netzwerk. Diese VM und ihre Replikation laufen weiter. Löschen Sie die neue VM nach dem Test.",
     run: "Jetzt ausführen",
     runOf: (target) => `Jetzt nach ${target} replizieren`,
     enable: "Aktivieren",
@@ -256,10 +273,13 @@ export const deGuest: Shape<typeof enGuest> = {
     now: "Jetzt",
     nameHint: "Ein Buchstabe, dann Buchstaben, Ziffern, „-“ und „_“; 2 bis 40 insgesamt.",
     withMemory: "Mit Arbeitsspeicher",
-    withMemoryText: "Nach dem Zurücksetzen macht die VM dort weiter, wo sie war. Ohne Arbeitsspeicher startet sie wie nach einem Stromausfall.",
-    formats: (disks) => `${disks}: Dieses Format unterstützt keine Snapshots. Wandeln Sie es zuerst um. Die VM kann dabei laufen.`,
+    withMemoryText:
+      "Nach dem Zurücksetzen macht die VM dort weiter, wo sie war. Ohne Arbeitsspeicher startet sie wie nach einem Stromausfall.",
+    formats: (disks) =>
+      `${disks}: Dieses Format unterstützt keine Snapshots. Wandeln Sie es zuerst um. Die VM kann dabei laufen.`,
     convert: (disk) => `${disk} umwandeln`,
-    rollbackText: "Festplatten und Einstellungen der VM bekommen wieder diesen Stand. Alle späteren Änderungen gehen verloren.",
+    rollbackText:
+      "Festplatten und Einstellungen der VM bekommen wieder diesen Stand. Alle späteren Änderungen gehen verloren.",
     start: "VM danach starten",
     deleteText: "Die VM ändert sich nicht. Sie können sie nicht mehr auf diesen Snapshot zurücksetzen.",
     words: { rollback: "Zurücksetzen", describe: "Bearbeiten", delete: "Löschen" },
@@ -290,14 +310,20 @@ export const deGuest: Shape<typeof enGuest> = {
     noDisk: "Die VM bekommt keine Festplatte.",
     source: "Inhalt",
     emptyDisk: "leere Festplatte",
-    windows11: "Bekommt, was Windows 11 braucht: UEFI mit Secure Boot, ein TPM 2.0 und mindestens 4 GiB Arbeitsspeicher.",
+    windows11:
+      "Bekommt, was Windows 11 braucht: UEFI mit Secure Boot, ein TPM 2.0 und mindestens 4 GiB Arbeitsspeicher.",
     cd: "Installations-CD (ISO-Image)",
     drivers: "CD mit den VirtIO-Treibern",
-    driversText: "Mit den Treibern (virtio-win.iso) ist Windows schneller. Ohne sie bekommt die VM eine SATA-Festplatte und eine Intel-Netzwerkkarte.",
+    driversText:
+      "Mit den Treibern (virtio-win.iso) ist Windows schneller. Ohne sie bekommt die VM eine SATA-Festplatte und eine Intel-Netzwerkkarte.",
     addDisk: "Festplatte hinzufügen",
     removeDisk: "Festplatte entfernen",
     noNetwork: "Keine Netzwerkkarte",
-    vmidFaults: { range: "Geben Sie eine Zahl von 100 bis 999999999 ein.", taken: "Diese ID hat schon eine andere VM. Wählen Sie eine andere." },
-    nameFault: "Verwenden Sie nur Buchstaben ohne Umlaute, Ziffern, „-“ und „.“, etwa web-1.example.org. Jeder Teil hat höchstens 63 Zeichen.",
+    vmidFaults: {
+      range: "Geben Sie eine Zahl von 100 bis 999999999 ein.",
+      taken: "Diese ID hat schon eine andere VM. Wählen Sie eine andere.",
+    },
+    nameFault:
+      "Verwenden Sie nur Buchstaben ohne Umlaute, Ziffern, „-“ und „.“, etwa web-1.example.org. Jeder Teil hat höchstens 63 Zeichen.",
   },
 };

@@ -42,7 +42,8 @@ export const deHa: Shape<typeof enHa> = {
       fence: (node) => `die Gewissheit, dass sie auf ${node} nicht mehr läuft (Fencing)`,
       fencing: (node, silent, left) =>
         `${node}, zuletzt vor ${silent} gesehen${left === undefined ? "" : `; startet in ${left} auf einem anderen Knoten`}`,
-      unprotected: (node) => `Sie: Vielleicht läuft sie noch auf ${node}. Starten Sie ${node}, oder bestätigen Sie, dass er aus ist`,
+      unprotected: (node) =>
+        `Sie: Vielleicht läuft sie noch auf ${node}. Starten Sie ${node}, oder bestätigen Sie, dass er aus ist`,
       recovery: "einen Knoten, auf dem sie laufen darf",
       agent: (node) => `den HA-Agenten auf ${node}`,
       away: (node) => `die Rückkehr von ${node} in den Cluster`,
@@ -76,7 +77,8 @@ export const deHa: Shape<typeof enHa> = {
     risks: {
       room: "Fällt ihr Knoten aus, hat kein anderer Platz für sie.",
       replica: "Fällt ihr Knoten aus, bleibt sie aus: Kein anderer Knoten hat ein vollständiges Replikat.",
-      failover: (node, lost) => `Läuft seit dem Ausfall von ${node} aus ihrem Replikat; die letzten ${lost} sind verloren. Das Replikat auf ${node} ist noch nicht vollständig.`,
+      failover: (node, lost) =>
+        `Läuft seit dem Ausfall von ${node} aus ihrem Replikat; die letzten ${lost} sind verloren. Das Replikat auf ${node} ist noch nicht vollständig.`,
     },
     outlook: {
       title: "Wenn ein Knoten ausfällt",
@@ -120,7 +122,8 @@ export const deHa: Shape<typeof enHa> = {
     remove: "Aus HA entfernen",
     removeThis: (name) => `${name} aus HA entfernen`,
     removeAsk: (name) => `${name} aus HA entfernen?`,
-    removeText: "Die VM bleibt, wie sie ist, wird beim Ausfall ihres Knotens aber nicht mehr neu gestartet. Sie wird auch aus den HA-Regeln genommen.",
+    removeText:
+      "Die VM bleibt, wie sie ist, wird beim Ausfall ihres Knotens aber nicht mehr neu gestartet. Sie wird auch aus den HA-Regeln genommen.",
     save: "Speichern",
     added: (name) => `HA verwaltet jetzt ${name}.`,
     allManaged: "HA verwaltet bereits alle VMs.",

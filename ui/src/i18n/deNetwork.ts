@@ -5,7 +5,16 @@ import type { enNetwork } from "./enNetwork";
 export const deNetwork: Shape<typeof enNetwork> = {
   network: {
     title: "Schnittstellen",
-    columns: { name: "Name", type: "Typ", up: "Aktiv", boot: "Beim Start", made: "Ports, Geräte", addresses: "Adressen", gateway: "Gateway", comment: "Kommentar" },
+    columns: {
+      name: "Name",
+      type: "Typ",
+      up: "Aktiv",
+      boot: "Beim Start",
+      made: "Ports, Geräte",
+      addresses: "Adressen",
+      gateway: "Gateway",
+      comment: "Kommentar",
+    },
     types: {
       bridge: "Bridge",
       bond: "Bond",
@@ -26,7 +35,8 @@ export const deNetwork: Shape<typeof enNetwork> = {
     editOf: (name) => `Bearbeiten: ${name}`,
     remove: "Entfernen",
     removeOf: (name) => `${name} entfernen?`,
-    removeText: "Die Schnittstelle wird entfernt, wenn Sie die Konfiguration anwenden. Bis dahin können Sie das zurücknehmen.",
+    removeText:
+      "Die Schnittstelle wird entfernt, wenn Sie die Konfiguration anwenden. Bis dahin können Sie das zurücknehmen.",
     name: "Name",
     nameHints: {
       bridge: "Etwa vmbr1. Der Name beginnt mit einem Buchstaben und hat höchstens 15 Zeichen.",
@@ -39,7 +49,8 @@ export const deNetwork: Shape<typeof enNetwork> = {
     cidr6: "IPv6-Adresse",
     gateway6: "IPv6-Gateway",
     ports: "Ports",
-    portsHint: "Netzwerkkarten, Bonds oder VLANs, durch Leerzeichen getrennt. Leer für eine Bridge, die nur VMs verbindet.",
+    portsHint:
+      "Netzwerkkarten, Bonds oder VLANs, durch Leerzeichen getrennt. Leer für eine Bridge, die nur VMs verbindet.",
     vlanAware: "VLANs unterstützen",
     vlanAwareText: "VMs an dieser Bridge können VLANs per Tag verwenden.",
     vids: "Erlaubte VLANs",
@@ -60,9 +71,11 @@ export const deNetwork: Shape<typeof enNetwork> = {
     apply: "Konfiguration anwenden",
     revert: "Zurücknehmen",
     applyOf: (node) => `Netzwerkkonfiguration von ${node} anwenden?`,
-    applyText: "VMs an geänderten Bridges können kurz ihre Verbindung verlieren. Ist der Knoten danach nicht erreichbar, stellt er innerhalb einer Minute die alte Konfiguration wieder her.",
+    applyText:
+      "VMs an geänderten Bridges können kurz ihre Verbindung verlieren. Ist der Knoten danach nicht erreichbar, stellt er innerhalb einer Minute die alte Konfiguration wieder her.",
     applying: "Die Konfiguration wird angewendet. Der Knoten prüft, ob er erreichbar ist…",
-    silent: "Der Knoten antwortet nicht mehr. Er sollte seine alte Konfiguration wiederhergestellt haben. Prüfen Sie das an seiner eigenen Konsole.",
+    silent:
+      "Der Knoten antwortet nicht mehr. Er sollte seine alte Konfiguration wiederhergestellt haben. Prüfen Sie das an seiner eigenen Konsole.",
     failed: (why) => `Nicht angewendet: ${why}`,
     kept: "Die neue Konfiguration ist aktiv.",
   },

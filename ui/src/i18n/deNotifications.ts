@@ -5,7 +5,8 @@ export const deNotifications: Shape<typeof enNotifications> = {
   notifications: {
     targets: "Ziele",
     matchers: "Regeln",
-    matchersText: "Eine Regel schickt die Benachrichtigungen, die zu ihren Bedingungen passen, an ihre Ziele.",
+    matchersText:
+      "Eine Regel schickt die Benachrichtigungen, die zu ihren Bedingungen passen, an ihre Ziele.",
     type: "Typ",
     state: "Status",
     rules: "Bedingungen",
@@ -37,14 +38,25 @@ export const deNotifications: Shape<typeof enNotifications> = {
     not: (rules) => `nicht (${rules})`,
     match: { all: "Alle müssen zutreffen", any: "Eine muss zutreffen" },
     severity: "Schweregrad",
-    severities: { info: "Information", notice: "Hinweis", warning: "Warnung", error: "Fehler", unknown: "Unbekannt" },
+    severities: {
+      info: "Information",
+      notice: "Hinweis",
+      warning: "Warnung",
+      error: "Fehler",
+      unknown: "Unbekannt",
+    },
     severityHint: "Ohne Auswahl passt jeder Schweregrad.",
     field: "Felder",
     fieldHint: "Etwa exact:type=vzdump,fencing oder regex:hostname=^n[12]$",
     times: "Zeiten",
     timesHint: "Etwa mon-fri 9-17",
     keeps: "Leer lassen, um den aktuellen Wert zu behalten.",
-    types: { smtp: "Mailserver (SMTP)", sendmail: "sendmail des Knotens", gotify: "Gotify", webhook: "Webhook" },
+    types: {
+      smtp: "Mailserver (SMTP)",
+      sendmail: "sendmail des Knotens",
+      gotify: "Gotify",
+      webhook: "Webhook",
+    },
     modes: { tls: "TLS", starttls: "STARTTLS", insecure: "Keine" },
     fields: {
       name: "Name",
@@ -77,7 +89,8 @@ export const deNotifications: Shape<typeof enNotifications> = {
     },
   },
   overdue: {
-    title: (count) => (count === 1 ? "1 VM hat keine aktuelle Sicherung" : `${count} VMs haben keine aktuelle Sicherung`),
+    title: (count) =>
+      count === 1 ? "1 VM hat keine aktuelle Sicherung" : `${count} VMs haben keine aktuelle Sicherung`,
     text: "Ihre Sicherungsjobs haben sie nicht rechtzeitig gesichert.",
     last: (when) => `letzte Sicherung ${when}`,
     never: "noch keine Sicherung",

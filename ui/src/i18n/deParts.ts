@@ -15,12 +15,14 @@ export const deParts: Shape<typeof enParts> = {
       import: "Das Image wird in eine neue Festplatte der VM kopiert.",
       efi: "Speichert die Einstellungen der UEFI-Firmware: Booteinträge und Secure-Boot-Schlüssel.",
       tpm: "Ein TPM 2.0, emuliert von swtpm. Sein Zustand liegt auf einem Storage.",
-      cloudinit: "Eine CD, die der VM Benutzer, Schlüssel und Adressen übergibt. Sie legen sie unter Cloud-Init fest.",
+      cloudinit:
+        "Eine CD, die der VM Benutzer, Schlüssel und Adressen übergibt. Sie legen sie unter Cloud-Init fest.",
       rng: "Die VM bekommt Zufallszahlen vom Knoten.",
     },
     needsOvmf: "Wird nur mit der Firmware OVMF (UEFI) verwendet.",
     keys: "Secure-Boot-Schlüssel eintragen",
-    keysText: "Die Schlüssel von Microsoft und von Linux-Distributionen. Die VM bootet dann nur signierte Systeme.",
+    keysText:
+      "Die Schlüssel von Microsoft und von Linux-Distributionen. Die VM bootet dann nur signierte Systeme.",
     path: "Oder eine Datei auf dem Knoten",
     pathHint: "Ein absoluter Pfad. Das kann nur root verwenden.",
     importStorage: "Von Storage",
@@ -46,7 +48,8 @@ export const deParts: Shape<typeof enParts> = {
   },
   cloudinit: {
     renew: "Laufwerk neu erstellen",
-    noDrive: "Die VM hat kein Cloud-Init-Laufwerk. Fügen Sie eines unter Hardware hinzu. Diese Einstellungen bleiben bis dahin erhalten.",
+    noDrive:
+      "Die VM hat kein Cloud-Init-Laufwerk. Fügen Sie eines unter Hardware hinzu. Diese Einstellungen bleiben bis dahin erhalten.",
     old: "Markierte Zeilen sind noch nicht auf dem Laufwerk. Erstellen Sie es neu, oder starten Sie die VM neu.",
     names: {
       ciuser: "Benutzer",

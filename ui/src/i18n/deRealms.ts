@@ -13,7 +13,8 @@ export const deRealms: typeof enRealms = {
     },
     jobs: "Synchronisierungsjobs",
     none: "Es gibt keine Synchronisierungsjobs. Ein Job übernimmt Benutzer und Gruppen aus einem Verzeichnis.",
-    noDirectory: "Nur Realms vom Typ LDAP oder Active Directory lassen sich synchronisieren. Fügen Sie einen mit „pveum realm add“ hinzu.",
+    noDirectory:
+      "Nur Realms vom Typ LDAP oder Active Directory lassen sich synchronisieren. Fügen Sie einen mit „pveum realm add“ hinzu.",
     add: "Hinzufügen",
     addTitle: "Einen Realm regelmäßig synchronisieren",
     job: "Job",
@@ -28,7 +29,11 @@ export const deRealms: typeof enRealms = {
     scopes: { both: "Benutzer und Gruppen", users: "Benutzer", groups: "Gruppen" },
     enableNew: "Neue Benutzer dürfen sich anmelden",
     vanished: "Wenn ein Benutzer oder eine Gruppe nicht mehr im Verzeichnis ist, entfernen:",
-    vanishes: { entry: "den Benutzer oder die Gruppe", acl: "deren Rechte", properties: "Namen und E-Mail-Adressen, die dort fehlen" },
+    vanishes: {
+      entry: "den Benutzer oder die Gruppe",
+      acl: "deren Rechte",
+      properties: "Namen und E-Mail-Adressen, die dort fehlen",
+    },
     lastRun: "Letzter Lauf",
     nextRun: "Nächster Lauf",
     off: "deaktiviert",

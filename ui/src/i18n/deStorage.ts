@@ -31,10 +31,12 @@ export const deStorage: Shape<typeof enStorage> = {
     name: "Dateiname",
     storedAs: (name) => `Wird als ${name} gespeichert.`,
     taken: "Eine Datei mit diesem Namen gibt es schon. Wählen Sie einen anderen Namen.",
-    wrongEnding: (endings) => `Der Name muss auf eines davon enden: ${endings}. Entpacken Sie komprimierte Dateien vorher.`,
+    wrongEnding: (endings) =>
+      `Der Name muss auf eines davon enden: ${endings}. Entpacken Sie komprimierte Dateien vorher.`,
     url: "URL",
     checksum: "Prüfsumme (optional)",
-    checksumText: "MD5 oder SHA, vom Herausgeber der Datei. Eine Datei, die nicht dazu passt, wird verworfen.",
+    checksumText:
+      "MD5 oder SHA, vom Herausgeber der Datei. Eine Datei, die nicht dazu passt, wird verworfen.",
     notChecksum: "Das ist keine Prüfsumme. Fügen Sie die ganze Zeile vom Herausgeber ein.",
     verify: "Zertifikat des Servers prüfen",
     fetch: "Herunterladen",
@@ -52,14 +54,17 @@ export const deStorage: Shape<typeof enStorage> = {
   restic: {
     choice: "restic (inkrementelle Sicherungen)",
     repository: "Repository",
-    repositoryText: "Ein Verzeichnis, sftp:BENUTZER@HOST:/PFAD, rest:https://HOST/NAME oder s3:HOST/BUCKET. Es wird bei Bedarf angelegt.",
+    repositoryText:
+      "Ein Verzeichnis, sftp:BENUTZER@HOST:/PFAD, rest:https://HOST/NAME oder s3:HOST/BUCKET. Es wird bei Bedarf angelegt.",
     password: "Passwort für die Verschlüsselung",
-    passwordText: "Bewahren Sie eine Kopie außerhalb des Clusters auf. Ohne das Passwort lässt sich keine Sicherung wiederherstellen.",
+    passwordText:
+      "Bewahren Sie eine Kopie außerhalb des Clusters auf. Ohne das Passwort lässt sich keine Sicherung wiederherstellen.",
     again: "Passwort wiederholen",
     differs: "Die beiden Passwörter stimmen nicht überein.",
     users: { rest: "Benutzername am Server", s3: "Access Key" },
     secrets: { rest: "Passwort am Server", s3: "Secret Key" },
-    removeText: "Die Sicherungen bleiben, aber der Cluster löscht ihr Passwort. Stellen Sie sicher, dass Sie eine Kopie davon haben.",
+    removeText:
+      "Die Sicherungen bleiben, aber der Cluster löscht ihr Passwort. Stellen Sie sicher, dass Sie eine Kopie davon haben.",
   },
   storageEntries: {
     add: "Hinzufügen",
@@ -73,7 +78,8 @@ export const deStorage: Shape<typeof enStorage> = {
     nodes: "Knoten",
     allNodes: "alle",
     shared: "Gemeinsam",
-    sharedText: "Alle Knoten sehen unter diesem Pfad dieselben Dateien, etwa auf einem eingehängten Netzlaufwerk.",
+    sharedText:
+      "Alle Knoten sehen unter diesem Pfad dieselben Dateien, etwa auf einem eingehängten Netzlaufwerk.",
     server: "Server",
     serverText: "Hostname oder IP-Adresse.",
     export: "Export",
@@ -89,6 +95,7 @@ export const deStorage: Shape<typeof enStorage> = {
     remove: "Entfernen",
     removeOf: (name) => `${name} entfernen`,
     removeAsk: (name) => `Storage ${name} entfernen?`,
-    removeText: "Nur der Eintrag wird entfernt, die Daten bleiben. VMs mit Festplatten darauf starten erst wieder, wenn Sie den Storage erneut hinzufügen.",
+    removeText:
+      "Nur der Eintrag wird entfernt, die Daten bleiben. VMs mit Festplatten darauf starten erst wieder, wenn Sie den Storage erneut hinzufügen.",
   },
 };

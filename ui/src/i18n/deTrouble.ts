@@ -4,7 +4,8 @@ import type { enTrouble } from "./enTrouble";
 export const deTrouble: Shape<typeof enTrouble> = {
   rights: {
     lacks: (privilege) => `Dafür brauchen Sie das Recht ${privilege}.`,
-    readOnly: (privilege) => `Sie können das ansehen, aber nicht ändern. Dafür brauchen Sie das Recht ${privilege}.`,
+    readOnly: (privilege) =>
+      `Sie können das ansehen, aber nicht ändern. Dafür brauchen Sie das Recht ${privilege}.`,
   },
   broken: {
     title: "Dieser Teil der Seite ist ausgefallen.",
@@ -18,8 +19,10 @@ export const deTrouble: Shape<typeof enTrouble> = {
     silentNode: (node) => `Knoten ${node} antwortet nicht.`,
     expired: "Ihre Sitzung ist abgelaufen. Melden Sie sich neu an.",
     unanswered: (what) => `${what}: keine Antwort`,
-    unansweredText: "Es ist nicht bekannt, ob es ausgeführt wurde. Prüfen Sie die Tasks, bevor Sie es erneut versuchen.",
-    edited: "Jemand anderes hat diese Einstellungen inzwischen geändert, daher wurde nichts gespeichert. Prüfen Sie sie, und speichern Sie dann erneut.",
+    unansweredText:
+      "Es ist nicht bekannt, ob es ausgeführt wurde. Prüfen Sie die Tasks, bevor Sie es erneut versuchen.",
+    edited:
+      "Jemand anderes hat diese Einstellungen inzwischen geändert, daher wurde nichts gespeichert. Prüfen Sie sie, und speichern Sie dann erneut.",
     unread: {
       whole: "Geben Sie eine ganze Zahl ein, etwa 4.",
       number: "Geben Sie eine Zahl ein, etwa 1,5.",
@@ -27,6 +30,7 @@ export const deTrouble: Shape<typeof enTrouble> = {
       GiB: "Geben Sie eine Größe ein, etwa 32 oder 1,5 TiB.",
       "MB/s": "Geben Sie eine Rate in Byte pro Sekunde ein, etwa 100 MB/s oder 512 kB/s.",
     },
-    editedNow: "Jemand anderes hat das inzwischen geändert. Wenn Sie speichern, ersetzt Ihre Eingabe den aktuellen Wert:",
+    editedNow:
+      "Jemand anderes hat das inzwischen geändert. Wenn Sie speichern, ersetzt Ihre Eingabe den aktuellen Wert:",
   },
 };

@@ -67,7 +67,8 @@ export const en = {
   ...enTrouble,
   keyErrors: {
     unsupported: "This browser can't use security keys here. Update it, or open the page over HTTPS.",
-    otherName: (host: string) => `Security keys don't work at “${host}”. Open the page under the name in the cluster option “webauthn”.`,
+    otherName: (host: string) =>
+      `Security keys don't work at “${host}”. Open the page under the name in the cluster option “webauthn”.`,
     known: "This security key is already registered.",
     cancelled: "The security key did not answer. Try again.",
   },
@@ -86,7 +87,8 @@ export const en = {
     keyHint: "Have your security key ready, or use the passkey of this device.",
     totpHint: "The six digits that your authenticator app shows now.",
     recoveryHint: "One of your recovery keys. Each works once.",
-    recoveryLow: "One of your recovery keys. Each works once. Only a few are left: create new ones after you log in.",
+    recoveryLow:
+      "One of your recovery keys. Each works once. Only a few are left: create new ones after you log in.",
     instead: {
       webauthn: "Use a security key",
       totp: "Use a one-time password",
@@ -137,7 +139,8 @@ export const en = {
     remove: "Remove",
     removeThing: (name: string) => `Remove ${name}`,
     confirm: "Your own password, to confirm changes",
-    tokensText: "With a token, a program can use the API as you, without your password. You can remove each token at any time.",
+    tokensText:
+      "With a token, a program can use the API as you, without your password. You can remove each token at any time.",
     noToken: "You have no API tokens.",
     token: "Token",
     comment: "Comment",
@@ -145,7 +148,8 @@ export const en = {
     ownRights: "separate",
     usersRights: "same as the user",
     privsep: "Separate rights",
-    privsepText: "The token can do only what you grant to it. Otherwise it can do everything that its user can.",
+    privsepText:
+      "The token can do only what you grant to it. Otherwise it can do everything that its user can.",
     addToken: "Add token",
     secretOf: (name: string) => `Secret of ${name}`,
     secret: "Secret",
@@ -156,7 +160,8 @@ export const en = {
     differ: "The two new passwords are different.",
     changePassword: "Change password",
     passwordChanged: "Your password was changed.",
-    passwordElsewhere: (user: string) => `${user} is a Linux user. Use “passwd” on the node to change the password.`,
+    passwordElsewhere: (user: string) =>
+      `${user} is a Linux user. Use “passwd” on the node to change the password.`,
   },
   state: {
     running: "running",
@@ -233,9 +238,11 @@ export const en = {
     members: "Nodes online",
     votes: (present: number, expected: number, needed: number) =>
       `${present} of ${expected} votes are present, ${needed} are needed.`,
-    anyMayFail: (count: number) => (count === 1 ? "You can lose any one node." : `You can lose any ${count} nodes at once.`),
+    anyMayFail: (count: number) =>
+      count === 1 ? "You can lose any one node." : `You can lose any ${count} nodes at once.`,
     noneMayFail: "One more failure stops all changes. Running VMs keep running.",
-    someMayFail: (may: string, mayNot: string) => `You can lose ${may}. If ${mayNot} fails, nothing can be changed any more.`,
+    someMayFail: (may: string, mayNot: string) =>
+      `You can lose ${may}. If ${mayNot} fails, nothing can be changed any more.`,
     onlyNode: "This is the cluster's only node.",
     offline: (names: string) => `Offline: ${names}.`,
     bringsBack: (missing: number, names: string) =>
@@ -248,9 +255,11 @@ export const en = {
     losses: (sets: string) => `Quorum is lost if these fail at once: ${sets}.`,
     both: "and",
     anyOf: (count: number, names: string) => `any ${count} of ${names}`,
-    refusedEdit: (node: string, why: string) => `A change of corosync.conf on ${node} was refused, and the cluster keeps its configuration: ${why}`,
+    refusedEdit: (node: string, why: string) =>
+      `A change of corosync.conf on ${node} was refused, and the cluster keeps its configuration: ${why}`,
     actionRefused: "No quorum: nothing can be changed until it is back.",
-    twoNodes: "If one of the two nodes fails, the other is read-only. Add a third vote: a third node or a QDevice.",
+    twoNodes:
+      "If one of the two nodes fails, the other is read-only. Add a third vote: a third node or a QDevice.",
   },
   guest: {
     start: "Start",
@@ -269,15 +278,18 @@ export const en = {
     noTasks: "No task of this VM has run yet.",
     noOwnTasks: "You have not started a task of this VM yet.",
     confirmStop: (name: string) => `Stop ${name}?`,
-    confirmStopText: "This pulls the plug: the VM is not asked, and what it has not yet written to disk is lost.",
+    confirmStopText:
+      "This pulls the plug: the VM is not asked, and what it has not yet written to disk is lost.",
     confirmShutdown: (name: string) => `Shut down ${name}?`,
     confirmShutdownText: "The VM is asked to shut down, as by its power button.",
     confirmReboot: (name: string) => `Reboot ${name}?`,
     confirmRebootText: "The VM is asked to shut down, then started again. Pending changes apply.",
     confirmHibernate: (name: string) => `Hibernate ${name}?`,
-    confirmHibernateText: "The memory is saved to disk, and the VM is switched off. At the next start it continues from there.",
+    confirmHibernateText:
+      "The memory is saved to disk, and the VM is switched off. At the next start it continues from there.",
     confirmReset: (name: string) => `Reset ${name}?`,
-    confirmResetText: "This presses the reset button: the VM is not asked, and what it has not yet written to disk is lost.",
+    confirmResetText:
+      "This presses the reset button: the VM is not asked, and what it has not yet written to disk is lost.",
     more: "More actions",
     moreWord: "More",
     ha: "Manage HA…",
@@ -285,7 +297,8 @@ export const en = {
     cloneOf: (name: string) => `Clone ${name}`,
     cloneWord: "Clone",
     full: "Full clone",
-    fullText: "Copies all data. Without it, the clone is linked: it is ready at once, but needs this template as long as it exists.",
+    fullText:
+      "Copies all data. Without it, the clone is linked: it is ready at once, but needs this template as long as it exists.",
     ofSnapshot: "State to clone",
     sameStorage: "same as the original",
     template: "Convert to template…",

@@ -3,7 +3,8 @@ export const enBackupJobs = {
   backupJobs: {
     title: "Backup jobs",
     none: "There is no backup job yet. Add one, and your VMs are backed up by themselves.",
-    uncovered: (count: number) => (count === 1 ? "1 VM is in no backup job" : `${count} VMs are in no backup job`),
+    uncovered: (count: number) =>
+      count === 1 ? "1 VM is in no backup job" : `${count} VMs are in no backup job`,
     guests: "VMs",
     nextRun: "Next run",
     restoreTest: "Restore test",
@@ -69,7 +70,8 @@ export const enBackupJobs = {
       "keep-yearly": "Yearly",
     },
     restoreTestLabel: "Test one backup after each run",
-    restoreTestText: "The backup is restored as a VM without network, which is started, checked and deleted. Each run tests another VM.",
+    restoreTestText:
+      "The backup is restored as a VM without network, which is started, checked and deleted. Each run tests another VM.",
     enabled: "The job is enabled",
     comment: "Comment",
     more: "More settings",

@@ -16,7 +16,8 @@ export const enCluster = {
     name: "Cluster Name",
     count: "Number of Nodes",
     none: "This node is in no cluster.",
-    howTo: "Create a cluster here, or join this node to one. One page then shows all nodes, and VMs can move between them. Use three nodes or more, or two nodes with a QDevice.",
+    howTo:
+      "Create a cluster here, or join this node to one. One page then shows all nodes, and VMs can move between them. Use three nodes or more, or two nodes with a QDevice.",
     rootOnly: "Only root@pam can do this, logged in with its password.",
     down: (nodes: string) => `not to ${nodes}`,
     loss: (share: number) => `${share} % lost`,
@@ -60,7 +61,8 @@ export const enCluster = {
     coded: "Join Information",
     copy: "Copy Information",
     token: "Join without a password",
-    tokenText: "A join token lets one node join without the root password. Whoever has it can join, so keep it secret.",
+    tokenText:
+      "A join token lets one node join without the root password. Whoever has it can join, so keep it secret.",
     make: "Create a join token",
     minutes: "Valid for (minutes)",
     made: "Join token for one node",
@@ -84,10 +86,12 @@ export const enCluster = {
     tokenStands: "With a token, you need no password.",
     askFingerprint: "Show",
     compare: "Compare it with the fingerprint that the other node shows before you continue.",
-    guests: (count: number) => (count === 1 ? "There is 1 VM on this node" : `There are ${count} VMs on this node`),
+    guests: (count: number) =>
+      count === 1 ? "There is 1 VM on this node" : `There are ${count} VMs on this node`,
     guestsText: "You can keep them if they are shut down and the cluster does not use their IDs.",
     keepGuests: "Keep this node's VMs and storages",
-    replaced: "This node takes over the cluster's users, storages and settings, and keeps a copy of its own. You stay logged in. The page keeps its certificate until you take the cluster's.",
+    replaced:
+      "This node takes over the cluster's users, storages and settings, and keeps a copy of its own. You stay logged in. The page keeps its certificate until you take the cluster's.",
     submit: (cluster: string | undefined) => (cluster ? `Join “${cluster}”` : "Join"),
     working: "Joining the cluster…",
     patience: "The page may not answer for some seconds while the node changes its configuration and keys.",
@@ -120,7 +124,8 @@ export const enCluster = {
   expected: {
     open: "Continue without them…",
     title: "Expected votes",
-    text: (missing: string) => `Do this only if these nodes are off and stay off: ${missing}. If one of them runs and is only cut off, both sides change the configuration and may start the same VM twice.`,
+    text: (missing: string) =>
+      `Do this only if these nodes are off and stay off: ${missing}. If one of them runs and is only cut off, both sides change the configuration and may start the same VM twice.`,
     field: "Expected votes",
     hint: "Corosync uses this number until the missing nodes are back.",
     sure: (missing: string) => `I have checked that these are off: ${missing}`,
@@ -129,10 +134,12 @@ export const enCluster = {
   },
   removal: {
     open: (node: string) => `Remove ${node} from the cluster`,
-    isRunning: (node: string) => `${node} is running. Shut it down first, or use “Leave Cluster” on its own page.`,
+    isRunning: (node: string) =>
+      `${node} is running. Shut it down first, or use “Leave Cluster” on its own page.`,
     isLocal: "A node can't remove itself. Use “Leave Cluster”.",
     title: (node: string) => `Remove ${node} from the cluster?`,
-    text: (node: string) => `This removes ${node} with its folder, its jobs and its rights. If you switch it on again, it stays read-only until you run “pvecm leave” there.`,
+    text: (node: string) =>
+      `This removes ${node} with its folder, its jobs and its rights. If you switch it on again, it stays read-only until you run “pvecm leave” there.`,
     guests: (names: string) => `These VMs are on it: ${names}.`,
     giveUp: "Delete the configuration of its VMs too",
     submit: "Remove",
@@ -154,7 +161,8 @@ export const enCluster = {
     removeTitle: "Remove the QDevice?",
     removeText: "Votes and quorum change at once. Nothing changes on the other machine.",
     address: "Address",
-    addressHint: "A Debian machine outside the cluster that root can reach over SSH. It can't be a VM of this cluster.",
+    addressHint:
+      "A Debian machine outside the cluster that root can reach over SSH. It can't be a VM of this cluster.",
     way: "Method",
     ssh: "Over SSH, with the root password of that machine",
     byHand: "By hand, without SSH",
@@ -168,7 +176,8 @@ export const enCluster = {
     ffsplit: "ffsplit: if the cluster splits into halves, one half continues",
     lms: "lms: the last node can continue alone",
     heuristics: "Command that decides between the sides (optional)",
-    heuristicsHint: "The QDevice prefers the side where this command succeeds, such as: /usr/bin/ping -c 1 -W 1 192.0.2.1",
+    heuristicsHint:
+      "The QDevice prefers the side where this command succeeds, such as: /usr/bin/ping -c 1 -W 1 192.0.2.1",
     hostKey: "SSH host key",
     compare: "Compare it with the output of this command on that machine:",
     submit: "It matches: set up",
@@ -176,22 +185,42 @@ export const enCluster = {
     commandsShown: "Run these commands on the other machine:",
     answer: "Output of the last command",
     finish: "Set up",
-    fact: { "QNetd host": "Host", State: "State", Algorithm: "Algorithm", "Tie-breaker": "Tie-breaker", TLS: "TLS" },
+    fact: {
+      "QNetd host": "Host",
+      State: "State",
+      Algorithm: "Algorithm",
+      "Tie-breaker": "Tie-breaker",
+      TLS: "TLS",
+    },
   },
   caution: {
-    "same-votes": (q: CautionFacts) => `All nodes have more than one vote, which does not help: ${q.needed} of ${q.total} votes are needed. Give more votes only to a node that should count more than the others.`,
-    "two-nodes": () => "If one of the two nodes fails, the other is read-only. Add a third vote: a QDevice or a third node.",
-    "heavy-node": (q: CautionFacts) => `If ${q.node} fails, the other nodes are read-only: it has ${q.votes} of ${q.total} votes. This suits clusters whose other nodes are often off.`,
-    "ha-heavy-node": (q: CautionFacts) => `HA can't restart VMs if ${q.node} fails, because the other nodes then have no quorum. Add a third node or a QDevice.`,
-    "ha-two-nodes": () => "HA can't restart VMs if a node fails, because the other one then has no quorum. Add a third node or a QDevice.",
-    "device-away": () => "The vote of the QDevice is missing. Check that its machine runs and can be reached.",
-    "device-is-guest": () => "The QDevice is a VM of this cluster: if its node fails, both votes are lost. Run it on a machine outside the cluster.",
-    "device-odd-nodes": () => "The QDevice makes the number of votes even, so no more nodes can fail than without it. Remove it, or add a node.",
-    "device-heavy": (q: CautionFacts) => `The QDevice has so many of the ${q.total} votes that the nodes have no quorum without it, even if all of them are online. Set it up again.`,
-    "even-split": (q: CautionFacts) => `If the ${q.total} votes split into halves, neither half has quorum. Add a node or a QDevice.`,
-    "one-link": () => "The nodes have only one link: one broken cable or switch splits the cluster. Add a second link.",
-    "two-node-option": () => "two_node is set in corosync.conf. If the two nodes lose contact, Corosync gives both of them quorum, so Kvorum allows no changes then. Remove two_node.",
-    "last-man-standing": () => "last_man_standing is set: nodes can fail one after another, some seconds apart, but not at once.",
-    "wait-for-all": () => "wait_for_all is set: if all nodes were off, there is quorum only after all of them have been online together.",
+    "same-votes": (q: CautionFacts) =>
+      `All nodes have more than one vote, which does not help: ${q.needed} of ${q.total} votes are needed. Give more votes only to a node that should count more than the others.`,
+    "two-nodes": () =>
+      "If one of the two nodes fails, the other is read-only. Add a third vote: a QDevice or a third node.",
+    "heavy-node": (q: CautionFacts) =>
+      `If ${q.node} fails, the other nodes are read-only: it has ${q.votes} of ${q.total} votes. This suits clusters whose other nodes are often off.`,
+    "ha-heavy-node": (q: CautionFacts) =>
+      `HA can't restart VMs if ${q.node} fails, because the other nodes then have no quorum. Add a third node or a QDevice.`,
+    "ha-two-nodes": () =>
+      "HA can't restart VMs if a node fails, because the other one then has no quorum. Add a third node or a QDevice.",
+    "device-away": () =>
+      "The vote of the QDevice is missing. Check that its machine runs and can be reached.",
+    "device-is-guest": () =>
+      "The QDevice is a VM of this cluster: if its node fails, both votes are lost. Run it on a machine outside the cluster.",
+    "device-odd-nodes": () =>
+      "The QDevice makes the number of votes even, so no more nodes can fail than without it. Remove it, or add a node.",
+    "device-heavy": (q: CautionFacts) =>
+      `The QDevice has so many of the ${q.total} votes that the nodes have no quorum without it, even if all of them are online. Set it up again.`,
+    "even-split": (q: CautionFacts) =>
+      `If the ${q.total} votes split into halves, neither half has quorum. Add a node or a QDevice.`,
+    "one-link": () =>
+      "The nodes have only one link: one broken cable or switch splits the cluster. Add a second link.",
+    "two-node-option": () =>
+      "two_node is set in corosync.conf. If the two nodes lose contact, Corosync gives both of them quorum, so Kvorum allows no changes then. Remove two_node.",
+    "last-man-standing": () =>
+      "last_man_standing is set: nodes can fail one after another, some seconds apart, but not at once.",
+    "wait-for-all": () =>
+      "wait_for_all is set: if all nodes were off, there is quorum only after all of them have been online together.",
   },
 };

@@ -139,13 +139,15 @@ export const enGuest = {
     lacksParts: "Windows 11 needs the firmware OVMF (UEFI) and a TPM. Add them under Hardware.",
     hints: {
       tags: "Words separated by “;”.",
-      startup: "Such as order=1,up=30,down=60: the position, the pause after its start, and the time it has to shut down, in seconds.",
+      startup:
+        "Such as order=1,up=30,down=60: the position, the pause after its start, and the time it has to shut down, in seconds.",
       hotplug: "Such as disk,network,usb. 1 means the usual ones, 0 none.",
     },
   },
   backup: {
     none: "There is no backup of this VM yet.",
-    hidden: "You have no access to a storage with backups. You need the privilege Datastore.AllocateSpace on one.",
+    hidden:
+      "You have no access to a storage with backups. You need the privilege Datastore.AllocateSpace on one.",
     silent: (storages: string) => `No answer from: ${storages}`,
     on: (storage: string, node: string) => `${storage} on ${node}`,
     make: "Back up now",
@@ -169,7 +171,8 @@ export const enGuest = {
     restoreOf: (when: string) => `Restore the backup of ${when}`,
     vmid: "VM ID",
     vmidHint: "With another ID, a new VM is created.",
-    overwrites: "The VM gets the settings and disks of the backup. Data written since then is lost. The VM must be off.",
+    overwrites:
+      "The VM gets the settings and disks of the backup. Data written since then is lost. The VM must be off.",
     beside: "A new VM is created, with new network addresses. This VM does not change.",
     away: (node: string, vmid: number) =>
       `The backup is on node ${node}, so the new VM is created there. To restore VM ${vmid} itself, migrate it to ${node} first.`,
@@ -231,11 +234,13 @@ export const enGuest = {
     space: "Space",
     rollback: "Roll back",
     rollbackOf: (when: string) => `Roll back to the restore point of ${when}`,
-    rollbackText: "The VM must be off. Its disks return to this state. Its settings and snapshots stay. The current state is first saved as a restore point.",
+    rollbackText:
+      "The VM must be off. Its disks return to this state. Its settings and snapshots stay. The current state is first saved as a restore point.",
     test: "Test",
     testOf: (when: string) => `Test the restore point of ${when}`,
     testIn: (target: string) => `Start a test VM on ${target}`,
-    testText: "The new VM gets a copy of these disks and no network. This VM and its replication continue. Delete the new VM after the test.",
+    testText:
+      "The new VM gets a copy of these disks and no network. This VM and its replication continue. Delete the new VM after the test.",
     run: "Run now",
     runOf: (target: string) => `Replicate to ${target} now`,
     enable: "Enable",
@@ -258,8 +263,10 @@ export const enGuest = {
     now: "Now",
     nameHint: "A letter, then letters, digits, “-” and “_”; 2 to 40 in all.",
     withMemory: "With memory",
-    withMemoryText: "After a rollback, the VM continues where it was. Without memory, it starts as after a power failure.",
-    formats: (disks: string) => `${disks}: this format does not support snapshots. Convert it first. The VM can keep running.`,
+    withMemoryText:
+      "After a rollback, the VM continues where it was. Without memory, it starts as after a power failure.",
+    formats: (disks: string) =>
+      `${disks}: this format does not support snapshots. Convert it first. The VM can keep running.`,
     convert: (disk: string) => `Convert ${disk}`,
     rollbackText: "The disks and settings of the VM return to this state. All later changes are lost.",
     start: "Start the VM afterwards",
@@ -295,11 +302,16 @@ export const enGuest = {
     windows11: "Gets what Windows 11 needs: UEFI with Secure Boot, a TPM 2.0 and at least 4 GiB of memory.",
     cd: "Installation CD (ISO image)",
     drivers: "CD with the VirtIO drivers",
-    driversText: "With the drivers (virtio-win.iso) Windows is faster. Without them, the VM gets a SATA disk and an Intel network card.",
+    driversText:
+      "With the drivers (virtio-win.iso) Windows is faster. Without them, the VM gets a SATA disk and an Intel network card.",
     addDisk: "Add disk",
     removeDisk: "Remove disk",
     noNetwork: "No network card",
-    vmidFaults: { range: "Enter a number from 100 to 999999999.", taken: "Another VM has this ID. Choose a different one." },
-    nameFault: "Use only letters, digits, “-” and “.”, as in web-1.example.org. Each part has up to 63 characters.",
+    vmidFaults: {
+      range: "Enter a number from 100 to 999999999.",
+      taken: "Another VM has this ID. Choose a different one.",
+    },
+    nameFault:
+      "Use only letters, digits, “-” and “.”, as in web-1.example.org. Each part has up to 63 characters.",
   },
 };

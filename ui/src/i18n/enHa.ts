@@ -40,7 +40,8 @@ export const enHa = {
       fence: (node: string) => `certainty that ${node} runs it no more (fencing)`,
       fencing: (node: string, silent: string, left: string | undefined) =>
         `${node}, last seen ${silent} ago${left === undefined ? "" : `; starts elsewhere in ${left}`}`,
-      unprotected: (node: string) => `you: it may still run on ${node}. Start ${node}, or confirm that it is off`,
+      unprotected: (node: string) =>
+        `you: it may still run on ${node}. Start ${node}, or confirm that it is off`,
       recovery: "a node that may run it",
       agent: (node: string) => `the HA agent on ${node}`,
       away: (node: string) => `${node} to return to the cluster`,
@@ -74,7 +75,8 @@ export const enHa = {
     risks: {
       room: "If its node fails, no other has room for it.",
       replica: "If its node fails, it stays off: no other node has a complete replica.",
-      failover: (node: string, lost: string) => `Runs from its replica since ${node} failed; the last ${lost} are lost. The replica on ${node} is not complete yet.`,
+      failover: (node: string, lost: string) =>
+        `Runs from its replica since ${node} failed; the last ${lost} are lost. The replica on ${node} is not complete yet.`,
     },
     outlook: {
       title: "If a node fails",
@@ -118,7 +120,8 @@ export const enHa = {
     remove: "Remove from HA",
     removeThis: (name: string) => `Remove ${name} from HA`,
     removeAsk: (name: string) => `Remove ${name} from HA?`,
-    removeText: "The VM stays as it is, but is no longer restarted when its node fails. It is also taken out of the HA rules.",
+    removeText:
+      "The VM stays as it is, but is no longer restarted when its node fails. It is also taken out of the HA rules.",
     save: "Save",
     added: (name: string) => `HA manages ${name} now.`,
     allManaged: "HA already manages all VMs.",
@@ -138,7 +141,8 @@ export const enHa = {
     rule: "Rule",
     noRules: "There are no rules: every VM under HA can run on any node.",
     ruleOff: "disabled",
-    ruleOfGroup: (group: string) => `This is the HA group ${group}. Change it with: ha-manager groupset ${group}`,
+    ruleOfGroup: (group: string) =>
+      `This is the HA group ${group}. Change it with: ha-manager groupset ${group}`,
     ruleAdd: "Add a rule",
     ruleEdit: (name: string) => `Edit rule ${name}`,
     ruleRemove: (name: string) => `Remove rule ${name}`,

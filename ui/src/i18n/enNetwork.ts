@@ -2,7 +2,16 @@
 export const enNetwork = {
   network: {
     title: "Interfaces",
-    columns: { name: "Name", type: "Type", up: "Up", boot: "At boot", made: "Ports, devices", addresses: "Addresses", gateway: "Gateway", comment: "Comment" },
+    columns: {
+      name: "Name",
+      type: "Type",
+      up: "Up",
+      boot: "At boot",
+      made: "Ports, devices",
+      addresses: "Addresses",
+      gateway: "Gateway",
+      comment: "Comment",
+    },
     types: {
       bridge: "Bridge",
       bond: "Bond",
@@ -36,7 +45,8 @@ export const enNetwork = {
     cidr6: "IPv6 address",
     gateway6: "IPv6 gateway",
     ports: "Ports",
-    portsHint: "Network cards, bonds or VLANs, separated by spaces. Leave it empty for a bridge that only connects VMs.",
+    portsHint:
+      "Network cards, bonds or VLANs, separated by spaces. Leave it empty for a bridge that only connects VMs.",
     vlanAware: "VLAN aware",
     vlanAwareText: "VMs on this bridge can use VLANs by tag.",
     vids: "Allowed VLANs",
@@ -57,9 +67,11 @@ export const enNetwork = {
     apply: "Apply configuration",
     revert: "Revert",
     applyOf: (node: string) => `Apply the network configuration of ${node}?`,
-    applyText: "VMs on changed bridges may lose their connection for a moment. If the node can't be reached afterwards, it restores the old configuration within a minute.",
+    applyText:
+      "VMs on changed bridges may lose their connection for a moment. If the node can't be reached afterwards, it restores the old configuration within a minute.",
     applying: "The configuration is being applied. The node checks whether it can be reached…",
-    silent: "The node no longer answers. It should have restored its old configuration. Check it on its own console.",
+    silent:
+      "The node no longer answers. It should have restored its old configuration. Check it on its own console.",
     failed: (why: string) => `Not applied: ${why}`,
     kept: "The new configuration is active.",
   },

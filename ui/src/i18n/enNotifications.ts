@@ -35,14 +35,25 @@ export const enNotifications = {
     not: (rules: string) => `not (${rules})`,
     match: { all: "All must match", any: "One must match" },
     severity: "Severity",
-    severities: { info: "Information", notice: "Notice", warning: "Warning", error: "Error", unknown: "Unknown" },
+    severities: {
+      info: "Information",
+      notice: "Notice",
+      warning: "Warning",
+      error: "Error",
+      unknown: "Unknown",
+    },
     severityHint: "Without a choice, every severity matches.",
     field: "Fields",
     fieldHint: "Such as exact:type=vzdump,fencing or regex:hostname=^n[12]$",
     times: "Times",
     timesHint: "Such as mon-fri 9-17",
     keeps: "Leave it empty to keep the current value.",
-    types: { smtp: "Mail server (SMTP)", sendmail: "The node's sendmail", gotify: "Gotify", webhook: "Webhook" },
+    types: {
+      smtp: "Mail server (SMTP)",
+      sendmail: "The node's sendmail",
+      gotify: "Gotify",
+      webhook: "Webhook",
+    },
     modes: { tls: "TLS", starttls: "STARTTLS", insecure: "None" },
     fields: {
       name: "Name",
@@ -75,7 +86,8 @@ export const enNotifications = {
     },
   },
   overdue: {
-    title: (count: number) => (count === 1 ? "1 VM has no recent backup" : `${count} VMs have no recent backup`),
+    title: (count: number) =>
+      count === 1 ? "1 VM has no recent backup" : `${count} VMs have no recent backup`,
     text: "Their backup jobs did not back them up in time.",
     last: (when: string) => `last backup ${when}`,
     never: "no backup yet",

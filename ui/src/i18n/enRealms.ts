@@ -12,7 +12,8 @@ export const enRealms = {
     } as Readonly<Record<string, string>>,
     jobs: "Sync jobs",
     none: "There are no sync jobs. A job copies users and groups from a directory.",
-    noDirectory: "Only realms of type LDAP or Active Directory can be synced. Add one with “pveum realm add”.",
+    noDirectory:
+      "Only realms of type LDAP or Active Directory can be synced. Add one with “pveum realm add”.",
     add: "Add",
     addTitle: "Sync a realm regularly",
     job: "Job",
@@ -24,10 +25,16 @@ export const enRealms = {
       "sat 02:30": "Saturdays at 02:30",
     },
     scope: "Sync",
-    scopes: { both: "users and groups", users: "users", groups: "groups" } as Readonly<Record<string, string>>,
+    scopes: { both: "users and groups", users: "users", groups: "groups" } as Readonly<
+      Record<string, string>
+    >,
     enableNew: "New users may log in",
     vanished: "When the directory no longer has a user or group, remove:",
-    vanishes: { entry: "the user or group", acl: "their rights", properties: "names and e-mail addresses that it no longer has" },
+    vanishes: {
+      entry: "the user or group",
+      acl: "their rights",
+      properties: "names and e-mail addresses that it no longer has",
+    },
     lastRun: "Last run",
     nextRun: "Next run",
     off: "disabled",

@@ -29,7 +29,8 @@ export const enStorage = {
     name: "File name",
     storedAs: (name: string) => `It is stored as ${name}.`,
     taken: "A file with this name is there already. Choose another name.",
-    wrongEnding: (endings: string) => `The name must end with one of: ${endings}. Unpack compressed files first.`,
+    wrongEnding: (endings: string) =>
+      `The name must end with one of: ${endings}. Unpack compressed files first.`,
     url: "URL",
     checksum: "Checksum (optional)",
     checksumText: "MD5 or SHA, from the file's publisher. A file that does not match is not kept.",
@@ -50,14 +51,17 @@ export const enStorage = {
   restic: {
     choice: "restic (incremental backups)",
     repository: "Repository",
-    repositoryText: "A directory, sftp:USER@HOST:/PATH, rest:https://HOST/NAME or s3:HOST/BUCKET. It is created if it does not exist.",
+    repositoryText:
+      "A directory, sftp:USER@HOST:/PATH, rest:https://HOST/NAME or s3:HOST/BUCKET. It is created if it does not exist.",
     password: "Encryption password",
-    passwordText: "Keep a copy outside of this cluster. Without the password, nobody can restore the backups.",
+    passwordText:
+      "Keep a copy outside of this cluster. Without the password, nobody can restore the backups.",
     again: "Repeat the password",
     differs: "The two passwords are different.",
     users: { rest: "User name at the server", s3: "Access key" },
     secrets: { rest: "Password at the server", s3: "Secret key" },
-    removeText: "The backups stay, but the cluster forgets their password. Make sure that you have a copy of it.",
+    removeText:
+      "The backups stay, but the cluster forgets their password. Make sure that you have a copy of it.",
   },
   storageEntries: {
     add: "Add",
@@ -87,6 +91,7 @@ export const enStorage = {
     remove: "Remove",
     removeOf: (name: string) => `Remove ${name}`,
     removeAsk: (name: string) => `Remove storage ${name}?`,
-    removeText: "Only the entry is removed, and the data stays. VMs with disks there can't start until you add the storage again.",
+    removeText:
+      "Only the entry is removed, and the data stays. VMs with disks there can't start until you add the storage again.",
   },
 };

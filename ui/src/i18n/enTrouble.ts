@@ -2,7 +2,8 @@
 export const enTrouble = {
   rights: {
     lacks: (privilege: string) => `You need the privilege ${privilege} for this.`,
-    readOnly: (privilege: string) => `You can look at this, but not change it. You need the privilege ${privilege} for that.`,
+    readOnly: (privilege: string) =>
+      `You can look at this, but not change it. You need the privilege ${privilege} for that.`,
   },
   broken: {
     title: "This part of the page has failed.",
@@ -17,7 +18,8 @@ export const enTrouble = {
     expired: "Your session has expired. Log in again.",
     unanswered: (what: string) => `${what}: no answer`,
     unansweredText: "It is not known whether this was done. Check the tasks before you try again.",
-    edited: "Somebody else has changed these settings meanwhile, so nothing was saved. Check them, then save again.",
+    edited:
+      "Somebody else has changed these settings meanwhile, so nothing was saved. Check them, then save again.",
     unread: {
       whole: "Enter a whole number, such as 4.",
       number: "Enter a number, such as 1.5.",

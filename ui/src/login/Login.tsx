@@ -103,7 +103,11 @@ export function Login({ reason }: { reason?: string | undefined }) {
               <FormGroup label={t.login.realm} fieldId="realm">
                 <FormSelect id="realm" value={realm} onChange={(_, value) => setPickedRealm(value)}>
                   {realms.map((entry) => (
-                    <FormSelectOption key={entry.realm} value={entry.realm} label={entry.comment ?? entry.realm} />
+                    <FormSelectOption
+                      key={entry.realm}
+                      value={entry.realm}
+                      label={entry.comment ?? entry.realm}
+                    />
                   ))}
                 </FormSelect>
               </FormGroup>
@@ -119,7 +123,12 @@ export function Login({ reason }: { reason?: string | undefined }) {
                 </FormSelect>
               </FormGroup>
             </div>
-            <Button type="submit" isBlock isLoading={working} isDisabled={working || (!usesProvider && password === "")}>
+            <Button
+              type="submit"
+              isBlock
+              isLoading={working}
+              isDisabled={working || (!usesProvider && password === "")}
+            >
               {working ? t.login.working : usesProvider ? t.login.atProvider : t.login.submit}
             </Button>
           </Form>

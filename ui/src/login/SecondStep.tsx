@@ -52,7 +52,11 @@ export function SecondStep({ challenge, onBack }: { challenge: Challenge; onBack
             onChange={(_, text) => setValue(text)}
           />
           <FormHelperText>
-            {factor === "totp" ? t.login.totpHint : challenge.recovery === "low" ? t.login.recoveryLow : t.login.recoveryHint}
+            {factor === "totp"
+              ? t.login.totpHint
+              : challenge.recovery === "low"
+                ? t.login.recoveryLow
+                : t.login.recoveryHint}
           </FormHelperText>
         </FormGroup>
       )}

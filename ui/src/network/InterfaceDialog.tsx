@@ -7,7 +7,16 @@ import { Dialog } from "../shell/Dialog";
 import { CheckField, plain, SelectField } from "../shell/fields";
 import { Field, useAttempt } from "../shell/form";
 import type { ValueKind } from "../shell/reading";
-import { BOND_MODES, createParameters, updateParameters, newForm, HASH_POLICIES, formOf, type CreatableType, type InterfaceForm } from "./model";
+import {
+  BOND_MODES,
+  createParameters,
+  updateParameters,
+  newForm,
+  HASH_POLICIES,
+  formOf,
+  type CreatableType,
+  type InterfaceForm,
+} from "./model";
 
 interface Props {
   node: string;
@@ -20,7 +29,9 @@ interface Props {
 export function InterfaceDialog({ node, rows, subject, onClose }: Props) {
   const t = useText();
   const row = typeof subject === "string" ? undefined : subject;
-  const [form, setForm] = useState<InterfaceForm>(() => (typeof subject === "string" ? newForm(subject, rows) : formOf(subject)));
+  const [form, setForm] = useState<InterfaceForm>(() =>
+    typeof subject === "string" ? newForm(subject, rows) : formOf(subject),
+  );
   const set = (changes: Partial<InterfaceForm>) => setForm({ ...form, ...changes });
   const { errors, attempt, ...state } = useAttempt(...Object.keys(form));
   const typeName = (t.network.types as Record<string, string>)[form.type] ?? form.type;
@@ -30,8 +41,19 @@ export function InterfaceDialog({ node, rows, subject, onClose }: Props) {
       else await makeInterface(node, createParameters(form));
       onClose();
     });
-  const textField = (key: keyof InterfaceForm, label: string, props: { hint?: string; holds?: ValueKind; placeholder?: string } = {}) => (
-    <Field id={key} label={label} value={String(form[key])} onChange={(value) => set({ [key]: value })} error={errors[key]} {...props} />
+  const textField = (
+    key: keyof InterfaceForm,
+    label: string,
+    props: { hint?: string; holds?: ValueKind; placeholder?: string } = {},
+  ) => (
+    <Field
+      id={key}
+      label={label}
+      value={String(form[key])}
+      onChange={(value) => set({ [key]: value })}
+      error={errors[key]}
+      {...props}
+    />
   );
   const texts = t.network;
   return (
@@ -91,7 +113,9 @@ export function InterfaceDialog({ node, rows, subject, onClose }: Props) {
             label={texts.vlanAware}
             description={texts.vlanAwareText}
             checked={form.bridge_vlan_aware}
-            onChange={(bridge_vlan_aware) => set({ bridge_vlan_aware, bridge_vids: bridge_vlan_aware ? form.bridge_vids : "" })}
+            onChange={(bridge_vlan_aware) =>
+              set({ bridge_vlan_aware, bridge_vids: bridge_vlan_aware ? form.bridge_vids : "" })
+            }
           />
           {form.bridge_vlan_aware && textField("bridge_vids", texts.vids, { hint: texts.vidsHint })}
         </>
@@ -100,7 +124,12 @@ export function InterfaceDialog({ node, rows, subject, onClose }: Props) {
         {textField("mtu", texts.mtu, { holds: "whole", placeholder: "1500" })}
         {textField("comments", texts.comments)}
       </div>
-      <CheckField id="autostart" label={texts.autostart} checked={form.autostart} onChange={(autostart) => set({ autostart })} />
+      <CheckField
+        id="autostart"
+        label={texts.autostart}
+        checked={form.autostart}
+        onChange={(autostart) => set({ autostart })}
+      />
     </Dialog>
   );
 }

@@ -21,7 +21,10 @@ import { useTaskFocus } from "../tasks/focus";
 import { InterfaceDialog } from "./InterfaceDialog";
 import { addressesOf, diffLines, isOn, CREATABLE_TYPES, componentsText, type CreatableType } from "./model";
 
-type DialogState = { action: "make"; type: CreatableType } | { action: "edit" | "remove"; row: InterfaceRow } | { action: "apply" };
+type DialogState =
+  | { action: "make"; type: CreatableType }
+  | { action: "edit" | "remove"; row: InterfaceRow }
+  | { action: "apply" };
 
 export default function NetworkTab({ node }: { node: string }) {
   const t = useText();
@@ -38,16 +41,28 @@ export default function NetworkTab({ node }: { node: string }) {
     <div className="kv-stack">
       {network.error && <Alert isInline variant="warning" title={network.error.message} />}
       {!allowed && <Alert isInline isPlain variant="info" title={t.rights.readOnly("Sys.Modify")} />}
-      <PendingChanges node={node} changes={changes} allowed={allowed} onApply={() => setDialog({ action: "apply" })} />
-      <Panel title={t.network.title} aside={<CreateMenu allowed={allowed} onCreate={(type) => setDialog({ action: "make", type })} />}>
+      <PendingChanges
+        node={node}
+        changes={changes}
+        allowed={allowed}
+        onApply={() => setDialog({ action: "apply" })}
+      />
+      <Panel
+        title={t.network.title}
+        aside={<CreateMenu allowed={allowed} onCreate={(type) => setDialog({ action: "make", type })} />}
+      >
         {rows.length === 0 ? (
           <p className="kv-quiet">{t.network.none}</p>
         ) : (
           <Interfaces rows={rows} allowed={allowed} onOpen={setDialog} />
         )}
       </Panel>
-      {dialog?.action === "make" && <InterfaceDialog node={node} rows={rows} subject={dialog.type} onClose={close} />}
-      {dialog?.action === "edit" && <InterfaceDialog node={node} rows={rows} subject={dialog.row} onClose={close} />}
+      {dialog?.action === "make" && (
+        <InterfaceDialog node={node} rows={rows} subject={dialog.type} onClose={close} />
+      )}
+      {dialog?.action === "edit" && (
+        <InterfaceDialog node={node} rows={rows} subject={dialog.row} onClose={close} />
+      )}
       {dialog?.action === "remove" && <RemoveDialog node={node} iface={dialog.row.iface} onClose={close} />}
       {dialog?.action === "apply" && <ApplyDialog node={node} onClose={close} />}
     </div>
@@ -71,7 +86,12 @@ function PendingChanges({ node, changes, allowed, onApply }: PendingChangesProps
       title={t.network.pending}
       aside={
         <span className="kv-actions">
-          <Button size="sm" variant="secondary" isDisabled={working || !allowed} onClick={() => void attempt(() => revertNetwork(node))}>
+          <Button
+            size="sm"
+            variant="secondary"
+            isDisabled={working || !allowed}
+            onClick={() => void attempt(() => revertNetwork(node))}
+          >
             {t.network.revert}
           </Button>
           <Button size="sm" variant="primary" isDisabled={working || !allowed} onClick={onApply}>
@@ -106,7 +126,16 @@ function Interfaces({ rows, allowed, onOpen }: InterfacesProps) {
   return (
     <Table
       look="kv-interfaces"
-      columns={[columns.name, columns.type, columns.up, wide(columns.boot), wide(columns.made), columns.addresses, wide(columns.gateway), wide(columns.comment)]}
+      columns={[
+        columns.name,
+        columns.type,
+        columns.up,
+        wide(columns.boot),
+        wide(columns.made),
+        columns.addresses,
+        wide(columns.gateway),
+        wide(columns.comment),
+      ]}
     >
       {rows.map((row) => (
         <tr key={row.iface}>
@@ -131,9 +160,7 @@ function Interfaces({ rows, allowed, onOpen }: InterfacesProps) {
             ))}
           </td>
           <td className="kv-wide">{row.comments}</td>
-          <td className="kv-acts">
-            {allowed && <InterfaceMenu row={row} onOpen={onOpen} />}
-          </td>
+          <td className="kv-acts">{allowed && <InterfaceMenu row={row} onOpen={onOpen} />}</td>
         </tr>
       ))}
     </Table>
@@ -172,7 +199,13 @@ function RemoveDialog({ node, iface, onClose }: { node: string; iface: string; o
       onClose();
     });
   return (
-    <Dialog title={t.network.removeOf(iface)} attempt={state} submit={t.network.remove} onSubmit={() => void submit()} onClose={onClose}>
+    <Dialog
+      title={t.network.removeOf(iface)}
+      attempt={state}
+      submit={t.network.remove}
+      onSubmit={() => void submit()}
+      onClose={onClose}
+    >
       <p>{t.network.removeText}</p>
     </Dialog>
   );
@@ -190,7 +223,8 @@ function ApplyDialog({ node, onClose }: { node: string; onClose: () => void }) {
       follow(upid);
       const exitStatus = await confirmNetwork(node, upid).catch(() => undefined);
       if (exitStatus === undefined) throw new Error(t.network.silent);
-      if (exitStatus !== "OK" && !exitStatus.startsWith("WARNINGS")) throw new Error(t.network.failed(exitStatus));
+      if (exitStatus !== "OK" && !exitStatus.startsWith("WARNINGS"))
+        throw new Error(t.network.failed(exitStatus));
       setConfirmed(true);
     });
   const done = confirmed || failure !== undefined;

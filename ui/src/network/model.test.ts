@@ -1,6 +1,14 @@
 import { describe, expect, it } from "vitest";
 import type { InterfaceRow } from "../api/network";
-import { addressesOf, createParameters, diffLines, updateParameters, newForm, componentsText, formOf } from "./model";
+import {
+  addressesOf,
+  createParameters,
+  diffLines,
+  updateParameters,
+  newForm,
+  componentsText,
+  formOf,
+} from "./model";
 
 const BRIDGE: InterfaceRow = {
   iface: "vmbr0",
@@ -52,14 +60,21 @@ describe("a change", () => {
   });
 
   it("can leave a bridge without ports", () => {
-    expect(updateParameters({ ...formOf(BRIDGE), bridge_ports: " " }, BRIDGE)).toMatchObject({ bridge_ports: "", delete: undefined });
+    expect(updateParameters({ ...formOf(BRIDGE), bridge_ports: " " }, BRIDGE)).toMatchObject({
+      bridge_ports: "",
+      delete: undefined,
+    });
   });
 });
 
 it("an interface's components and addresses are described", () => {
   expect(componentsText({ iface: "vmbr0.5", type: "vlan" })).toBe("vmbr0 · 5");
-  expect(componentsText({ iface: "store", type: "vlan", "vlan-id": 7, "vlan-raw-device": "eno1" })).toBe("eno1 · 7");
-  expect(componentsText({ iface: "bond0", type: "bond", slaves: "eno1 eno2", bond_mode: "802.3ad" })).toBe("eno1 eno2 · 802.3ad");
+  expect(componentsText({ iface: "store", type: "vlan", "vlan-id": 7, "vlan-raw-device": "eno1" })).toBe(
+    "eno1 · 7",
+  );
+  expect(componentsText({ iface: "bond0", type: "bond", slaves: "eno1 eno2", bond_mode: "802.3ad" })).toBe(
+    "eno1 eno2 · 802.3ad",
+  );
   expect(addressesOf({ ...BRIDGE, method6: "auto" })).toEqual(["192.0.2.5/24", "IPv6 auto"]);
   expect(addressesOf({ iface: "eno1", type: "eth", method: "dhcp" })).toEqual(["dhcp"]);
 });

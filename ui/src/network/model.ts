@@ -69,7 +69,8 @@ const TYPE_OF_SETTING: Readonly<Record<string, string>> = {
 
 /** Returns the form of an existing interface. */
 export function formOf(row: InterfaceRow): InterfaceForm {
-  const text = (key: keyof InterfaceRow) => (row[key] === undefined ? "" : String(row[key]).replace(/\n$/, ""));
+  const text = (key: keyof InterfaceRow) =>
+    row[key] === undefined ? "" : String(row[key]).replace(/\n$/, "");
   const texts = Object.fromEntries([...TEXTS, ...LISTS].map((key) => [key, text(key)]));
   return {
     ...(texts as unknown as InterfaceForm),
@@ -96,7 +97,9 @@ export function createParameters(form: InterfaceForm): Parameters {
 /** Returns the parameters to change `row`. Settings that were emptied are deleted. */
 export function updateParameters(form: InterfaceForm, row: InterfaceRow): Parameters {
   const before = formOf(row);
-  const emptied = [...TEXTS, ...LISTS].filter((key) => form[key].trim() === "" && before[key] !== "" && key !== "bridge_ports");
+  const emptied = [...TEXTS, ...LISTS].filter(
+    (key) => form[key].trim() === "" && before[key] !== "" && key !== "bridge_ports",
+  );
   const flags = (["autostart", "bridge_vlan_aware"] as const).filter((key) => before[key] && !form[key]);
   const deleted = [...emptied, ...flags];
   const noPorts = before.bridge_ports !== "" && form.bridge_ports.trim() === "" ? { bridge_ports: "" } : {};
@@ -105,10 +108,24 @@ export function updateParameters(form: InterfaceForm, row: InterfaceRow): Parame
 
 function settings(form: InterfaceForm): Record<string, string | number> {
   const applies = (key: string) => TYPE_OF_SETTING[key] === undefined || TYPE_OF_SETTING[key] === form.type;
-  const texts = TEXTS.filter((key) => applies(key) && form[key].trim() !== "").map((key) => [key, form[key].trim()]);
-  const lists = LISTS.filter((key) => applies(key) && form[key].trim() !== "").map((key) => [key, form[key].trim().split(/[\s,;]+/).join(" ")]);
-  const flags = (["autostart", "bridge_vlan_aware"] as const).filter((key) => applies(key) && form[key]).map((key) => [key, 1]);
-  return { type: form.type, ...(Object.fromEntries([...texts, ...lists, ...flags]) as Record<string, string | number>) };
+  const texts = TEXTS.filter((key) => applies(key) && form[key].trim() !== "").map((key) => [
+    key,
+    form[key].trim(),
+  ]);
+  const lists = LISTS.filter((key) => applies(key) && form[key].trim() !== "").map((key) => [
+    key,
+    form[key]
+      .trim()
+      .split(/[\s,;]+/)
+      .join(" "),
+  ]);
+  const flags = (["autostart", "bridge_vlan_aware"] as const)
+    .filter((key) => applies(key) && form[key])
+    .map((key) => [key, 1]);
+  return {
+    type: form.type,
+    ...(Object.fromEntries([...texts, ...lists, ...flags]) as Record<string, string | number>),
+  };
 }
 
 /** Returns what an interface is built from: a bridge's ports, a bond's slaves and mode, or a VLAN's device and tag. */
@@ -123,8 +140,11 @@ export function componentsText(row: InterfaceRow): string {
 
 /** Returns an interface's IPv4 and IPv6 addresses. For a dynamic address, it returns the method, such as `dhcp`. */
 export function addressesOf(row: InterfaceRow): string[] {
-  const ipv4 = row.cidr ?? (row.method && !["manual", "static"].includes(row.method) ? row.method : undefined);
-  const ipv6 = row.cidr6 ?? (row.method6 && !["manual", "static"].includes(row.method6) ? `IPv6 ${row.method6}` : undefined);
+  const ipv4 =
+    row.cidr ?? (row.method && !["manual", "static"].includes(row.method) ? row.method : undefined);
+  const ipv6 =
+    row.cidr6 ??
+    (row.method6 && !["manual", "static"].includes(row.method6) ? `IPv6 ${row.method6}` : undefined);
   return [ipv4, ipv6].filter((text): text is string => Boolean(text));
 }
 
@@ -137,7 +157,13 @@ export function diffLines(changes: string): { text: string; tone: Tone }[] {
     .filter((line) => line !== "" && !/^(---|\+\+\+) /.test(line))
     .map((text) => ({
       text,
-      tone: text.startsWith("+") ? "added" : text.startsWith("-") ? "gone" : text.startsWith("@@") ? "place" : "same",
+      tone: text.startsWith("+")
+        ? "added"
+        : text.startsWith("-")
+          ? "gone"
+          : text.startsWith("@@")
+            ? "place"
+            : "same",
     }));
 }
 

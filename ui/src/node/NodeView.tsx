@@ -42,14 +42,24 @@ export function NodeView({ node, tab = "summary" }: { node: Node; tab?: Tab<"nod
         <StateText state={node.state} text={t.state[node.state]} />
       </header>
       {offline && <Alert isInline variant="warning" title={t.nodeView.offline(node.name)} />}
-      {status.error && !offline && canAudit && <Alert isInline variant="warning" title={status.error.message} />}
+      {status.error && !offline && canAudit && (
+        <Alert isInline variant="warning" title={status.error.message} />
+      )}
       <PlaceTabs route={{ view: "node", node: node.name, tab }} />
       {views[tab]()}
     </>
   );
 }
 
-function Summary({ node, status, canAudit }: { node: Node; status: NodeStatus | undefined; canAudit: boolean }) {
+function Summary({
+  node,
+  status,
+  canAudit,
+}: {
+  node: Node;
+  status: NodeStatus | undefined;
+  canAudit: boolean;
+}) {
   const t = useText();
   const canAuditCluster = useRights()("/", "Sys.Audit");
   return (

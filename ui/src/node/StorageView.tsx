@@ -27,23 +27,23 @@ export function StorageView({ storage, nodes }: { storage: Storage; nodes: Node[
       </header>
       {!available && <Alert isInline variant="warning" title={t.storageView.silent(name, node)} />}
       <div className="kv-stack">
-      <Panel title={t.nodeView.status}>
-        <Facts
-          facts={[
-            [
-              t.fact.room,
-              resource.maxdisk ? (
-                <ByteUsage name={t.fact.room} used={resource.disk} total={resource.maxdisk} />
-              ) : undefined,
-            ],
-            [t.fact.kind, resource.plugintype],
-            [t.fact.content, contentLabels(storage, t)],
-            [t.nodes, nodesWithStorage.map((member) => member.name).join(", ")],
-            [t.fact.shared, resource.shared ? t.storageView.shared : t.storageView.notShared],
-          ]}
-        />
-      </Panel>
-      {available && <Content key={`${node}/${name}`} storage={storage} nodes={nodes} />}
+        <Panel title={t.nodeView.status}>
+          <Facts
+            facts={[
+              [
+                t.fact.room,
+                resource.maxdisk ? (
+                  <ByteUsage name={t.fact.room} used={resource.disk} total={resource.maxdisk} />
+                ) : undefined,
+              ],
+              [t.fact.kind, resource.plugintype],
+              [t.fact.content, contentLabels(storage, t)],
+              [t.nodes, nodesWithStorage.map((member) => member.name).join(", ")],
+              [t.fact.shared, resource.shared ? t.storageView.shared : t.storageView.notShared],
+            ]}
+          />
+        </Panel>
+        {available && <Content key={`${node}/${name}`} storage={storage} nodes={nodes} />}
       </div>
     </>
   );

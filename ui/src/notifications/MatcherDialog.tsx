@@ -3,7 +3,13 @@
 import { useState } from "react";
 import { FormGroup } from "@patternfly/react-core";
 import { useDigest } from "../api/digest";
-import { addMatcher, changeMatcher, matcherPath, type MatcherRow, type TargetRow } from "../api/notifications";
+import {
+  addMatcher,
+  changeMatcher,
+  matcherPath,
+  type MatcherRow,
+  type TargetRow,
+} from "../api/notifications";
 import { useText } from "../i18n/text";
 import { Dialog } from "../shell/Dialog";
 import { CheckField, SelectField } from "../shell/fields";
@@ -21,13 +27,23 @@ export function MatcherDialog({ onClose, ...props }: Props) {
   const { notifications: t } = useText();
   const [{ before, targets }] = useState(props);
   const [name, setName] = useState("");
-  const [severities, setSeverities] = useState<readonly string[]>((before?.["match-severity"] ?? []).flatMap((text) => text.split(/\s*,\s*/)));
+  const [severities, setSeverities] = useState<readonly string[]>(
+    (before?.["match-severity"] ?? []).flatMap((text) => text.split(/\s*,\s*/)),
+  );
   const [fields, setFields] = useState((before?.["match-field"] ?? []).join(" "));
   const [times, setTimes] = useState((before?.["match-calendar"] ?? []).join("; "));
   const [mode, setMode] = useState<string>(before?.mode ?? "all");
   const [targetNames, setTargetNames] = useState<readonly string[]>(before?.target ?? []);
   const [comment, setComment] = useState(before?.comment ?? "");
-  const { errors, attempt, ...state } = useAttempt("name", "match-severity", "match-field", "match-calendar", "mode", "target", "comment");
+  const { errors, attempt, ...state } = useAttempt(
+    "name",
+    "match-severity",
+    "match-field",
+    "match-calendar",
+    "mode",
+    "target",
+    "comment",
+  );
   const withDigest = useDigest(before && matcherPath(before.name), before?.digest);
   const submit = () =>
     attempt(async () => {
@@ -45,7 +61,8 @@ export function MatcherDialog({ onClose, ...props }: Props) {
       else await addMatcher({ ...parameters, name });
       onClose();
     });
-  const toggle = (items: readonly string[], item: string, on: boolean) => (on ? [...items, item] : items.filter((other) => other !== item));
+  const toggle = (items: readonly string[], item: string, on: boolean) =>
+    on ? [...items, item] : items.filter((other) => other !== item);
   return (
     <Dialog
       title={before ? t.editOf(before.name) : t.addMatcher}
@@ -55,7 +72,9 @@ export function MatcherDialog({ onClose, ...props }: Props) {
       onSubmit={() => void submit()}
       onClose={onClose}
     >
-      {!before && <Field id="name" label={t.fields.name} value={name} onChange={setName} error={errors.name} />}
+      {!before && (
+        <Field id="name" label={t.fields.name} value={name} onChange={setName} error={errors.name} />
+      )}
       <FormGroup role="group" label={t.targets} fieldId="target">
         {targets.map((target) => (
           <CheckField
@@ -80,8 +99,22 @@ export function MatcherDialog({ onClose, ...props }: Props) {
         ))}
         <Help id="match-severity" hint={t.severityHint} error={errors["match-severity"]} />
       </FormGroup>
-      <Field id="match-field" label={t.field} value={fields} onChange={setFields} hint={t.fieldHint} error={errors["match-field"]} />
-      <Field id="match-calendar" label={t.times} value={times} onChange={setTimes} hint={t.timesHint} error={errors["match-calendar"]} />
+      <Field
+        id="match-field"
+        label={t.field}
+        value={fields}
+        onChange={setFields}
+        hint={t.fieldHint}
+        error={errors["match-field"]}
+      />
+      <Field
+        id="match-calendar"
+        label={t.times}
+        value={times}
+        onChange={setTimes}
+        hint={t.timesHint}
+        error={errors["match-calendar"]}
+      />
       <SelectField
         id="mode"
         label={t.rules}
@@ -90,7 +123,13 @@ export function MatcherDialog({ onClose, ...props }: Props) {
         onChange={setMode}
         error={errors.mode}
       />
-      <Field id="comment" label={t.fields.comment} value={comment} onChange={setComment} error={errors.comment} />
+      <Field
+        id="comment"
+        label={t.fields.comment}
+        value={comment}
+        onChange={setComment}
+        error={errors.comment}
+      />
     </Dialog>
   );
 }

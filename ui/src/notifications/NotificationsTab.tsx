@@ -39,7 +39,9 @@ export function NotificationsTab() {
   const [dialog, setDialog] = useState<DialogState>();
   const [testedTarget, setTestedTarget] = useState<string>();
   const { failure, working, attempt } = useAttempt();
-  const refused = useRights()("/mapping/notifications", "Mapping.Modify") ? undefined : rights.lacks("Mapping.Modify");
+  const refused = useRights()("/mapping/notifications", "Mapping.Modify")
+    ? undefined
+    : rights.lacks("Mapping.Modify");
   const close = () => setDialog(undefined);
   const run = (action: () => Promise<void>) => {
     setTestedTarget(undefined);
@@ -53,7 +55,12 @@ export function NotificationsTab() {
   const rows = targets.data ?? [];
   return (
     <div className="kv-stack">
-      <Panel title={t.targets} aside={<Act name={t.addTarget} primary refused={refused} onClick={() => setDialog({ action: "target" })} />}>
+      <Panel
+        title={t.targets}
+        aside={
+          <Act name={t.addTarget} primary refused={refused} onClick={() => setDialog({ action: "target" })} />
+        }
+      >
         {failure && <Alert isInline variant="danger" title={failure} />}
         {testedTarget && <Alert isInline variant="success" title={t.sent(testedTarget)} />}
         {targets.error && <Alert isInline variant="warning" title={targets.error.message} />}
@@ -68,20 +75,33 @@ export function NotificationsTab() {
               <td className="kv-wide">{row.comment}</td>
               <td className="kv-acts">
                 <span>
-                  <Act name={t.test} label={t.testOf(row.name)} refused={working ? t.waits : undefined} onClick={() => test(row.name)} />
+                  <Act
+                    name={t.test}
+                    label={t.testOf(row.name)}
+                    refused={working ? t.waits : undefined}
+                    onClick={() => test(row.name)}
+                  />
                   <Act
                     name={t.edit}
                     label={t.editOf(row.name)}
                     refused={refused}
-                    onClick={() => run(async () => setDialog({ action: "target", row, settings: await readTarget(row) }))}
+                    onClick={() =>
+                      run(async () => setDialog({ action: "target", row, settings: await readTarget(row) }))
+                    }
                   />
-                  <Switch row={row} refused={refused} onSwitch={(disable) => run(() => changeTarget(row.type, row.name, { disable }))} />
+                  <Switch
+                    row={row}
+                    refused={refused}
+                    onSwitch={(disable) => run(() => changeTarget(row.type, row.name, { disable }))}
+                  />
                   {row.origin !== "builtin" && (
                     <Act
                       name={row.origin === "modified-builtin" ? t.reset : t.remove}
                       label={row.origin === "modified-builtin" ? t.resetOf(row.name) : t.removeOf(row.name)}
                       refused={refused}
-                      onClick={() => setDialog({ action: "remove", row, remove: () => removeTarget(row.type, row.name) })}
+                      onClick={() =>
+                        setDialog({ action: "remove", row, remove: () => removeTarget(row.type, row.name) })
+                      }
                     />
                   )}
                 </span>
@@ -90,7 +110,10 @@ export function NotificationsTab() {
           ))}
         </Table>
       </Panel>
-      <Panel title={t.matchers} aside={<Act name={t.addMatcher} refused={refused} onClick={() => setDialog({ action: "matcher" })} />}>
+      <Panel
+        title={t.matchers}
+        aside={<Act name={t.addMatcher} refused={refused} onClick={() => setDialog({ action: "matcher" })} />}
+      >
         <p className="kv-quiet">{t.matchersText}</p>
         <Table columns={[t.fields.name, t.rules, t.targets, t.state]}>
           {(matchers.data ?? []).map((row) => (
@@ -109,15 +132,23 @@ export function NotificationsTab() {
                     name={t.edit}
                     label={t.editOf(row.name)}
                     refused={refused}
-                    onClick={() => run(async () => setDialog({ action: "matcher", row: await readMatcher(row.name) }))}
+                    onClick={() =>
+                      run(async () => setDialog({ action: "matcher", row: await readMatcher(row.name) }))
+                    }
                   />
-                  <Switch row={row} refused={refused} onSwitch={(disable) => run(() => changeMatcher(row.name, { disable }))} />
+                  <Switch
+                    row={row}
+                    refused={refused}
+                    onSwitch={(disable) => run(() => changeMatcher(row.name, { disable }))}
+                  />
                   {row.origin !== "builtin" && (
                     <Act
                       name={row.origin === "modified-builtin" ? t.reset : t.remove}
                       label={row.origin === "modified-builtin" ? t.resetOf(row.name) : t.removeOf(row.name)}
                       refused={refused}
-                      onClick={() => setDialog({ action: "remove", row, remove: () => removeMatcher(row.name) })}
+                      onClick={() =>
+                        setDialog({ action: "remove", row, remove: () => removeMatcher(row.name) })
+                      }
                     />
                   )}
                 </span>
@@ -127,7 +158,10 @@ export function NotificationsTab() {
         </Table>
       </Panel>
       {dialog?.action === "target" && (
-        <TargetDialog before={dialog.row && dialog.settings && { type: dialog.row.type, settings: dialog.settings }} onClose={close} />
+        <TargetDialog
+          before={dialog.row && dialog.settings && { type: dialog.row.type, settings: dialog.settings }}
+          onClose={close}
+        />
       )}
       {dialog?.action === "matcher" && <MatcherDialog before={dialog.row} targets={rows} onClose={close} />}
       {dialog?.action === "remove" && <RemoveDialog {...dialog} onClose={close} />}
@@ -160,7 +194,12 @@ function Switch({ row, refused, onSwitch }: SwitchProps) {
   const { notifications: t } = useText();
   const off = isOff(row.disable);
   return (
-    <Act name={off ? t.enable : t.disable} label={off ? t.enableOf(row.name) : t.disableOf(row.name)} refused={refused} onClick={() => onSwitch(off ? 0 : 1)} />
+    <Act
+      name={off ? t.enable : t.disable}
+      label={off ? t.enableOf(row.name) : t.disableOf(row.name)}
+      refused={refused}
+      onClick={() => onSwitch(off ? 0 : 1)}
+    />
   );
 }
 

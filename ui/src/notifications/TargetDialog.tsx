@@ -3,7 +3,13 @@
 import { useState } from "react";
 import { FormGroup, TextArea } from "@patternfly/react-core";
 import { useDigest } from "../api/digest";
-import { addTarget, changeTarget, targetPath, type TargetSettings, type TargetType } from "../api/notifications";
+import {
+  addTarget,
+  changeTarget,
+  targetPath,
+  type TargetSettings,
+  type TargetType,
+} from "../api/notifications";
 import { useText } from "../i18n/text";
 import { Dialog } from "../shell/Dialog";
 import { plain, SelectField } from "../shell/fields";
@@ -24,12 +30,16 @@ export function TargetDialog({ before: initial, onClose }: Props) {
   const [type, setType] = useState<TargetType>(before?.type ?? "smtp");
   const [form, setForm] = useState<TargetForm>({ ...DEFAULTS, ...readForm(before?.settings) });
   const { errors, attempt, ...state } = useAttempt("name", "comment", ...FIELDS[type]);
-  const withDigest = useDigest(before && targetPath(before.type, before.settings.name), before?.settings.digest);
+  const withDigest = useDigest(
+    before && targetPath(before.type, before.settings.name),
+    before?.settings.digest,
+  );
   const hints: Readonly<Partial<Record<string, string>>> = t.hints;
   const submit = () =>
     attempt(async () => {
       const parameters = writeForm(type, form, before === undefined);
-      if (before) await withDigest((digest) => changeTarget(type, before.settings.name, { ...parameters, digest }));
+      if (before)
+        await withDigest((digest) => changeTarget(type, before.settings.name, { ...parameters, digest }));
       else await addTarget(type, { ...parameters, name: form.name });
       onClose();
     });
@@ -65,12 +75,26 @@ export function TargetDialog({ before: initial, onClose }: Props) {
       {FIELDS[type].map((name) => {
         const props = fieldProps(name);
         if (name === "mode") {
-          return <SelectField key={name} {...props} options={MODES.map((value) => ({ value, label: t.modes[value] }))} />;
+          return (
+            <SelectField
+              key={name}
+              {...props}
+              options={MODES.map((value) => ({ value, label: t.modes[value] }))}
+            />
+          );
         }
-        if (name === "method") return <SelectField key={name} {...props} options={plain(["post", "put", "get"])} />;
+        if (name === "method")
+          return <SelectField key={name} {...props} options={plain(["post", "put", "get"])} />;
         if (MULTILINE_FIELDS.has(name)) return <TextAreaField key={name} {...props} />;
         const secret = name === "password" || name === "token" ? { secret: "new-password" as const } : {};
-        return <Field key={`${type}/${name}`} {...props} {...secret} hint={secret.secret && before ? t.keeps : props.hint} />;
+        return (
+          <Field
+            key={`${type}/${name}`}
+            {...props}
+            {...secret}
+            hint={secret.secret && before ? t.keeps : props.hint}
+          />
+        );
       })}
       <Field {...fieldProps("comment")} />
     </Dialog>
@@ -89,7 +113,14 @@ interface TextAreaFieldProps {
 function TextAreaField({ id, label, value, onChange, hint, error }: TextAreaFieldProps) {
   return (
     <FormGroup label={label} fieldId={id}>
-      <TextArea id={id} value={value} rows={3} resizeOrientation="vertical" spellCheck={false} onChange={(_, text) => onChange(text)} />
+      <TextArea
+        id={id}
+        value={value}
+        rows={3}
+        resizeOrientation="vertical"
+        spellCheck={false}
+        onChange={(_, text) => onChange(text)}
+      />
       <Help id={id} hint={hint} error={error} />
     </FormGroup>
   );

@@ -25,7 +25,8 @@ export const MULTILINE_FIELDS: ReadonlySet<string> = new Set(["header", "body", 
 export function readForm(settings: TargetSettings | undefined): TargetForm {
   const form: Record<string, string> = {};
   for (const [key, value] of Object.entries(settings ?? {})) {
-    if (key === "header" || key === "secret") form[key] = (value as string[]).map((text) => printPair(text, key)).join("\n");
+    if (key === "header" || key === "secret")
+      form[key] = (value as string[]).map((text) => printPair(text, key)).join("\n");
     else if (key === "body") form[key] = decode(String(value));
     else form[key] = Array.isArray(value) ? value.join(", ") : String(value);
   }
@@ -40,7 +41,14 @@ export function writeForm(type: TargetType, form: TargetForm, isNew: boolean): P
     const isOmitted = text === "" && (isNew || key === "password" || key === "token");
     if (isOmitted) continue;
     if (LIST_FIELDS.has(key)) parameters[key] = text === "" ? "" : text.split(/[\s,;]+/).filter(Boolean);
-    else if (key === "header" || key === "secret") parameters[key] = text.trim() === "" ? "" : text.split("\n").filter((line) => line.trim() !== "").map((line) => readPair(line, key));
+    else if (key === "header" || key === "secret")
+      parameters[key] =
+        text.trim() === ""
+          ? ""
+          : text
+              .split("\n")
+              .filter((line) => line.trim() !== "")
+              .map((line) => readPair(line, key));
     else parameters[key] = key === "body" && text !== "" ? encode(text) : text;
   }
   const deleted = Object.keys(parameters).filter((key) => parameters[key] === "");
@@ -50,7 +58,11 @@ export function writeForm(type: TargetType, form: TargetForm, isNew: boolean): P
 
 /** Returns all of a matcher's rules as one list. */
 export function rulesOf(matcher: MatcherRow): readonly string[] {
-  return [...(matcher["match-severity"] ?? []), ...(matcher["match-field"] ?? []), ...(matcher["match-calendar"] ?? [])];
+  return [
+    ...(matcher["match-severity"] ?? []),
+    ...(matcher["match-field"] ?? []),
+    ...(matcher["match-calendar"] ?? []),
+  ];
 }
 
 const SEPARATORS = { header: ":", secret: "=" };
@@ -61,7 +73,9 @@ const SEPARATORS = { header: ":", secret: "=" };
  */
 function printPair(text: string, key: "header" | "secret"): string {
   const [, name = "", value] = /^name=([^,]*)(?:,value=(.*))?$/.exec(text) ?? [];
-  return value === undefined ? name : `${name}${SEPARATORS[key]}${key === "header" ? " " : ""}${decode(value)}`;
+  return value === undefined
+    ? name
+    : `${name}${SEPARATORS[key]}${key === "header" ? " " : ""}${decode(value)}`;
 }
 
 function readPair(line: string, key: "header" | "secret"): string {

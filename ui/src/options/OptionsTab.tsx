@@ -19,7 +19,8 @@ export default function OptionsTab({ guest, refused }: { guest: Guest; refused: 
   const t = useText();
   const pending = usePending(guest.node, guest.vmid);
   const [editedKey, setEditedKey] = useState<OptionKey>();
-  if (pending.data === undefined) return pending.error && <Alert isInline variant="warning" title={pending.error.message} />;
+  if (pending.data === undefined)
+    return pending.error && <Alert isInline variant="warning" title={pending.error.message} />;
   const rows = new Map(pending.data.map((row) => [row.key, row]));
   const nextSettings = nextSettingsOf(pending.data);
   return (
@@ -36,7 +37,14 @@ export default function OptionsTab({ guest, refused }: { guest: Guest; refused: 
           </Setting>
         ))}
       </Settings>
-      {editedKey && <OptionDialog guest={guest} name={editedKey} settings={nextSettings} onClose={() => setEditedKey(undefined)} />}
+      {editedKey && (
+        <OptionDialog
+          guest={guest}
+          name={editedKey}
+          settings={nextSettings}
+          onClose={() => setEditedKey(undefined)}
+        />
+      )}
     </Panel>
   );
 }
@@ -52,11 +60,19 @@ function Value({ option, row, settings }: ValueProps) {
   const format = (value: string | number | undefined): string => {
     const text = value === undefined ? undefined : String(value);
     if (option.kind === "flag") return isOn(text, option.defaultValue) ? t.options.yes : t.options.no;
-    if (option.kind === "boot") return (text ?? bootOrder(bootDevices(settings))).replace(/^order=/, "").split(";").filter(Boolean).join(", ") || "–";
+    if (option.kind === "boot")
+      return (
+        (text ?? bootOrder(bootDevices(settings)))
+          .replace(/^order=/, "")
+          .split(";")
+          .filter(Boolean)
+          .join(", ") || "–"
+      );
     if (option.key === "ostype" && text !== undefined) return systemName(text, t);
     return text === undefined || text.trim() === "" ? "–" : text.trim();
   };
-  if (row?.pending === undefined && !row?.delete) return <span className="kv-notes">{format(row?.value)}</span>;
+  if (row?.pending === undefined && !row?.delete)
+    return <span className="kv-notes">{format(row?.value)}</span>;
   return <PendingValue current={format(row.value)} next={format(row.delete ? undefined : row.pending)} />;
 }
 
@@ -77,36 +93,72 @@ function OptionDialog({ guest, name, settings, onClose }: DialogProps) {
   const submit = () =>
     attempt(async () => {
       const deletion = value === "" && name in settings ? { delete: name } : {};
-      await setOptions(guest.node, guest.vmid, { ...(value === "" ? deletion : { [name]: value }), digest: settings.digest });
+      await setOptions(guest.node, guest.vmid, {
+        ...(value === "" ? deletion : { [name]: value }),
+        digest: settings.digest,
+      });
       onClose();
     });
   const error = errors[name];
   const fields: Record<OptionRow["kind"], () => ReactNode> = {
-    text: () => <Field id={name} label={label} value={value} onChange={setValue} hint={hintOf(name, t.options.hints)} error={error} />,
+    text: () => (
+      <Field
+        id={name}
+        label={label}
+        value={value}
+        onChange={setValue}
+        hint={hintOf(name, t.options.hints)}
+        error={error}
+      />
+    ),
     notes: () => (
       <FormGroup label={label} fieldId={name}>
-        <TextArea id={name} value={value} rows={8} resizeOrientation="vertical" onChange={(_, text) => setValue(text)} />
+        <TextArea
+          id={name}
+          value={value}
+          rows={8}
+          resizeOrientation="vertical"
+          onChange={(_, text) => setValue(text)}
+        />
         <Help id={name} error={error} />
       </FormGroup>
     ),
     flag: () => (
-      <CheckField id={name} label={label} checked={isOn(value || undefined, option.defaultValue)} onChange={(on) => setValue(withFlag(before, on))} />
+      <CheckField
+        id={name}
+        label={label}
+        checked={isOn(value || undefined, option.defaultValue)}
+        onChange={(on) => setValue(withFlag(before, on))}
+      />
     ),
     choice: () => (
       <SelectField
         id={name}
         label={label}
         value={value}
-        options={[{ value: "", label: t.hardware.standard }, ...(name === "ostype" ? systemNames(t) : plain(option.choices ?? []))]}
+        options={[
+          { value: "", label: t.hardware.standard },
+          ...(name === "ostype" ? systemNames(t) : plain(option.choices ?? [])),
+        ]}
         onChange={setValue}
-        hint={value === "win11" && !(settings.bios === "ovmf" && "tpmstate0" in settings) ? t.options.lacksParts : undefined}
+        hint={
+          value === "win11" && !(settings.bios === "ovmf" && "tpmstate0" in settings)
+            ? t.options.lacksParts
+            : undefined
+        }
         error={error}
       />
     ),
     boot: () => <BootOrder value={value} settings={settings} onChange={setValue} />,
   };
   return (
-    <Dialog title={t.options.editOf(label)} attempt={state} submit={t.hardware.save} onSubmit={() => void submit()} onClose={onClose}>
+    <Dialog
+      title={t.options.editOf(label)}
+      attempt={state}
+      submit={t.hardware.save}
+      onSubmit={() => void submit()}
+      onClose={onClose}
+    >
       {fields[option.kind]()}
       <Edited settings={settings} names={[name]} />
       {option.kind === "flag" || option.kind === "boot" ? <Help id={`${name}-said`} error={error} /> : null}
@@ -145,10 +197,18 @@ function BootOrder({ value, settings, onChange }: BootProps) {
             id={`boot-${key}`}
             label={key}
             isChecked={on}
-            onChange={(_, next) => change(devices.map((device) => (device.key === key ? { key, on: next } : device)))}
+            onChange={(_, next) =>
+              change(devices.map((device) => (device.key === key ? { key, on: next } : device)))
+            }
           />
           <span className="kv-quiet kv-mono">{settings[key]?.split(",")[0]}</span>
-          <Button size="sm" variant="plain" aria-label={t.options.up(key)} isDisabled={index === 0} onClick={() => move(index, -1)}>
+          <Button
+            size="sm"
+            variant="plain"
+            aria-label={t.options.up(key)}
+            isDisabled={index === 0}
+            onClick={() => move(index, -1)}
+          >
             ↑
           </Button>
           <Button

@@ -37,7 +37,13 @@ export function Setting({ name, isPending, isDisabled, onEdit, children }: Setti
       <th scope="row">{name}</th>
       <td>{children}</td>
       <td className="kv-acts">
-        <Button variant="link" isInline isDisabled={isDisabled} aria-label={t.options.editOf(name)} onClick={onEdit}>
+        <Button
+          variant="link"
+          isInline
+          isDisabled={isDisabled}
+          aria-label={t.options.editOf(name)}
+          onClick={onEdit}
+        >
           {t.hardware.edit}
         </Button>
       </td>

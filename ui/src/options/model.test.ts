@@ -15,7 +15,14 @@ test("changing a flag keeps the options that follow it", () => {
 });
 
 test("devices in the boot order come before the other bootable devices", () => {
-  const devices = bootDevices({ boot: "order=net0;scsi0;gone0", scsi0: "", net0: "", scsi10: "", scsi2: "", memory: "" });
+  const devices = bootDevices({
+    boot: "order=net0;scsi0;gone0",
+    scsi0: "",
+    net0: "",
+    scsi10: "",
+    scsi2: "",
+    memory: "",
+  });
   expect(devices).toEqual([
     { key: "net0", on: true },
     { key: "scsi0", on: true },

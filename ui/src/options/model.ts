@@ -19,7 +19,21 @@ export const OPTIONS = [
   {
     key: "ostype",
     kind: "choice",
-    choices: ["l26", "l24", "win11", "win10", "win8", "win7", "wvista", "w2k8", "w2k3", "w2k", "wxp", "solaris", "other"],
+    choices: [
+      "l26",
+      "l24",
+      "win11",
+      "win10",
+      "win8",
+      "win7",
+      "wvista",
+      "w2k8",
+      "w2k3",
+      "w2k",
+      "wxp",
+      "solaris",
+      "other",
+    ],
   },
   { key: "boot", kind: "boot" },
   { key: "agent", kind: "flag", defaultValue: "0" },
@@ -53,7 +67,8 @@ export function bootDevices(settings: Readonly<Record<string, string>>): { key: 
     .filter((key) => BOOTABLE.test(key))
     .sort((a, b) => a.localeCompare(b, "en", { numeric: true }));
   const configured = /(?:^|,)order=([^,]*)/.exec(settings.boot ?? "")?.[1]?.split(";");
-  const order = configured?.filter((key) => key in settings) ?? (settings.boot ? [] : defaultOrder(bootable, settings));
+  const order =
+    configured?.filter((key) => key in settings) ?? (settings.boot ? [] : defaultOrder(bootable, settings));
   const others = bootable.filter((key) => !order.includes(key));
   return [...order.map((key) => ({ key, on: true })), ...others.map((key) => ({ key, on: false }))];
 }
@@ -62,10 +77,17 @@ export function bootDevices(settings: Readonly<Record<string, string>>): { key: 
 function defaultOrder(bootable: readonly string[], settings: Readonly<Record<string, string>>): string[] {
   const isCd = (key: string) => settings[key]?.includes("media=cdrom") ?? false;
   const drives = bootable.filter((key) => !key.startsWith("net"));
-  return [drives.find((key) => !isCd(key)), ...drives.filter(isCd), bootable.find((key) => key.startsWith("net"))].filter((key) => key !== undefined);
+  return [
+    drives.find((key) => !isCd(key)),
+    ...drives.filter(isCd),
+    bootable.find((key) => key.startsWith("net")),
+  ].filter((key) => key !== undefined);
 }
 
 /** Returns the value of the setting `boot` for these devices. */
 export function bootOrder(devices: readonly { key: string; on: boolean }[]): string {
-  return `order=${devices.filter(({ on }) => on).map(({ key }) => key).join(";")}`;
+  return `order=${devices
+    .filter(({ on }) => on)
+    .map(({ key }) => key)
+    .join(";")}`;
 }

@@ -88,7 +88,13 @@ function SyncJobs({ directories }: { directories: readonly Realm[] }) {
       {jobs.data?.length === 0 && <p className="kv-quiet">{t.realms.none}</p>}
       {jobs.data && jobs.data.length > 0 && (
         <Table
-          columns={[t.realms.job, t.realms.realm, t.realms.schedule, wide(t.realms.lastRun), wide(t.realms.nextRun)]}
+          columns={[
+            t.realms.job,
+            t.realms.realm,
+            t.realms.schedule,
+            wide(t.realms.lastRun),
+            wide(t.realms.nextRun),
+          ]}
         >
           {jobs.data.map((job) => (
             <tr key={job.id}>
@@ -101,7 +107,9 @@ function SyncJobs({ directories }: { directories: readonly Realm[] }) {
                 <span>
                   {actionButton(t.realms.dryRun, job, async () => follow(await syncNow(job, true)))}
                   {actionButton(t.realms.run, job, async () => follow(await syncNow(job, false)))}
-                  {actionButton(job.enabled ? t.realms.disable : t.realms.enable, job, () => switchSyncJob(job))}
+                  {actionButton(job.enabled ? t.realms.disable : t.realms.enable, job, () =>
+                    switchSyncJob(job),
+                  )}
                   {actionButton(t.account.remove, job, () => removeSyncJob(job.id))}
                 </span>
               </td>
@@ -109,7 +117,9 @@ function SyncJobs({ directories }: { directories: readonly Realm[] }) {
           ))}
         </Table>
       )}
-      {adding && <AddDialog realms={directories.map(({ realm }) => realm)} onClose={() => setAdding(false)} />}
+      {adding && (
+        <AddDialog realms={directories.map(({ realm }) => realm)} onClose={() => setAdding(false)} />
+      )}
     </Panel>
   );
 }
@@ -126,7 +136,13 @@ function AddDialog({ realms, onClose }: { realms: readonly string[]; onClose: ()
   const submit = () =>
     attempt(async () => {
       const removed = vanished.length > 0 ? vanished.join(";") : undefined;
-      await addSyncJob(id, { realm, schedule, scope, "remove-vanished": removed, "enable-new": enableNew ? 1 : 0 });
+      await addSyncJob(id, {
+        realm,
+        schedule,
+        scope,
+        "remove-vanished": removed,
+        "enable-new": enableNew ? 1 : 0,
+      });
       onClose();
     });
   const toggleVanished = (kind: string, on: boolean) =>
@@ -140,7 +156,14 @@ function AddDialog({ realms, onClose }: { realms: readonly string[]; onClose: ()
       onSubmit={() => void submit()}
       onClose={onClose}
     >
-      <SelectField id="realm" label={t.realms.realm} value={realm} options={plain(realms)} onChange={setRealm} error={errors.realm} />
+      <SelectField
+        id="realm"
+        label={t.realms.realm}
+        value={realm}
+        options={plain(realms)}
+        onChange={setRealm}
+        error={errors.realm}
+      />
       <Field id="id" label={t.realms.job} value={id} onChange={setId} error={errors.id} />
       <SelectField
         id="schedule"
@@ -154,7 +177,10 @@ function AddDialog({ realms, onClose }: { realms: readonly string[]; onClose: ()
         id="scope"
         label={t.realms.scope}
         value={scope}
-        options={["both", "users", "groups"].map((value) => ({ value, label: t.realms.scopes[value] ?? value }))}
+        options={["both", "users", "groups"].map((value) => ({
+          value,
+          label: t.realms.scopes[value] ?? value,
+        }))}
         onChange={setScope}
         error={errors.scope}
       />

@@ -20,7 +20,8 @@ interface Props {
   onClose: () => void;
 }
 
-type DialogState = { action: "rollback"; row: PointRow } | { action: "test"; row: PointRow; freeVmid: string };
+type DialogState =
+  { action: "rollback"; row: PointRow } | { action: "test"; row: PointRow; freeVmid: string };
 
 export function PointsDialog({ guest, job, refusal, onClose }: Props) {
   const { t, language } = useLanguage();
@@ -28,10 +29,17 @@ export function PointsDialog({ guest, job, refusal, onClose }: Props) {
   const [dialog, setDialog] = useState<DialogState>();
   const { failure, attempt } = useAttempt();
   const now = new Date(points.dataUpdatedAt);
-  if (dialog?.action === "rollback") return <RollbackDialog guest={guest} job={job} row={dialog.row} onClose={onClose} />;
-  if (dialog?.action === "test") return <TestDialog job={job} row={dialog.row} freeVmid={dialog.freeVmid} onClose={onClose} />;
+  if (dialog?.action === "rollback")
+    return <RollbackDialog guest={guest} job={job} row={dialog.row} onClose={onClose} />;
+  if (dialog?.action === "test")
+    return <TestDialog job={job} row={dialog.row} freeVmid={dialog.freeVmid} onClose={onClose} />;
   return (
-    <Dialog title={t.replication.pointsOf(job.target)} attempt={{ failure: failure ?? points.error?.message, working: false }} large onClose={onClose}>
+    <Dialog
+      title={t.replication.pointsOf(job.target)}
+      attempt={{ failure: failure ?? points.error?.message, working: false }}
+      large
+      onClose={onClose}
+    >
       {points.data?.length === 0 && <p className="kv-quiet">{t.replication.never}</p>}
       {points.data !== undefined && points.data.length > 0 && (
         <Table columns={[t.replication.made, t.replication.age, wide(t.replication.space)]}>
@@ -58,7 +66,9 @@ export function PointsDialog({ guest, job, refusal, onClose }: Props) {
                       isInline
                       isDisabled={refusal("VM.Clone") !== undefined}
                       aria-label={t.replication.testOf(created)}
-                      onClick={() => void attempt(async () => setDialog({ action: "test", row, freeVmid: await nextId() }))}
+                      onClick={() =>
+                        void attempt(async () => setDialog({ action: "test", row, freeVmid: await nextId() }))
+                      }
                     >
                       {t.replication.test}
                     </Button>
@@ -73,7 +83,17 @@ export function PointsDialog({ guest, job, refusal, onClose }: Props) {
   );
 }
 
-function RollbackDialog({ guest, job, row, onClose }: { guest: Guest; job: ReplicationRow; row: PointRow; onClose: () => void }) {
+function RollbackDialog({
+  guest,
+  job,
+  row,
+  onClose,
+}: {
+  guest: Guest;
+  job: ReplicationRow;
+  row: PointRow;
+  onClose: () => void;
+}) {
   const { t, language } = useLanguage();
   const { follow } = useTaskFocus();
   const { failure, working, attempt } = useAttempt();
@@ -96,7 +116,17 @@ function RollbackDialog({ guest, job, row, onClose }: { guest: Guest; job: Repli
   );
 }
 
-function TestDialog({ job, row, freeVmid, onClose }: { job: ReplicationRow; row: PointRow; freeVmid: string; onClose: () => void }) {
+function TestDialog({
+  job,
+  row,
+  freeVmid,
+  onClose,
+}: {
+  job: ReplicationRow;
+  row: PointRow;
+  freeVmid: string;
+  onClose: () => void;
+}) {
   const t = useText();
   const { follow } = useTaskFocus();
   const [vmid, setVmid] = useState(freeVmid);
@@ -107,7 +137,13 @@ function TestDialog({ job, row, freeVmid, onClose }: { job: ReplicationRow; row:
       onClose();
     });
   return (
-    <Dialog title={t.replication.testIn(job.target)} attempt={state} submit={t.replication.test} onSubmit={() => void submit()} onClose={onClose}>
+    <Dialog
+      title={t.replication.testIn(job.target)}
+      attempt={state}
+      submit={t.replication.test}
+      onSubmit={() => void submit()}
+      onClose={onClose}
+    >
       <Field id="newid" label={t.backup.vmid} value={vmid} onChange={setVmid} error={errors.newid} />
       <p>{t.replication.testText}</p>
     </Dialog>

@@ -2,7 +2,14 @@
 
 import { useState } from "react";
 import { Alert, Button } from "@patternfly/react-core";
-import { addJob, removeJob, runJob, switchJob, useReplication, type ReplicationRow } from "../api/replication";
+import {
+  addJob,
+  removeJob,
+  runJob,
+  switchJob,
+  useReplication,
+  type ReplicationRow,
+} from "../api/replication";
 import type { Refusal } from "../guest/refusal";
 import { useText } from "../i18n/text";
 import { duration } from "../i18n/units";
@@ -31,7 +38,8 @@ export default function ReplicationTab({ guest, cluster, refusal }: Props) {
   const [pointsJob, setPointsJob] = useState<ReplicationRow>();
   const { failure, attempt } = useAttempt();
   const refused = refusal("VM.Replicate");
-  if (jobs.data === undefined) return jobs.error && <Alert isInline variant="warning" title={jobs.error.message} />;
+  if (jobs.data === undefined)
+    return jobs.error && <Alert isInline variant="warning" title={jobs.error.message} />;
   const now = Math.max(jobs.dataUpdatedAt, jobs.errorUpdatedAt) / 1000;
   const scheduleLabels: Readonly<Partial<Record<string, string>>> = t.replication.schedules;
   const actionButton = (text: string, name: string, action: () => unknown) => (
@@ -50,38 +58,74 @@ export default function ReplicationTab({ guest, cluster, refusal }: Props) {
     </Button>
   );
   return (
-    <Panel title={t.tab.replication} aside={<Act name={t.replication.add} refused={refused} onClick={() => setAdding(true)} />}>
+    <Panel
+      title={t.tab.replication}
+      aside={<Act name={t.replication.add} refused={refused} onClick={() => setAdding(true)} />}
+    >
       {failure && <Alert isInline variant="danger" title={failure} />}
       {jobs.data.length === 0 && <p className="kv-quiet">{t.replication.none}</p>}
       {jobs.data.length > 0 && (
-        <Table columns={[t.replication.target, t.replication.newest, wide(t.replication.schedule), t.column.state]}>
+        <Table
+          columns={[t.replication.target, t.replication.newest, wide(t.replication.schedule), t.column.state]}
+        >
           {jobs.data.map((row) => (
             <tr key={row.id}>
               <th scope="row">{row.target}</th>
               <NewestPointCell row={row} now={now} />
-              <td className="kv-wide">{scheduleLabels[row.schedule ?? DEFAULT_SCHEDULE] ?? <span className="kv-mono">{row.schedule}</span>}</td>
-              <td>{row.error ? <span className="kv-bad">{row.error}</span> : t.replication.states[stateOf(row, now)]}</td>
+              <td className="kv-wide">
+                {scheduleLabels[row.schedule ?? DEFAULT_SCHEDULE] ?? (
+                  <span className="kv-mono">{row.schedule}</span>
+                )}
+              </td>
+              <td>
+                {row.error ? (
+                  <span className="kv-bad">{row.error}</span>
+                ) : (
+                  t.replication.states[stateOf(row, now)]
+                )}
+              </td>
               <td className="kv-acts">
                 <span>
-                  <Button variant="link" isInline aria-label={t.replication.pointsOf(row.target)} onClick={() => setPointsJob(row)}>
+                  <Button
+                    variant="link"
+                    isInline
+                    aria-label={t.replication.pointsOf(row.target)}
+                    onClick={() => setPointsJob(row)}
+                  >
                     {t.replication.points}
                   </Button>
-                  {!row.disable && actionButton(t.replication.run, t.replication.runOf(row.target), () => runJob(guest.node, row.id))}
+                  {!row.disable &&
+                    actionButton(t.replication.run, t.replication.runOf(row.target), () =>
+                      runJob(guest.node, row.id),
+                    )}
                   {actionButton(
                     row.disable ? t.replication.enable : t.replication.disable,
                     row.disable ? t.replication.enableOf(row.target) : t.replication.disableOf(row.target),
                     () => switchJob(row.id, Boolean(row.disable)),
                   )}
-                  {actionButton(t.replication.remove, t.replication.removeOf(row.target), () => setJobToRemove(row.id))}
+                  {actionButton(t.replication.remove, t.replication.removeOf(row.target), () =>
+                    setJobToRemove(row.id),
+                  )}
                 </span>
               </td>
             </tr>
           ))}
         </Table>
       )}
-      {adding && <AddDialog guest={guest} cluster={cluster} jobs={jobs.data} onClose={() => setAdding(false)} />}
-      {pointsJob !== undefined && <PointsDialog guest={guest} job={pointsJob} refusal={refusal} onClose={() => setPointsJob(undefined)} />}
-      {jobToRemove !== undefined && <RemoveDialog id={jobToRemove} onClose={() => setJobToRemove(undefined)} />}
+      {adding && (
+        <AddDialog guest={guest} cluster={cluster} jobs={jobs.data} onClose={() => setAdding(false)} />
+      )}
+      {pointsJob !== undefined && (
+        <PointsDialog
+          guest={guest}
+          job={pointsJob}
+          refusal={refusal}
+          onClose={() => setPointsJob(undefined)}
+        />
+      )}
+      {jobToRemove !== undefined && (
+        <RemoveDialog id={jobToRemove} onClose={() => setJobToRemove(undefined)} />
+      )}
     </Panel>
   );
 }
@@ -94,7 +138,9 @@ function NewestPointCell({ row, now }: { row: ReplicationRow; now: number }) {
   const testAge = row.boot_tested !== undefined && t.replication.ago(duration(now - row.boot_tested));
   return (
     <td>
-      <span className={isLate ? "kv-late" : undefined}>{t.replication.ago(duration(now - row.last_sync))}</span>
+      <span className={isLate ? "kv-late" : undefined}>
+        {t.replication.ago(duration(now - row.last_sync))}
+      </span>
       {testAge && (
         <div className={row.boot_ok ? "kv-quiet" : "kv-bad"} title={row.boot_text}>
           {row.boot_ok ? t.replication.booted(testAge) : t.replication.notBooted(testAge)}
@@ -104,7 +150,17 @@ function NewestPointCell({ row, now }: { row: ReplicationRow; now: number }) {
   );
 }
 
-function AddDialog({ guest, cluster, jobs, onClose }: { guest: Guest; cluster: Cluster; jobs: readonly ReplicationRow[]; onClose: () => void }) {
+function AddDialog({
+  guest,
+  cluster,
+  jobs,
+  onClose,
+}: {
+  guest: Guest;
+  cluster: Cluster;
+  jobs: readonly ReplicationRow[];
+  onClose: () => void;
+}) {
   const t = useText();
   const usedNodes = new Set([guest.node, ...jobs.map((job) => job.target)]);
   const targets = cluster.nodes.map(({ name }) => name).filter((name) => !usedNodes.has(name));
@@ -116,7 +172,12 @@ function AddDialog({ guest, cluster, jobs, onClose }: { guest: Guest; cluster: C
   const { errors, attempt, ...state } = useAttempt("target", "schedule", "rate", "points", "boot-test");
   const submit = () =>
     attempt(async () => {
-      await addJob(nextId(guest.vmid, jobs), target, { schedule, rate: rate === "" ? undefined : rate, points: points === "1" ? undefined : points, "boot-test": bootTest || undefined });
+      await addJob(nextId(guest.vmid, jobs), target, {
+        schedule,
+        rate: rate === "" ? undefined : rate,
+        points: points === "1" ? undefined : points,
+        "boot-test": bootTest || undefined,
+      });
       onClose();
     });
   return (
@@ -129,7 +190,14 @@ function AddDialog({ guest, cluster, jobs, onClose }: { guest: Guest; cluster: C
       onClose={onClose}
     >
       {targets.length === 0 && <p>{t.replication.noTarget}</p>}
-      <SelectField id="target" label={t.replication.target} value={target} options={plain(targets)} onChange={setTarget} error={errors.target} />
+      <SelectField
+        id="target"
+        label={t.replication.target}
+        value={target}
+        options={plain(targets)}
+        onChange={setTarget}
+        error={errors.target}
+      />
       <SelectField
         id="schedule"
         label={t.replication.schedule}
@@ -139,7 +207,14 @@ function AddDialog({ guest, cluster, jobs, onClose }: { guest: Guest; cluster: C
         hint={t.replication.scheduleHint}
         error={errors.schedule}
       />
-      <Field id="points" label={t.replication.kept} value={points} onChange={setPoints} hint={t.replication.keptHint} error={errors.points} />
+      <Field
+        id="points"
+        label={t.replication.kept}
+        value={points}
+        onChange={setPoints}
+        hint={t.replication.keptHint}
+        error={errors.points}
+      />
       <SelectField
         id="boot-test"
         label={t.replication.bootTest}
@@ -149,7 +224,15 @@ function AddDialog({ guest, cluster, jobs, onClose }: { guest: Guest; cluster: C
         hint={t.replication.bootTestHint}
         error={errors["boot-test"]}
       />
-      <Field id="rate" label={t.replication.rate} holds="MB/s" value={rate} onChange={setRate} hint={t.replication.rateHint} error={errors.rate} />
+      <Field
+        id="rate"
+        label={t.replication.rate}
+        holds="MB/s"
+        value={rate}
+        onChange={setRate}
+        hint={t.replication.rateHint}
+        error={errors.rate}
+      />
     </Dialog>
   );
 }

@@ -9,7 +9,13 @@ import type { ClusterStatusRow } from "../api/types";
 import { explainQuorum, readQuorum } from "../datacenter/quorum";
 import { useText } from "../i18n/text";
 
-export function Banners({ failure, status }: { failure: Error | null; status: ClusterStatusRow[] | undefined }) {
+export function Banners({
+  failure,
+  status,
+}: {
+  failure: Error | null;
+  status: ClusterStatusRow[] | undefined;
+}) {
   const t = useText();
   const configuredNodes = useConfiguredNodes();
   const quorumAnswer = useQuorum();
@@ -18,9 +24,7 @@ export function Banners({ failure, status }: { failure: Error | null; status: Cl
   const unreachable = isUnanswered(failure);
   return (
     <div className="kv-banners" aria-live="polite">
-      {failure && (
-        <Alert isInline variant="warning" title={unreachable ? t.noAnswer : failure.message} />
-      )}
+      {failure && <Alert isInline variant="warning" title={unreachable ? t.noAnswer : failure.message} />}
       {buffered && !failure && (
         <Alert isInline variant="info" title={t.held.title}>
           {t.held.text}

@@ -28,7 +28,8 @@ export class Boundary extends Component<Props, { error?: unknown }> {
   }
 
   override componentDidUpdate(oldProps: Props): void {
-    if (oldProps.resetKey !== this.props.resetKey && this.state.error !== undefined) this.setState({ error: undefined });
+    if (oldProps.resetKey !== this.props.resetKey && this.state.error !== undefined)
+      this.setState({ error: undefined });
   }
 
   override render(): ReactNode {

@@ -20,7 +20,18 @@ interface Props {
   children: ReactNode;
 }
 
-export function Dialog({ title, attempt, submit, ready = true, danger, large, onSubmit, onClose, more, children }: Props) {
+export function Dialog({
+  title,
+  attempt,
+  submit,
+  ready = true,
+  danger,
+  large,
+  onSubmit,
+  onClose,
+  more,
+  children,
+}: Props) {
   const t = useText();
   return (
     <Modal isOpen variant={large ? "medium" : "small"} aria-labelledby="dialog-title" onClose={onClose}>

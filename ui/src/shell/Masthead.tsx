@@ -55,7 +55,8 @@ function CreateButton({ cluster }: { cluster: Cluster }) {
   const localNode = cluster.nodes.find(({ local }) => local) ?? cluster.nodes[0];
   const node = "node" in route ? route.node : localNode?.name;
   const granted = useGranted().data;
-  const allowed = isGrantedWithin(granted, "/vms", "VM.Allocate") || isGrantedWithin(granted, "/pool", "VM.Allocate");
+  const allowed =
+    isGrantedWithin(granted, "/vms", "VM.Allocate") || isGrantedWithin(granted, "/pool", "VM.Allocate");
   const button = (
     <Button
       className="kv-create"

@@ -16,14 +16,17 @@ interface Props {
 
 export function Table({ columns, look = "", children }: Props) {
   const t = useText();
-  const narrowCount = columns.filter((column) => typeof column === "string" || !column.className.includes("kv-wide")).length;
+  const narrowCount = columns.filter(
+    (column) => typeof column === "string" || !column.className.includes("kv-wide"),
+  ).length;
   return (
     <div className="kv-scroll">
       <table className={`kv-table ${look}`} style={{ "--kv-columns": narrowCount } as CSSProperties}>
         <thead>
           <tr>
             {columns.map((column) => {
-              const { name, className } = typeof column === "string" ? { name: column, className: undefined } : column;
+              const { name, className } =
+                typeof column === "string" ? { name: column, className: undefined } : column;
               return (
                 <th key={name} scope="col" className={className}>
                   {name}

@@ -73,9 +73,7 @@ export function UserMenu({ user }: { user: string }) {
           <DropdownItem onClick={() => logOut()}>{t.shell.logout}</DropdownItem>
         </DropdownList>
       </Dropdown>
-      {accountOpen && (
-        <AccountDialog user={user} onClose={() => setAccountOpen(false)} />
-      )}
+      {accountOpen && <AccountDialog user={user} onClose={() => setAccountOpen(false)} />}
     </>
   );
 }

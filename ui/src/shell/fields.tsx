@@ -21,7 +21,16 @@ interface SelectProps {
 }
 
 /** A dropdown. If the configured value is not among the options, it is added to them. */
-export function SelectField({ id, label, value, options, onChange, hint, error, isDisabled = false }: SelectProps) {
+export function SelectField({
+  id,
+  label,
+  value,
+  options,
+  onChange,
+  hint,
+  error,
+  isDisabled = false,
+}: SelectProps) {
   const isListed = options.some((option) => option.value === value);
   const allOptions = isListed ? options : [{ value, label: value }, ...options];
   return (
@@ -53,7 +62,13 @@ interface CheckProps {
 
 export function CheckField({ id, label, description, checked, onChange }: CheckProps) {
   return (
-    <Checkbox id={id} label={label} description={description} isChecked={checked} onChange={(_, next) => onChange(next)} />
+    <Checkbox
+      id={id}
+      label={label}
+      description={description}
+      isChecked={checked}
+      onChange={(_, next) => onChange(next)}
+    />
   );
 }
 

@@ -57,7 +57,9 @@ export function useAttempt(...fields: string[]): Attempt {
 }
 
 export function Failure({ text }: { text: string | undefined }) {
-  return text === undefined ? null : <Alert className="kv-failure" isInline variant="danger" role="alert" title={text} />;
+  return text === undefined ? null : (
+    <Alert className="kv-failure" isInline variant="danger" role="alert" title={text} />
+  );
 }
 
 interface FieldProps {
@@ -80,7 +82,17 @@ interface FieldProps {
  * `value` and the argument of `onChange` are in the API's format. The field shows the text as typed until it loses the focus. If
  * the text can't be parsed, the field shows an error at once, and `hasUnparsableField` keeps the form from being submitted.
  */
-export function Field({ id, label, value, onChange, secret, holds = "text", hint, error: serverError, ...rest }: FieldProps) {
+export function Field({
+  id,
+  label,
+  value,
+  onChange,
+  secret,
+  holds = "text",
+  hint,
+  error: serverError,
+  ...rest
+}: FieldProps) {
   const t = useText();
   const [typedText, setTypedText] = useState(value);
   const toApiValue = (text: string) => (secret ? text : (read(text, holds) ?? text.trim()));
@@ -111,7 +123,15 @@ export function Field({ id, label, value, onChange, secret, holds = "text", hint
   );
 }
 
-const INPUT_MODES = { text: "text", mac: "text", whole: "numeric", number: "decimal", MiB: "decimal", GiB: "decimal", "MB/s": "decimal" } as const;
+const INPUT_MODES = {
+  text: "text",
+  mac: "text",
+  whole: "numeric",
+  number: "decimal",
+  MiB: "decimal",
+  GiB: "decimal",
+  "MB/s": "decimal",
+} as const;
 
 /** Returns whether a form has a field whose text can't be parsed, and moves the focus to the first such field. */
 export function hasUnparsableField(form: HTMLFormElement): boolean {

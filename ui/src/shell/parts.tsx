@@ -66,7 +66,15 @@ export function CpuUsage({ share, cpus }: { share: number | undefined; cpus: num
 }
 
 /** A usage bar for memory or disk space, in bytes. */
-export function ByteUsage({ name, used, total }: { name: string; used: number | undefined; total: number | undefined }) {
+export function ByteUsage({
+  name,
+  used,
+  total,
+}: {
+  name: string;
+  used: number | undefined;
+  total: number | undefined;
+}) {
   const { t, language } = useLanguage();
   if (used === undefined || !total) return null;
   const text = t.fact.ofBytes(bytes(used, language), bytes(total, language));

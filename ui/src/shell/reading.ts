@@ -15,7 +15,10 @@ export function read(input: string, kind: ValueKind): string | undefined {
   if (kind === "number") return String(number);
   const unit = parts?.[2] ?? "";
   if (kind === "MB/s" && unit.endsWith("b/s")) return undefined; // Mb/s means megabits
-  const power = unit === "" ? UNIT_PREFIXES.indexOf(kind.charAt(0)) : powerOf(kind === "MB/s" ? unit.replace(/\/s$/i, "") : unit);
+  const power =
+    unit === ""
+      ? UNIT_PREFIXES.indexOf(kind.charAt(0))
+      : powerOf(kind === "MB/s" ? unit.replace(/\/s$/i, "") : unit);
   if (power < 0) return undefined;
   const size = number * 1024 ** (power - UNIT_PREFIXES.indexOf(kind.charAt(0)));
   return kind === "MiB" && !Number.isInteger(size) ? undefined : String(size);
@@ -40,7 +43,8 @@ function parseWhole(text: string): string | undefined {
 /** Parses 1.5 and 1,5. Rejects 1.500, which has different meanings in English and German. */
 function parseDecimal(text: string): number | undefined {
   const compact = text.replace(/[\s']/g, "").replace(/[.,]$/, "");
-  if (/^[1-9]\d{0,2}[.,]\d{3}$/.test(compact) || !/^\d*([.,]\d+)?$/.test(compact) || compact === "") return undefined;
+  if (/^[1-9]\d{0,2}[.,]\d{3}$/.test(compact) || !/^\d*([.,]\d+)?$/.test(compact) || compact === "")
+    return undefined;
   return Number(compact.replace(",", "."));
 }
 

@@ -9,7 +9,17 @@ import { useSyncExternalStore } from "react";
 export const TABS = {
   datacenter: ["summary", "cluster", "storage", "backups", "ha", "notifications", "realms", "guests"],
   node: ["summary", "network", "shell", "tasks"],
-  guest: ["summary", "console", "hardware", "cloudinit", "options", "snapshots", "backup", "replication", "tasks"],
+  guest: [
+    "summary",
+    "console",
+    "hardware",
+    "cloudinit",
+    "options",
+    "snapshots",
+    "backup",
+    "replication",
+    "tasks",
+  ],
 } as const;
 
 export type Tab<View extends keyof typeof TABS = keyof typeof TABS> = (typeof TABS)[View][number];

@@ -2,7 +2,16 @@
 
 import { useState } from "react";
 import { Alert, Button, FormGroup, TextArea } from "@patternfly/react-core";
-import { deleteSnapshot, describeSnapshot, moveDisk, rollBack, takeSnapshot, useSnapshots, useStorages, type SnapshotRow } from "../api/guest";
+import {
+  deleteSnapshot,
+  describeSnapshot,
+  moveDisk,
+  rollBack,
+  takeSnapshot,
+  useSnapshots,
+  useStorages,
+  type SnapshotRow,
+} from "../api/guest";
 import { useGuestConfig } from "../api/live";
 import type { Refusal } from "../guest/refusal";
 import { defaultFormatOn } from "../hardware/disk";
@@ -23,7 +32,8 @@ export default function SnapshotsTab({ guest, refusal }: { guest: Guest; refusal
   const { t, language } = useLanguage();
   const snapshots = useSnapshots(guest.node, guest.vmid);
   const [dialog, setDialog] = useState<DialogState>();
-  if (snapshots.data === undefined) return snapshots.error && <Alert isInline variant="warning" title={snapshots.error.message} />;
+  if (snapshots.data === undefined)
+    return snapshots.error && <Alert isInline variant="warning" title={snapshots.error.message} />;
   if (snapshots.data === null) return <p className="kv-quiet">{t.snapshots.absent}</p>;
   const branches = treeOf(snapshots.data);
   const close = () => setDialog(undefined);
@@ -34,7 +44,12 @@ export default function SnapshotsTab({ guest, refusal }: { guest: Guest; refusal
       title={t.tab.snapshots}
       aside={
         guest.state !== "template" && (
-          <Button size="sm" variant="secondary" isDisabled={cannotSnapshot} onClick={() => setDialog({ action: "take" })}>
+          <Button
+            size="sm"
+            variant="secondary"
+            isDisabled={cannotSnapshot}
+            onClick={() => setDialog({ action: "take" })}
+          >
             {t.snapshots.take}
           </Button>
         )
@@ -42,7 +57,15 @@ export default function SnapshotsTab({ guest, refusal }: { guest: Guest; refusal
     >
       {branches.length <= 1 && <p className="kv-quiet">{t.snapshots.nothing}</p>}
       {branches.length > 1 && (
-        <Table look="kv-snapshots" columns={[t.column.name, t.snapshots.taken, wide(t.snapshots.memory), wide(t.snapshots.description)]}>
+        <Table
+          look="kv-snapshots"
+          columns={[
+            t.column.name,
+            t.snapshots.taken,
+            wide(t.snapshots.memory),
+            wide(t.snapshots.description),
+          ]}
+        >
           {branches.map(({ row, depth }) => (
             <tr key={row.name} data-now={row.name === CURRENT}>
               <th scope="row" style={{ paddingInlineStart: depth * 18 }}>
@@ -53,19 +76,19 @@ export default function SnapshotsTab({ guest, refusal }: { guest: Guest; refusal
               <td className="kv-wide kv-notes">{row.name === CURRENT ? "" : row.description}</td>
               <td className="kv-acts">
                 <span>
-                {row.name !== CURRENT &&
-                  (["rollback", "describe", "delete"] as const).map((action) => (
-                    <Button
-                      key={action}
-                      variant="link"
-                      isInline
-                      isDisabled={action === "rollback" ? cannotRollBack : cannotSnapshot}
-                      aria-label={t.snapshots.does[action](row.name)}
-                      onClick={() => setDialog({ action, row })}
-                    >
-                      {t.snapshots.words[action]}
-                    </Button>
-                  ))}
+                  {row.name !== CURRENT &&
+                    (["rollback", "describe", "delete"] as const).map((action) => (
+                      <Button
+                        key={action}
+                        variant="link"
+                        isInline
+                        isDisabled={action === "rollback" ? cannotRollBack : cannotSnapshot}
+                        aria-label={t.snapshots.does[action](row.name)}
+                        onClick={() => setDialog({ action, row })}
+                      >
+                        {t.snapshots.words[action]}
+                      </Button>
+                    ))}
                 </span>
               </td>
             </tr>
@@ -109,7 +132,14 @@ function TakeDialog({ guest, onClose }: { guest: Guest; onClose: () => void }) {
       onSubmit={() => void submit()}
       onClose={onClose}
     >
-      <Field id="snapname" label={t.column.name} value={name} onChange={setName} hint={t.snapshots.nameHint} error={errors.snapname ?? nameError} />
+      <Field
+        id="snapname"
+        label={t.column.name}
+        value={name}
+        onChange={setName}
+        hint={t.snapshots.nameHint}
+        error={errors.snapname ?? nameError}
+      />
       {running && (
         <CheckField
           id="vmstate"
@@ -149,7 +179,13 @@ function ConvertOffer({ guest, onDone }: { guest: Guest; onDone: () => void }) {
       variant="warning"
       title={t.snapshots.formats(disks.map(({ key }) => key).join(", "))}
       actionLinks={disks.map(({ key, storage }) => (
-        <Button key={key} size="sm" variant="secondary" isDisabled={working} onClick={() => void convert(key, storage)}>
+        <Button
+          key={key}
+          size="sm"
+          variant="secondary"
+          isDisabled={working}
+          onClick={() => void convert(key, storage)}
+        >
           {t.snapshots.convert(key)}
         </Button>
       ))}
@@ -163,7 +199,13 @@ function DescriptionField({ text, onChange }: { text: string; onChange: (text: s
   const t = useText();
   return (
     <FormGroup label={t.snapshots.description} fieldId="description">
-      <TextArea id="description" value={text} rows={3} resizeOrientation="vertical" onChange={(_, next) => onChange(next)} />
+      <TextArea
+        id="description"
+        value={text}
+        rows={3}
+        resizeOrientation="vertical"
+        onChange={(_, next) => onChange(next)}
+      />
     </FormGroup>
   );
 }
@@ -216,7 +258,9 @@ function RollbackDialog({ guest, row, onClose }: SnapshotProps) {
       onClose={onClose}
     >
       <p>{t.snapshots.rollbackText}</p>
-      {!row.vmstate && <CheckField id="start" label={t.snapshots.start} checked={start} onChange={setStart} />}
+      {!row.vmstate && (
+        <CheckField id="start" label={t.snapshots.start} checked={start} onChange={setStart} />
+      )}
     </Dialog>
   );
 }

@@ -1,7 +1,8 @@
 import { expect, test } from "vitest";
 import { isValidName, treeOf } from "./model";
 
-const outline = (rows: Parameters<typeof treeOf>[0]) => treeOf(rows).map(({ row, depth }) => `${depth} ${row.name}`);
+const outline = (rows: Parameters<typeof treeOf>[0]) =>
+  treeOf(rows).map(({ row, depth }) => `${depth} ${row.name}`);
 
 test("the current state appears below its parent snapshot", () => {
   const rows = [
@@ -14,11 +15,20 @@ test("the current state appears below its parent snapshot", () => {
 });
 
 test("a snapshot without its parent becomes a root, and a cycle hides only its own snapshots", () => {
-  expect(outline([{ name: "a", parent: "gone", snaptime: 1 }, { name: "current" }])).toEqual(["0 a", "0 current"]);
-  expect(outline([{ name: "a", parent: "b" }, { name: "b", parent: "a" }, { name: "current" }])).toEqual(["0 current"]);
+  expect(outline([{ name: "a", parent: "gone", snaptime: 1 }, { name: "current" }])).toEqual([
+    "0 a",
+    "0 current",
+  ]);
+  expect(outline([{ name: "a", parent: "b" }, { name: "b", parent: "a" }, { name: "current" }])).toEqual([
+    "0 current",
+  ]);
 });
 
-test.each([["before-update", true], ["a", false], ["1st", false], ["current", false], ["with blank", false], ["x".repeat(41), false]])(
-  "%s: %s",
-  (name, valid) => expect(isValidName(name)).toBe(valid),
-);
+test.each([
+  ["before-update", true],
+  ["a", false],
+  ["1st", false],
+  ["current", false],
+  ["with blank", false],
+  ["x".repeat(41), false],
+])("%s: %s", (name, valid) => expect(isValidName(name)).toBe(valid));

@@ -14,7 +14,9 @@ export function treeOf(rows: readonly SnapshotRow[]): Branch[] {
   const names = new Set(rows.map(({ name }) => name));
   const childrenOf = (parent: string | undefined) =>
     rows
-      .filter((row) => (row.parent !== undefined && names.has(row.parent) ? row.parent : undefined) === parent)
+      .filter(
+        (row) => (row.parent !== undefined && names.has(row.parent) ? row.parent : undefined) === parent,
+      )
       .sort((a, b) => sortTime(a) - sortTime(b));
   const seen = new Set<string>();
   const walk = (parent: string | undefined, depth: number): Branch[] =>

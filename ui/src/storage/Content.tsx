@@ -20,7 +20,8 @@ import { DownloadDialog } from "./DownloadDialog";
 import { uploadableTypes, fileName, sortVolumes } from "./model";
 import { UploadDialog } from "./UploadDialog";
 
-type DialogState = { action: "upload"; file?: File } | { action: "download" } | { action: "delete"; volume: VolumeRow };
+type DialogState =
+  { action: "upload"; file?: File } | { action: "download" } | { action: "delete"; volume: VolumeRow };
 
 export default function Content({ storage, nodes }: { storage: Storage; nodes: Node[] }) {
   const t = useText();
@@ -30,7 +31,10 @@ export default function Content({ storage, nodes }: { storage: Storage; nodes: N
   const path = `/storage/${name}`;
   const contentTypes = uploadableTypes(resource.content ?? "");
   const canUpload = hasRight(path, "Datastore.AllocateTemplate");
-  const canDownload = canUpload && (hasRight(`/nodes/${node}`, "Sys.AccessNetwork") || (hasRight("/", "Sys.Audit") && hasRight("/", "Sys.Modify")));
+  const canDownload =
+    canUpload &&
+    (hasRight(`/nodes/${node}`, "Sys.AccessNetwork") ||
+      (hasRight("/", "Sys.Audit") && hasRight("/", "Sys.Modify")));
   const [dialog, setDialog] = useState<DialogState>();
   const close = () => setDialog(undefined);
   const dialogProps = { node, storage: name, contentTypes, onClose: close };
@@ -47,8 +51,16 @@ export default function Content({ storage, nodes }: { storage: Storage; nodes: N
         aside={
           contentTypes.length > 0 && (
             <span className="kv-actions">
-              <TransferButton label={t.files.download} missingRights={canDownload ? undefined : "Datastore.AllocateTemplate, Sys.AccessNetwork"} onClick={() => setDialog({ action: "download" })} />
-              <TransferButton label={t.files.upload} missingRights={canUpload ? undefined : "Datastore.AllocateTemplate"} onClick={() => setDialog({ action: "upload" })} />
+              <TransferButton
+                label={t.files.download}
+                missingRights={canDownload ? undefined : "Datastore.AllocateTemplate, Sys.AccessNetwork"}
+                onClick={() => setDialog({ action: "download" })}
+              />
+              <TransferButton
+                label={t.files.upload}
+                missingRights={canUpload ? undefined : "Datastore.AllocateTemplate"}
+                onClick={() => setDialog({ action: "upload" })}
+              />
             </span>
           )
         }
@@ -62,25 +74,45 @@ export default function Content({ storage, nodes }: { storage: Storage; nodes: N
             rows={sortVolumes(content.data)}
             now={content.dataUpdatedAt / 1000}
             guests={nodes.flatMap((entry) => entry.guests.map(({ vmid }) => vmid))}
-            onDelete={hasRight(path, "Datastore.Allocate") ? (volume) => setDialog({ action: "delete", volume }) : undefined}
+            onDelete={
+              hasRight(path, "Datastore.Allocate")
+                ? (volume) => setDialog({ action: "delete", volume })
+                : undefined
+            }
           />
         )}
       </Panel>
-      {dialog?.action === "upload" && <UploadDialog {...dialogProps} rows={content.data ?? []} dropped={dialog.file} />}
+      {dialog?.action === "upload" && (
+        <UploadDialog {...dialogProps} rows={content.data ?? []} dropped={dialog.file} />
+      )}
       {dialog?.action === "download" && <DownloadDialog {...dialogProps} />}
-      {dialog?.action === "delete" && <DeleteDialog node={node} storage={name} volume={dialog.volume} onClose={close} />}
+      {dialog?.action === "delete" && (
+        <DeleteDialog node={node} storage={name} volume={dialog.volume} onClose={close} />
+      )}
     </div>
   );
 }
 
-function TransferButton({ label, missingRights, onClick }: { label: string; missingRights: string | undefined; onClick: () => void }) {
+function TransferButton({
+  label,
+  missingRights,
+  onClick,
+}: {
+  label: string;
+  missingRights: string | undefined;
+  onClick: () => void;
+}) {
   const t = useText();
   const button = (
     <Button size="sm" variant="secondary" isAriaDisabled={missingRights !== undefined} onClick={onClick}>
       {label}
     </Button>
   );
-  return missingRights === undefined ? button : <Tooltip content={t.rights.lacks(missingRights)}>{button}</Tooltip>;
+  return missingRights === undefined ? (
+    button
+  ) : (
+    <Tooltip content={t.rights.lacks(missingRights)}>{button}</Tooltip>
+  );
 }
 
 /** The uploads to this storage that are in progress or have failed. */
@@ -151,7 +183,9 @@ function Volumes({ rows, now, guests, onDelete }: VolumesProps) {
             </th>
             <td className="kv-wide">{types[content] ?? content}</td>
             <td>{size !== undefined && bytes(size, language)}</td>
-            <td className="kv-wide">{ctime ? new Date(ctime * 1000).toLocaleDateString(language, { dateStyle: "medium" }) : ""}</td>
+            <td className="kv-wide">
+              {ctime ? new Date(ctime * 1000).toLocaleDateString(language, { dateStyle: "medium" }) : ""}
+            </td>
             <td className="kv-acts">
               {owner !== undefined ? (
                 <span className="kv-quiet" title={t.files.ofGuest(owner)}>
@@ -160,7 +194,13 @@ function Volumes({ rows, now, guests, onDelete }: VolumesProps) {
               ) : (
                 onDelete &&
                 !(row as BackupVolume).protected && (
-                  <Button variant="link" isInline isDanger aria-label={t.files.deleteOf(fileName(volid))} onClick={() => onDelete(row)}>
+                  <Button
+                    variant="link"
+                    isInline
+                    isDanger
+                    aria-label={t.files.deleteOf(fileName(volid))}
+                    onClick={() => onDelete(row)}
+                  >
                     {t.files.deleteWord}
                   </Button>
                 )
@@ -176,7 +216,11 @@ function Volumes({ rows, now, guests, onDelete }: VolumesProps) {
 /** A backup's notes, its protection, and its last restore test. */
 function BackupDetails({ row, now }: { row: BackupVolume; now: number }) {
   const t = useText();
-  const details = [row.notes, row.protected ? t.backup.kept : "", `${t.backup.tested}: ${lastTestText(t, row, now)}`];
+  const details = [
+    row.notes,
+    row.protected ? t.backup.kept : "",
+    `${t.backup.tested}: ${lastTestText(t, row, now)}`,
+  ];
   return <div className="kv-quiet kv-notes">{details.filter(Boolean).join(" · ")}</div>;
 }
 

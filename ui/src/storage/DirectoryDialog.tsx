@@ -31,8 +31,22 @@ export function DirectoryDialog({ nodes, onClose }: { nodes: readonly string[]; 
       onSubmit={() => void submit()}
       onClose={onClose}
     >
-      <Field id="storage" label={t.storageEntries.id} value={storage} onChange={setStorage} hint={t.storageEntries.idText} error={errors.storage} />
-      <Field id="path" label={t.storageEntries.directory} value={path} onChange={setPath} hint={t.storageEntries.directoryText} error={errors.path} />
+      <Field
+        id="storage"
+        label={t.storageEntries.id}
+        value={storage}
+        onChange={setStorage}
+        hint={t.storageEntries.idText}
+        error={errors.storage}
+      />
+      <Field
+        id="path"
+        label={t.storageEntries.directory}
+        value={path}
+        onChange={setPath}
+        hint={t.storageEntries.directoryText}
+        error={errors.path}
+      />
       <SelectField
         id="nodes"
         label={t.storageEntries.nodes}
@@ -42,7 +56,13 @@ export function DirectoryDialog({ nodes, onClose }: { nodes: readonly string[]; 
         error={errors.nodes}
       />
       {node === "" && nodes.length > 1 && (
-        <CheckField id="shared" label={t.storageEntries.shared} description={t.storageEntries.sharedText} checked={shared} onChange={setShared} />
+        <CheckField
+          id="shared"
+          label={t.storageEntries.shared}
+          description={t.storageEntries.sharedText}
+          checked={shared}
+          onChange={setShared}
+        />
       )}
       <ContentField value={content} onChange={setContent} />
     </Dialog>

@@ -33,13 +33,22 @@ export function DownloadDialog({ node, storage, contentTypes, onClose }: Props) 
   const parsedChecksum = findChecksum(checksum);
   const submit = () =>
     attempt(async () => {
-      const parameters = { content: kind, filename: nameForKind(kind, name), url: address, ...parsedChecksum, "verify-certificates": verify ? undefined : 0 };
+      const parameters = {
+        content: kind,
+        filename: nameForKind(kind, name),
+        url: address,
+        ...parsedChecksum,
+        "verify-certificates": verify ? undefined : 0,
+      };
       if (kindOf(name, contentTypes) === undefined && typedName === undefined) {
         // Ask for the file's name, because a URL such as …/download?id=5 does not contain it.
         const metadata = await queryUrlMetadata(node, address, verify);
         if (metadata.filename) {
           const detectedKind = kindOf(metadata.filename, contentTypes) ?? kind;
-          Object.assign(parameters, { content: pickedKind ?? detectedKind, filename: nameForKind(pickedKind ?? detectedKind, metadata.filename) });
+          Object.assign(parameters, {
+            content: pickedKind ?? detectedKind,
+            filename: nameForKind(pickedKind ?? detectedKind, metadata.filename),
+          });
         }
       }
       follow(await download(node, storage, parameters));
@@ -54,9 +63,22 @@ export function DownloadDialog({ node, storage, contentTypes, onClose }: Props) 
       onSubmit={() => void submit()}
       onClose={onClose}
     >
-      <Field id="url" label={t.files.url} value={url} onChange={setUrl} placeholder="https://…" error={errors.url} />
+      <Field
+        id="url"
+        label={t.files.url}
+        value={url}
+        onChange={setUrl}
+        placeholder="https://…"
+        error={errors.url}
+      />
       <TypeField contentTypes={contentTypes} value={kind} onChange={setPickedKind} />
-      <Field id="filename" label={t.files.name} value={name} onChange={setTypedName} error={errors.filename} />
+      <Field
+        id="filename"
+        label={t.files.name}
+        value={name}
+        onChange={setTypedName}
+        error={errors.filename}
+      />
       <ChecksumField value={checksum} onChange={setChecksum} error={errors.checksum} />
       <CheckField id="verify" label={t.files.verify} checked={verify} onChange={setVerify} />
     </Dialog>

@@ -26,8 +26,16 @@ export function ServerDialog({ type, node, onClose }: Props) {
   const [content, setContent] = useState(DEFAULT_CONTENT);
   const [shares, setShares] = useState<readonly string[]>();
   const key = type === "nfs" ? "export" : "share";
-  const { errors, attempt, ...state } = useAttempt("storage", "server", key, "username", "password", "domain");
-  const credentials = type === "cifs" && username !== "" ? { username, password, domain: domain || undefined } : {};
+  const { errors, attempt, ...state } = useAttempt(
+    "storage",
+    "server",
+    key,
+    "username",
+    "password",
+    "domain",
+  );
+  const credentials =
+    type === "cifs" && username !== "" ? { username, password, domain: domain || undefined } : {};
   const scan = () =>
     attempt(async () => {
       if (node === undefined) return;
@@ -47,19 +55,60 @@ export function ServerDialog({ type, node, onClose }: Props) {
       onSubmit={() => void submit()}
       onClose={onClose}
     >
-      <Field id="storage" label={t.storageEntries.id} value={storage} onChange={setStorage} hint={t.storageEntries.idText} error={errors.storage} />
-      <Field id="server" label={t.storageEntries.server} value={server} onChange={setServer} hint={t.storageEntries.serverText} error={errors.server} />
+      <Field
+        id="storage"
+        label={t.storageEntries.id}
+        value={storage}
+        onChange={setStorage}
+        hint={t.storageEntries.idText}
+        error={errors.storage}
+      />
+      <Field
+        id="server"
+        label={t.storageEntries.server}
+        value={server}
+        onChange={setServer}
+        hint={t.storageEntries.serverText}
+        error={errors.server}
+      />
       {type === "cifs" && (
         <>
-          <Field id="username" label={t.storageEntries.username} value={username} onChange={setUsername} hint={t.storageEntries.usernameText} error={errors.username} />
-          <Field id="password" label={t.storageEntries.password} secret="off" value={password} onChange={setPassword} isDisabled={username === ""} error={errors.password} />
-          <Field id="domain" label={t.storageEntries.domain} value={domain} onChange={setDomain} isDisabled={username === ""} error={errors.domain} />
+          <Field
+            id="username"
+            label={t.storageEntries.username}
+            value={username}
+            onChange={setUsername}
+            hint={t.storageEntries.usernameText}
+            error={errors.username}
+          />
+          <Field
+            id="password"
+            label={t.storageEntries.password}
+            secret="off"
+            value={password}
+            onChange={setPassword}
+            isDisabled={username === ""}
+            error={errors.password}
+          />
+          <Field
+            id="domain"
+            label={t.storageEntries.domain}
+            value={domain}
+            onChange={setDomain}
+            isDisabled={username === ""}
+            error={errors.domain}
+          />
         </>
       )}
       <Field id={key} label={t.storageEntries[key]} value={share} onChange={setShare} error={errors[key]} />
       <FormGroup role="group" label={t.storageEntries.offered} fieldId="offered">
         {shares === undefined && (
-          <Button variant="link" isInline isDisabled={server === "" || node === undefined || state.working} onClick={() => void scan()}>
+          <Button
+            variant="link"
+            isInline
+            isDisabled={server === "" || node === undefined || state.working}
+            onClick={() => void scan()}
+          >
             {t.storageEntries.look}
           </Button>
         )}

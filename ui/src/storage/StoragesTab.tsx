@@ -22,7 +22,11 @@ export function StoragesTab({ cluster }: { cluster: Cluster }) {
   const [typeToAdd, setTypeToAdd] = useState<"dir" | "nfs" | "cifs" | "restic">();
   const [entryToRemove, setEntryToRemove] = useState<StorageEntry>();
   if (!entries.data) {
-    return entries.error ? <Alert isInline variant="warning" title={entries.error.message} /> : <Spinner aria-label={t.loading} />;
+    return entries.error ? (
+      <Alert isInline variant="warning" title={entries.error.message} />
+    ) : (
+      <Spinner aria-label={t.loading} />
+    );
   }
   return (
     <Panel
@@ -47,7 +51,12 @@ export function StoragesTab({ cluster }: { cluster: Cluster }) {
               <td className="kv-wide">{contentOf(entry, t.files.types)}</td>
               <td className="kv-acts">
                 {canEdit && (
-                  <Button variant="link" isInline aria-label={t.storageEntries.removeOf(entry.storage)} onClick={() => setEntryToRemove(entry)}>
+                  <Button
+                    variant="link"
+                    isInline
+                    aria-label={t.storageEntries.removeOf(entry.storage)}
+                    onClick={() => setEntryToRemove(entry)}
+                  >
                     {t.storageEntries.remove}
                   </Button>
                 )}
@@ -56,10 +65,23 @@ export function StoragesTab({ cluster }: { cluster: Cluster }) {
           ))}
         </Table>
       )}
-      {typeToAdd === "dir" && <DirectoryDialog nodes={cluster.nodes.map(({ name }) => name)} onClose={() => setTypeToAdd(undefined)} />}
-      {(typeToAdd === "nfs" || typeToAdd === "cifs") && <ServerDialog type={typeToAdd} node={cluster.nodes.find(({ state }) => state === "online")?.name} onClose={() => setTypeToAdd(undefined)} />}
+      {typeToAdd === "dir" && (
+        <DirectoryDialog
+          nodes={cluster.nodes.map(({ name }) => name)}
+          onClose={() => setTypeToAdd(undefined)}
+        />
+      )}
+      {(typeToAdd === "nfs" || typeToAdd === "cifs") && (
+        <ServerDialog
+          type={typeToAdd}
+          node={cluster.nodes.find(({ state }) => state === "online")?.name}
+          onClose={() => setTypeToAdd(undefined)}
+        />
+      )}
       {typeToAdd === "restic" && <ResticDialog onClose={() => setTypeToAdd(undefined)} />}
-      {entryToRemove !== undefined && <RemoveDialog entry={entryToRemove} onClose={() => setEntryToRemove(undefined)} />}
+      {entryToRemove !== undefined && (
+        <RemoveDialog entry={entryToRemove} onClose={() => setEntryToRemove(undefined)} />
+      )}
     </Panel>
   );
 }
@@ -86,7 +108,14 @@ function RemoveDialog({ entry: { storage, type }, onClose }: { entry: StorageEnt
       onClose();
     });
   return (
-    <Dialog title={t.storageEntries.removeAsk(storage)} attempt={state} submit={t.storageEntries.remove} danger onSubmit={() => void submit()} onClose={onClose}>
+    <Dialog
+      title={t.storageEntries.removeAsk(storage)}
+      attempt={state}
+      submit={t.storageEntries.remove}
+      danger
+      onSubmit={() => void submit()}
+      onClose={onClose}
+    >
       <p>{type === "restic" ? t.restic.removeText : t.storageEntries.removeText}</p>
     </Dialog>
   );

@@ -26,7 +26,9 @@ export function UploadDialog({ node, storage, contentTypes, rows, dropped, onClo
   const t = useText();
   const { follow } = useTaskFocus();
   const [file, setFile] = useState(dropped);
-  const [kind, setKind] = useState<UploadContent>(() => (dropped && kindOf(dropped.name, contentTypes)) ?? contentTypes[0] ?? "iso");
+  const [kind, setKind] = useState<UploadContent>(
+    () => (dropped && kindOf(dropped.name, contentTypes)) ?? contentTypes[0] ?? "iso",
+  );
   const [name, setName] = useState(dropped?.name ?? "");
   const [checksum, setChecksum] = useState("");
   const [qcow2, setQcow2] = useState(true);
@@ -54,7 +56,12 @@ export function UploadDialog({ node, storage, contentTypes, rows, dropped, onClo
   const stored = storedName(uploadName);
   const submit = () => {
     if (!file) return;
-    beginUpload(node, storage, { content: kind, name: uploadName, file, more: { ...parsedChecksum } }, follow);
+    beginUpload(
+      node,
+      storage,
+      { content: kind, name: uploadName, file, more: { ...parsedChecksum } },
+      follow,
+    );
     onClose();
   };
   return (
@@ -70,7 +77,12 @@ export function UploadDialog({ node, storage, contentTypes, rows, dropped, onClo
         {dropped ? (
           <span className="kv-mono">{dropped.name}</span>
         ) : (
-          <input id="file" type="file" className="kv-file" onChange={(event) => selectFile(event.target.files?.[0])} />
+          <input
+            id="file"
+            type="file"
+            className="kv-file"
+            onChange={(event) => selectFile(event.target.files?.[0])}
+          />
         )}
       </FormGroup>
       <TypeField contentTypes={contentTypes} value={kind} onChange={setKind} />

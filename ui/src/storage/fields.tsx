@@ -26,10 +26,27 @@ export function TypeField({ contentTypes, value, onChange }: TypeProps) {
   );
 }
 
-export function ChecksumField({ value, onChange, error }: { value: string; onChange: (text: string) => void; error?: string | undefined }) {
+export function ChecksumField({
+  value,
+  onChange,
+  error,
+}: {
+  value: string;
+  onChange: (text: string) => void;
+  error?: string | undefined;
+}) {
   const t = useText();
   const message = value !== "" && !findChecksum(value) ? t.files.notChecksum : error;
-  return <Field id="checksum" label={t.files.checksum} value={value} onChange={onChange} hint={t.files.checksumText} error={message} />;
+  return (
+    <Field
+      id="checksum"
+      label={t.files.checksum}
+      value={value}
+      onChange={onChange}
+      hint={t.files.checksumText}
+      error={message}
+    />
+  );
 }
 
 const CONTENT = ["images", "iso", "backup", "import", "snippets"] as const;
@@ -37,7 +54,13 @@ const CONTENT = ["images", "iso", "backup", "import", "snippets"] as const;
 export const DEFAULT_CONTENT: readonly string[] = ["images", "iso", "backup"];
 
 /** Selects the types of content that a storage accepts. */
-export function ContentField({ value, onChange }: { value: readonly string[]; onChange: (content: readonly string[]) => void }) {
+export function ContentField({
+  value,
+  onChange,
+}: {
+  value: readonly string[];
+  onChange: (content: readonly string[]) => void;
+}) {
   const t = useText();
   return (
     <FormGroup role="group" label={t.fact.content} fieldId="content">

@@ -1,5 +1,15 @@
 import { expect, test } from "vitest";
-import { uploadableTypes, findChecksum, fileName, kindOf, nameForKind, nameProblem, nameFromUrl, sortVolumes, storedName } from "./model";
+import {
+  uploadableTypes,
+  findChecksum,
+  fileName,
+  kindOf,
+  nameForKind,
+  nameProblem,
+  nameFromUrl,
+  sortVolumes,
+  storedName,
+} from "./model";
 
 const ALL = uploadableTypes("images,vztmpl,backup,iso,import");
 
@@ -48,7 +58,11 @@ test("file names are taken from URLs and volume ids", () => {
 });
 
 test("uploaded files sort before guest disks", () => {
-  const rows = [{ volid: "l:1/d", content: "images" }, { volid: "l:import/a", content: "import" }, { volid: "l:iso/b", content: "iso" }];
+  const rows = [
+    { volid: "l:1/d", content: "images" },
+    { volid: "l:import/a", content: "import" },
+    { volid: "l:iso/b", content: "iso" },
+  ];
   expect(sortVolumes(rows).map(({ content }) => content)).toEqual(["iso", "import", "images"]);
 });
 

@@ -40,10 +40,16 @@ export function storedName(name: string): string {
 }
 
 /** Returns why the server would refuse this file name, so that the user finds out before uploading gigabytes. */
-export function nameProblem(kind: UploadContent, name: string, rows: readonly VolumeRow[]): { ending: string } | "taken" | undefined {
+export function nameProblem(
+  kind: UploadContent,
+  name: string,
+  rows: readonly VolumeRow[],
+): { ending: string } | "taken" | undefined {
   const stored = storedName(name);
   if (!NAME_PATTERNS[kind].test(stored)) return { ending: ENDINGS[kind] };
-  return rows.some(({ volid, content }) => content === kind && fileName(volid) === stored) ? "taken" : undefined;
+  return rows.some(({ volid, content }) => content === kind && fileName(volid) === stored)
+    ? "taken"
+    : undefined;
 }
 
 /** Returns the last part of a URL's path. */
@@ -60,7 +66,14 @@ export interface Checksum {
   "checksum-algorithm": string;
 }
 
-const ALGORITHM_BY_LENGTH: Readonly<Record<number, string>> = { 32: "md5", 40: "sha1", 56: "sha224", 64: "sha256", 96: "sha384", 128: "sha512" };
+const ALGORITHM_BY_LENGTH: Readonly<Record<number, string>> = {
+  32: "md5",
+  40: "sha1",
+  56: "sha224",
+  64: "sha256",
+  96: "sha384",
+  128: "sha512",
+};
 
 /** Finds a checksum in a text, such as a line of SHA256SUMS. The checksum's length determines the algorithm. */
 export function findChecksum(text: string): Checksum | undefined {
@@ -79,6 +92,9 @@ export function fileName(volid: string): string {
 /** Sorts volumes by content type, with ISO images first and guest disks last, and then by name. */
 export function sortVolumes(rows: readonly VolumeRow[]): VolumeRow[] {
   const order = ["iso", "import", "vztmpl", "backup", "snippets", "images", "rootdir"];
-  const rank = ({ content = "" }: VolumeRow) => (order.indexOf(content) + 1 || order.length + 1);
-  return [...rows].sort((a, b) => rank(a) - rank(b) || fileName(a.volid).localeCompare(fileName(b.volid), "en", { numeric: true }));
+  const rank = ({ content = "" }: VolumeRow) => order.indexOf(content) + 1 || order.length + 1;
+  return [...rows].sort(
+    (a, b) =>
+      rank(a) - rank(b) || fileName(a.volid).localeCompare(fileName(b.volid), "en", { numeric: true }),
+  );
 }

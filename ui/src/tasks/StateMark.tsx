@@ -16,7 +16,13 @@ const ICONS: Record<TaskState, React.ReactNode> = {
   unknown: <ExclamationTriangleIcon />,
 };
 
-export function StateMark({ task, showLabel = false }: { task: Pick<TaskRow, "endtime" | "status">; showLabel?: boolean }) {
+export function StateMark({
+  task,
+  showLabel = false,
+}: {
+  task: Pick<TaskRow, "endtime" | "status">;
+  showLabel?: boolean;
+}) {
   const t = useText();
   const state = taskState(task);
   const label = state === "failed" || state === "warnings" ? task.status : t.tasks.states[state];

@@ -17,7 +17,8 @@ export function TaskDrawer() {
   const tasks = sortTasks((useTasks().data ?? []).filter((task) => !isConsole(task)));
   const runningCount = tasks.filter((task) => taskState(task) === "running").length;
   const latest = tasks[0];
-  const focusedTask = upid === undefined ? undefined : (tasks.find((task) => task.upid === upid) ?? readUpid(upid));
+  const focusedTask =
+    upid === undefined ? undefined : (tasks.find((task) => task.upid === upid) ?? readUpid(upid));
   return (
     <section className="kv-tasks" data-open={open} aria-label={t.tasks.title}>
       <header>

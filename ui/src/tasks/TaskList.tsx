@@ -45,9 +45,7 @@ export function TaskList({ tasks, compact = false }: { tasks: TaskRow[]; compact
               <StateMark task={task} showLabel />
             </td>
             <td>{moment(task.starttime, language, now)}</td>
-            {!compact && (
-              <td className="kv-wide">{task.endtime && moment(task.endtime, language, now)}</td>
-            )}
+            {!compact && <td className="kv-wide">{task.endtime && moment(task.endtime, language, now)}</td>}
             {!compact && <td className="kv-wide">{task.node}</td>}
             <td className="kv-wide">{task.user}</td>
           </tr>

@@ -19,10 +19,14 @@ export function TasksPanel({ scope, emptyText }: { scope: TaskScope; emptyText: 
   return (
     <Panel
       title={t.tasks.title}
-      aside={<CheckField id="failed" label={t.tasks.onlyFailed} checked={onlyFailed} onChange={setOnlyFailed} />}
+      aside={
+        <CheckField id="failed" label={t.tasks.onlyFailed} checked={onlyFailed} onChange={setOnlyFailed} />
+      }
     >
       {error && <Alert isInline variant="warning" title={error.message} />}
-      {unreachableNodes.length > 0 && <Alert isInline variant="warning" title={t.tasks.silent(unreachableNodes.join(", "))} />}
+      {unreachableNodes.length > 0 && (
+        <Alert isInline variant="warning" title={t.tasks.silent(unreachableNodes.join(", "))} />
+      )}
       {tasks === undefined && <Spinner aria-label={t.loading} />}
       {tasks && tasks.length > 0 && (
         <div className="kv-scroll">

@@ -2,7 +2,17 @@ import { describe, expect, test } from "vitest";
 import type { TaskRow } from "../api/types";
 import { de } from "../i18n/de";
 import { en } from "../i18n/en";
-import { isConsole, lineTone, newest, outcomeIn, progressOf, readUpid, sortTasks, taskState, taskTitle } from "./model";
+import {
+  isConsole,
+  lineTone,
+  newest,
+  outcomeIn,
+  progressOf,
+  readUpid,
+  sortTasks,
+  taskState,
+  taskTitle,
+} from "./model";
 
 const task = (upid: string, starttime: number, end?: string): TaskRow => ({
   upid,
@@ -82,8 +92,17 @@ test("a line's colour depends on how the line begins", () => {
 });
 
 test("the newest tasks are listed without duplicates, and can be limited to failed ones", () => {
-  const rows = [task("a", 1, "OK"), task("b", 5), task("b", 5, "no quorum"), task("b", 5), task("c", 3, "OK")];
-  expect(newest(rows, 2, false).map(({ upid, status }) => [upid, status])).toEqual([["b", "no quorum"], ["c", "OK"]]);
+  const rows = [
+    task("a", 1, "OK"),
+    task("b", 5),
+    task("b", 5, "no quorum"),
+    task("b", 5),
+    task("c", 3, "OK"),
+  ];
+  expect(newest(rows, 2, false).map(({ upid, status }) => [upid, status])).toEqual([
+    ["b", "no quorum"],
+    ["c", "OK"],
+  ]);
   expect(newest(rows, 9, true).map(({ upid }) => upid)).toEqual(["b"]);
   expect(["vncproxy", "vncshell", "spiceproxy", "termproxy"].every((type) => isConsole({ type }))).toBe(true);
   expect(isConsole({ type: "qmstart" })).toBe(false);

@@ -83,7 +83,9 @@ export function isConsole({ type }: Pick<TaskRow, "type">): boolean {
 /** Returns the newest `count` tasks without duplicates. If a task appears twice, the row with an end time is kept. */
 export function newest(tasks: readonly TaskRow[], count: number, onlyFailed: boolean): TaskRow[] {
   const byUpid = new Map<string, TaskRow>();
-  for (const task of tasks) if (task.endtime !== undefined || byUpid.get(task.upid)?.endtime === undefined) byUpid.set(task.upid, task);
+  for (const task of tasks)
+    if (task.endtime !== undefined || byUpid.get(task.upid)?.endtime === undefined)
+      byUpid.set(task.upid, task);
   return [...byUpid.values()]
     .filter((task) => !onlyFailed || taskState(task) === "failed")
     .sort((a, b) => b.starttime - a.starttime || a.upid.localeCompare(b.upid))

@@ -17,14 +17,26 @@ export interface MenuAnchor {
 const WIDTH_PX = 200;
 const HEIGHT_PX = 470;
 
-export function GuestMenu({ anchor, cluster, onClose }: { anchor: MenuAnchor; cluster: Cluster; onClose: () => void }) {
+export function GuestMenu({
+  anchor,
+  cluster,
+  onClose,
+}: {
+  anchor: MenuAnchor;
+  cluster: Cluster;
+  onClose: () => void;
+}) {
   const t = useText();
   const { begin } = useGuestActions();
   const box = useRef<HTMLDivElement>(null);
   useEffect(() => {
     box.current?.querySelector<HTMLElement>("button:not(:disabled)")?.focus();
     const dismiss = (event: Event) => {
-      if (event instanceof KeyboardEvent ? event.key === "Escape" : !box.current?.contains(event.target as Element)) {
+      if (
+        event instanceof KeyboardEvent
+          ? event.key === "Escape"
+          : !box.current?.contains(event.target as Element)
+      ) {
         onClose();
       }
     };

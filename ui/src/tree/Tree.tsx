@@ -35,7 +35,8 @@ export function Tree({ cluster, route, onChosen }: Props) {
   const [menu, setMenu] = useState<MenuAnchor>();
   const closeMenu = useCallback(() => setMenu(undefined), []);
   const guest = menu && cluster.guests.find(({ vmid }) => vmid === menu.guest.vmid);
-  const tabStop = [focusedKey, selectedKey].find((key) => rows.some((row) => row.key === key)) ?? DATACENTER_KEY;
+  const tabStop =
+    [focusedKey, selectedKey].find((key) => rows.some((row) => row.key === key)) ?? DATACENTER_KEY;
 
   const toggle = (key: string, fold: boolean) => {
     const next = new Set(folded);
@@ -96,7 +97,15 @@ interface RowProps {
   onChoose: () => void;
 }
 
-const TreeRow = memo(function TreeRow({ row, name, selected, tabStop, onToggle, onMenu, onChoose }: RowProps) {
+const TreeRow = memo(function TreeRow({
+  row,
+  name,
+  selected,
+  tabStop,
+  onToggle,
+  onMenu,
+  onChoose,
+}: RowProps) {
   const branch = isBranch(row);
   return (
     <li
@@ -112,7 +121,11 @@ const TreeRow = memo(function TreeRow({ row, name, selected, tabStop, onToggle, 
         event.preventDefault();
         const { left, bottom } = event.currentTarget.getBoundingClientRect();
         const byPointer = event.clientX > 0 || event.clientY > 0;
-        onMenu({ guest: row.guest, x: byPointer ? event.clientX : left + 24, y: byPointer ? event.clientY : bottom });
+        onMenu({
+          guest: row.guest,
+          x: byPointer ? event.clientX : left + 24,
+          y: byPointer ? event.clientY : bottom,
+        });
       }}
     >
       {branch && (

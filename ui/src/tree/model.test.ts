@@ -38,7 +38,9 @@ describe("the tree", () => {
     ]);
   });
   test("the membership decides whether a node is online, even if its statistics disagree", () => {
-    const withStaleStatistics = readCluster(status, [{ id: "node/n10", type: "node", node: "n10", status: "online" }]);
+    const withStaleStatistics = readCluster(status, [
+      { id: "node/n10", type: "node", node: "n10", status: "online" },
+    ]);
     expect(withStaleStatistics.nodes.find((node) => node.name === "n10")?.state).toBe("offline");
   });
   test("an unrecognised state becomes unknown, and a template has its own state", () => {

@@ -209,7 +209,8 @@ export function matchGuests(guests: Guest[], text: string, limit: number): Guest
   const firstWord = words[0] ?? "";
   return guests
     .filter((guest) => {
-      const searchText = `${guest.vmid} ${guest.name} ${guest.node} ${guest.resource.tags ?? ""}`.toLowerCase();
+      const searchText =
+        `${guest.vmid} ${guest.name} ${guest.node} ${guest.resource.tags ?? ""}`.toLowerCase();
       return words.every((word) => searchText.includes(word));
     })
     .map((guest) => ({ guest, rank: String(guest.vmid).startsWith(firstWord) ? 0 : 1 }))
