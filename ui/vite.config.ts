@@ -8,7 +8,10 @@ const OUTPUT = "../src/kvorum/server/page";
 const COMPRESSIBLE = /\.(js|css|svg|html|json)$/;
 const WORTH_BYTES = 1024;
 
-/** Writes FILE.gz and FILE.br beside every text file, so that no node compresses the page again for each visitor. */
+/**
+ * Writes FILE.gz and FILE.br beside every text file, so that no node compresses the page again for each
+ * visitor.
+ */
 function precompress(directory: string): Plugin {
   return {
     name: "precompress",

@@ -1,4 +1,6 @@
-/** Builds the secret for one-time passwords (RFC 6238) and the otpauth URI that authenticator apps read. Pure. */
+/**
+ * Builds the secret for one-time passwords (RFC 6238) and the otpauth URI that authenticator apps read. Pure.
+ */
 
 const BASE32 = "ABCDEFGHIJKLMNOPQRSTUVWXYZ234567";
 /** The length of a secret: 160 bits, as RFC 4226 recommends. */

@@ -39,7 +39,10 @@ export interface Backups {
 export const takesBackups = (storages: readonly StorageRow[]): readonly string[] =>
   storages.filter(({ content }) => content.split(",").includes("backup")).map(({ storage }) => storage);
 
-/** Returns a guest's backups on the given storages. If one storage does not answer, the others are still listed. */
+/**
+ * Returns a guest's backups on the given storages.
+ * If one storage does not answer, the others are still listed.
+ */
 export const useBackups = (vmid: number, locations: readonly BackupLocation[]) =>
   useQuery({
     queryKey: ["backups", vmid, locations],

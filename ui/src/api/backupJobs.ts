@@ -7,7 +7,10 @@ import type { Flag } from "./types";
 
 const PATH = "/cluster/backup";
 
-/** A row of GET /cluster/backup. Besides the fields below, it has the job's settings under their names in jobs.cfg. */
+/**
+ * A row of GET /cluster/backup.
+ * Besides the fields below, it has the job's settings under their names in jobs.cfg.
+ */
 export interface BackupJob {
   id: string;
   enabled: Flag | boolean;
@@ -34,7 +37,10 @@ export const addJob = (settings: Parameters) => callAndRefresh("POST", PATH, set
 export const changeJob = (id: string, settings: Parameters) => callAndRefresh("PUT", jobPath(id), settings);
 export const removeJob = (id: string) => callAndRefresh("DELETE", jobPath(id));
 
-/** Runs a job on these nodes now, and returns the UPIDs of the tasks. A node with none of the job's VMs starts no task. */
+/**
+ * Runs a job on these nodes now, and returns the UPIDs of the tasks.
+ * A node with none of the job's VMs starts no task.
+ */
 export async function runJob(nodes: readonly string[], options: Parameters): Promise<string[]> {
   const requests = nodes.map((node) => call<string>("POST", `${nodePath(node)}/vzdump`, options));
   const answers = await Promise.all(requests).finally(() => void refreshAll());

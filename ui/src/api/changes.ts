@@ -1,4 +1,7 @@
-/** Applies the server's events to the page's cached data, and determines which data must be requested again. Pure. */
+/**
+ * Applies the server's events to the page's cached data, and determines which data must be requested again.
+ * Pure.
+ */
 
 import type { ClusterStatusRow, GuestStatus, Resource, TaskRow } from "./types";
 
@@ -74,7 +77,9 @@ export function applyMembership(rows: ClusterStatusRow[], changes: readonly Chan
   });
 }
 
-/** A prefix of query keys. It names cached data that events can't update, so the page must request it again. */
+/**
+ * A prefix of query keys. It names cached data that events can't update, so the page must request it again.
+ */
 export type KeyPrefix = readonly (string | number)[];
 
 const CLUSTER_KEYS: KeyPrefix[] = [
@@ -106,8 +111,9 @@ const KEYS_BY_FILE = new Map<string, KeyPrefix[]>([
 /**
  * Returns the query keys of the data that the changes make outdated.
  *
- * `rows` is the cached list of resources, and each change is compared with it. A recent request may already have brought the
- * change into that list. So a guest's new state is also compared with `reportedStatus`, the state that its own node last reported.
+ * `rows` is the cached list of resources, and each change is compared with it.
+ * A recent request may already have brought the change into that list.
+ * So a guest's new state is also compared with `reportedStatus`, the state that its own node last reported.
  */
 export function staleKeys(
   rows: readonly Resource[],

@@ -2,7 +2,10 @@
 
 import { words } from "../i18n/current";
 
-/** A refused or failed request. `message` is the error text for the user. `status` is 0 if there was no answer. */
+/**
+ * A refused or failed request. `message` is the error text for the user.
+ * `status` is 0 if there was no answer.
+ */
 export class ApiError extends Error {
   constructor(
     readonly status: number,
@@ -23,7 +26,10 @@ export const isEdited = (error: unknown): boolean =>
 /** Returns whether a request got no answer from the server that serves this page. */
 export const isUnanswered = (error: unknown): boolean => error instanceof ApiError && error.status === 0;
 
-/** Returns whether a request got no answer, either from this server or from the node to which it was forwarded. */
+/**
+ * Returns whether a request got no answer, either from this server or from the node to which it was
+ * forwarded.
+ */
 export const isSilent = (error: unknown): boolean =>
   error instanceof ApiError && (error.status === 0 || UNREACHABLE_STATUSES.has(error.status));
 
@@ -37,7 +43,10 @@ const SENDS_PASSWORD =
 const UNREACHABLE_STATUSES = new Set([502, 504, 595, 596]);
 /** The server's error message when a save carries an outdated digest of the file. */
 const OUTDATED_DIGEST = /detected modified configuration/;
-/** How long to wait for an answer. Changes get more time than reads, because the server may have to ask other nodes. */
+/**
+ * How long to wait for an answer.
+ * Changes get more time than reads, because the server may have to ask other nodes.
+ */
 const DEADLINE_MS = { read: 30_000, write: 90_000 };
 
 let csrfToken = "";
@@ -56,8 +65,8 @@ export function whenUnauthorized(listener: (reason: string) => void): void {
 /**
  * Calls `/api2/json{path}` and returns the answer's data.
  *
- * Throws ApiError with the server's message. Status 401 also ends the session. Requests that carry a password are an exception,
- * because for them 401 may just mean that the password is wrong.
+ * Throws ApiError with the server's message. Status 401 also ends the session. Requests that carry a password
+ * are an exception, because for them 401 may just mean that the password is wrong.
  */
 export async function call<T>(verb: Verb, path: string, parameters: Parameters = {}): Promise<T> {
   return (await exchange(verb, path, parameters)).data as T;
@@ -68,7 +77,10 @@ export async function readAnswer<Answer extends Body>(path: string): Promise<Ans
   return (await exchange("GET", path, {})) as Answer;
 }
 
-/** Downloads a file with a POST request, and throws like `call`. A plain link won't do, because each answer may differ. */
+/**
+ * Downloads a file with a POST request, and throws like `call`.
+ * A plain link won't do, because each answer may differ.
+ */
 export async function readFile(format: string, path: string, parameters: Parameters = {}): Promise<Blob> {
   const response = await send("POST", path, encode(parameters), format);
   return response.ok ? response.blob() : throwApiError(response, path, await readBody(response));
@@ -79,7 +91,10 @@ export function csrfHeaders(): Readonly<Record<string, string>> {
   return { CSRFPreventionToken: csrfToken };
 }
 
-/** Parses the answer to a request that was sent without `call`. Returns its data, or the error message as `failure`. */
+/**
+ * Parses the answer to a request that was sent without `call`.
+ * Returns its data, or the error message as `failure`.
+ */
 export function parseAnswer(
   status: number,
   reason: string,
@@ -124,7 +139,8 @@ async function send(verb: Verb, path: string, form: URLSearchParams, format = "j
   try {
     return await fetch(`/api2/${format}${path}${queryString}`, request);
   } catch {
-    throw new ApiError(0, words().errors.silent); // The browser's own message, "Failed to fetch", adds nothing.
+    // The browser's own message, "Failed to fetch", adds nothing.
+    throw new ApiError(0, words().errors.silent);
   }
 }
 
@@ -154,7 +170,10 @@ async function readBody(response: Response): Promise<Body> {
   }
 }
 
-/** Returns the page's translated message for a known error. Returns undefined if the server's message should be shown. */
+/**
+ * Returns the page's translated message for a known error.
+ * Returns undefined if the server's message should be shown.
+ */
 export function translateError(status: number, head: string, path: string): string | undefined {
   const { errors } = words();
   if (status === 401 && /invalid (PVE ticket|csrf token)|^no ticket/i.test(head)) return errors.expired;
@@ -164,7 +183,10 @@ export function translateError(status: number, head: string, path: string): stri
   return node === undefined ? errors.silent : errors.silentNode(decodeURIComponent(node));
 }
 
-/** Returns the server's error message (or the HTTP reason phrase), followed by one line for each invalid parameter. */
+/**
+ * Returns the server's error message (or the HTTP reason phrase), followed by one line for each invalid
+ * parameter.
+ */
 function fullMessage(response: Response, body: Body): string {
   const fields = Object.entries(body.errors ?? {}).map(([name, text]) => `${name}: ${text.trim()}`);
   return [mainMessage(response, body), ...fields].join("\n");

@@ -21,13 +21,19 @@ export const useNetwork = (node: string) =>
   useLive<NetworkRow[]>(["network", node], `${nodePath(node)}/network`);
 export const useJoinAnswer = () => useLive<JoinAnswer>(["join"], "/cluster/config/join");
 export const useJoinTokens = () => useLive<JoinToken[]>(["tokens"], TOKENS_PATH);
-/** Returns the QDevice's status. It is polled, because no event reports that its daemon has started or has lost QNetd. */
+/**
+ * Returns the QDevice's status.
+ * It is polled, because no event reports that its daemon has started or has lost QNetd.
+ */
 export const useDevice = () =>
   useLive<DeviceStatus>(["device"], "/cluster/config/qdevice", { missing: NO_DEVICE, polled: true });
 export const usePageCertificate = (node: string) =>
   useLive<PageCertificate | null>(["certificate", node], certificatePath(node), { missing: null });
 
-/** Returns what the quorum would be if `node` had this number of votes. Sends no request while `votes` is undefined. */
+/**
+ * Returns what the quorum would be if `node` had this number of votes.
+ * Sends no request while `votes` is undefined.
+ */
 export function useForecast(node: string, votes: number | undefined): Live<VotesForecast> {
   return useQuery({
     queryKey: ["forecast", node, votes],
@@ -91,9 +97,15 @@ export interface DeviceSetup {
   install?: boolean;
   /** The algorithm of QNetd. By default, it is chosen by the number of nodes. */
   algorithm?: string;
-  /** A test command for the nodes. If the cluster splits, the QDevice prefers the side on which the command succeeds. */
+  /**
+   * A test command for the nodes.
+   * If the cluster splits, the QDevice prefers the side on which the command succeeds.
+   */
   heuristics?: string;
-  /** For a setup without SSH. `manual` prints the commands to run on the QNetd host, and `answer` is the last one's output. */
+  /**
+   * For a setup without SSH.
+   * `manual` prints the commands to run on the QNetd host, and `answer` is the last one's output.
+   */
   manual?: boolean;
   answer?: string;
 }

@@ -8,9 +8,10 @@ type Save = (digest: string | undefined) => Promise<unknown>;
 /**
  * Keeps a dialog from overwriting somebody else's change. Returns a wrapper through which the dialog saves.
  *
- * The hook reads the digest of the settings at `path` when the dialog opens, and passes it to the save. If the settings have
- * changed since then, the server refuses the save and the user sees an error. The hook then reads the new digest, so a second
- * save overwrites the other change. A caller that already has the digest passes it as `initialDigest`.
+ * The hook reads the digest of the settings at `path` when the dialog opens, and passes it to the save.
+ * If the settings have changed since then, the server refuses the save and the user sees an error.
+ * The hook then reads the new digest, so a second save overwrites the other change.
+ * A caller that already has the digest passes it as `initialDigest`.
  */
 export function useDigest(path: string | undefined, initialDigest?: string): (save: Save) => Promise<void> {
   const digest = useRef<Promise<string | undefined>>(undefined);

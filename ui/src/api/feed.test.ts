@@ -15,7 +15,10 @@ import {
   type FeedInput,
 } from "./feed";
 
-/** Runs `step` for each input, `delay` ms after the previous one. Returns the final state and all effects in order. */
+/**
+ * Runs `step` for each input, `delay` ms after the previous one.
+ * Returns the final state and all effects in order.
+ */
 function play(...inputs: [after: number, FeedInput][]): { feed: Feed; allEffects: Effect[]; now: number } {
   let feed = INITIAL_FEED;
   let now = 1000;

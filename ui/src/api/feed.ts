@@ -1,17 +1,18 @@
 /**
- * Decides when the page opens and closes its event stream, and when it polls instead. It is a pure state machine:
- * `step` takes an input, and returns the next state and the effects that the caller must run.
+ * Decides when the page opens and closes its event stream, and when it polls instead. It is a pure state
+ * machine: `step` takes an input, and returns the next state and the effects that the caller must run.
  *
  *     paused ──shown──► opening ──data───► live
  *        ▲                 ▲  └─ended─► waiting ──► opening
  *        └── hidden ───────┴──────────────┘
  *
- * - A hidden tab closes its stream after a while, because all tabs share the browser's six connections to a host.
- *   When the tab is shown again, it resumes after the last event id. If the server can't resume there, it sends `reset`.
- * - The server sends a heartbeat every 15 s. A stream that is silent for `SILENCE_TIMEOUT_MS` counts as dead, even if its socket
- *   is still open.
- * - If a stream opens but stays silent, a proxy is probably buffering it (`isBuffered`). The page then polls slowly, and
- *   tries the stream again from time to time.
+ * - A hidden tab closes its stream after a while, because all tabs share the browser's six connections to a
+ *   host. When the tab is shown again, it resumes after the last event id.
+ *   If the server can't resume there, it sends `reset`.
+ * - The server sends a heartbeat every 15 s.
+ *   A stream that is silent for `SILENCE_TIMEOUT_MS` counts as dead, even if its socket is still open.
+ * - If a stream opens but stays silent, a proxy is probably buffering it (`isBuffered`).
+ *   The page then polls slowly, and tries the stream again from time to time.
  */
 
 /** How long to wait for the first event, which the server sends at once. */
@@ -51,11 +52,15 @@ export type FeedInput =
   | { kind: "hidden" }
   /** Data has arrived. `id` is the last event id that the stream has sent so far. */
   | { kind: "data"; id: string }
-  /** An event has arrived. Only `hello`, `reset` and `expired` matter here, because they concern the stream itself. */
+  /**
+   * An event has arrived.
+   * Only `hello`, `reset` and `expired` matter here, because they concern the stream itself.
+   */
   | { kind: "event"; name: string }
   /**
-   * The stream has ended. If it could not be opened, `status` is the HTTP status, or 0 if there was no answer. `jitter` is a random
-   * number from 0 to 1 that varies the pause, so that many pages don't all reconnect at once.
+   * The stream has ended. If it could not be opened, `status` is the HTTP status, or 0 if there was no
+   * answer. `jitter` is a random number from 0 to 1 that varies the pause, so that many pages don't all
+   * reconnect at once.
    */
   | { kind: "ended"; status?: number; jitter?: number }
   | { kind: "tick" };
@@ -104,7 +109,10 @@ export function step(feed: Feed, input: FeedInput, now: number): Step {
   }
 }
 
-/** Returns the polling interval in ms if the stream has failed. Otherwise returns false, which turns polling off. */
+/**
+ * Returns the polling interval in ms if the stream has failed.
+ * Otherwise returns false, which turns polling off.
+ */
 export function pollMs(feed: Feed): number | false {
   if (feed.phase === "live" || feed.phase === "paused" || feed.failures === 0) return false;
   return isBuffered(feed) ? BUFFERED_POLL_MS : POLL_MS;

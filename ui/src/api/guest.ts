@@ -6,8 +6,8 @@ import { guestPath, nodePath } from "./paths";
 import type { Flag, NetworkRow } from "./types";
 
 /**
- * A row of GET …/pending. `value` is the current value, and `pending` is the value after the next start. `delete` is 1 if the
- * setting will be deleted, and 2 if its volume will be deleted as well.
+ * A row of GET …/pending. `value` is the current value, and `pending` is the value after the next start.
+ * `delete` is 1 if the setting will be deleted, and 2 if its volume will be deleted as well.
  */
 export interface PendingRow {
   key: string;
@@ -52,14 +52,16 @@ export interface ConsoleOffer {
   user: string;
 }
 
-/** The parameters of a configuration change: the new settings, and optionally `delete`, `revert` and `digest`. */
+/**
+ * The parameters of a configuration change: the new settings, and optionally `delete`, `revert` and `digest`.
+ */
 export type Settings = Record<string, string | number | undefined>;
 
 /**
  * Returns a guest's settings, including the `digest` of its configuration file.
  *
- * This takes two requests, and the digest is read first. If the file changes between them, the digest is outdated. The server
- * then refuses a save, so the change is not overwritten.
+ * This takes two requests, and the digest is read first. If the file changes between them, the digest is
+ * outdated. The server then refuses a save, so the change is not overwritten.
  */
 export const usePending = (node: string, vmid: number) =>
   useGuest<PendingRow[]>("pending", node, vmid, "pending", async (verb, path) => {
@@ -131,7 +133,10 @@ export async function moveDisk(node: string, vmid: number, disk: string, options
   return startTask("POST", `${guestPath(node, vmid)}/move_disk`, { disk, ...options });
 }
 
-/** Returns the settings that are on the cloud-init drive now, and the changes that regenerating the drive would apply. */
+/**
+ * Returns the settings that are on the cloud-init drive now, and the changes that regenerating the drive
+ * would apply.
+ */
 export const useCloudInit = (node: string, vmid: number) =>
   useGuest<PendingRow[]>("cloudinit", node, vmid, "cloudinit");
 

@@ -5,7 +5,10 @@ import { call, type Parameters } from "./client";
 import { callAndRefresh, POLL_MS, useLive } from "./live";
 import type { Flag } from "./types";
 
-/** A row of GET /cluster/ha/status/current. A daemon's state has no field of its own; it is part of the text `status`. */
+/**
+ * A row of GET /cluster/ha/status/current.
+ * A daemon's state has no field of its own; it is part of the text `status`.
+ */
 export interface HaRow {
   type: "quorum" | "master" | "fencing" | "lrm" | "service";
   node?: string;
@@ -14,7 +17,10 @@ export interface HaRow {
   /** When the daemon last reported. Missing for an agent that does not report. */
   timestamp?: number;
   "armed-state"?: string;
-  /** The resource id of a guest, such as vm:100. If `request_state` is missing, the guest is being removed from HA. */
+  /**
+   * The resource id of a guest, such as vm:100.
+   * If `request_state` is missing, the guest is being removed from HA.
+   */
   sid?: string;
   state?: string;
   request_state?: string;
@@ -33,7 +39,10 @@ export interface HaRow {
   "kvorum-waits"?: { cause: string; left?: number };
 }
 
-/** The progress of fencing an unreachable node. `silent` is the number of seconds since the node last reported. */
+/**
+ * The progress of fencing an unreachable node.
+ * `silent` is the number of seconds since the node last reported.
+ */
 export interface Fencing {
   silent: number;
   /** The seconds until the node's guests can start elsewhere. Missing while this is unknown. */
@@ -43,8 +52,8 @@ export interface Fencing {
 }
 
 /**
- * A guest's failover to a replica after `node` failed. The guest started from the restore point made at `point` (in Unix
- * seconds). The writes of the last `lost` seconds before the failure are gone.
+ * A guest's failover to a replica after `node` failed. The guest started from the restore point made at
+ * `point` (in Unix seconds). The writes of the last `lost` seconds before the failure are gone.
  */
 export interface Failover {
   node: string;
@@ -107,7 +116,9 @@ export const useOutlook = () =>
   });
 const NO_OUTLOOK: NodeOutlook[] = [];
 
-/** The polling interval while a node is being fenced. The HA status must be polled, because it has no events. */
+/**
+ * The polling interval while a node is being fenced. The HA status must be polled, because it has no events.
+ */
 const FENCING_POLL_MS = 2_000;
 
 export const useHaStatus = () =>
@@ -118,7 +129,10 @@ export const useHaStatus = () =>
       state.data?.some((row) => row["kvorum-fencing"]) ? FENCING_POLL_MS : POLL_MS,
   });
 
-/** Returns the HA resources. They leave the cache as soon as no component uses them, so a form starts with current values. */
+/**
+ * Returns the HA resources.
+ * They leave the cache as soon as no component uses them, so a form starts with current values.
+ */
 export const useHaResources = () =>
   useQuery({
     queryKey: ["ha", "resources"],

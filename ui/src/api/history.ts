@@ -24,7 +24,10 @@ export interface History {
   error: Error | null;
 }
 
-/** Returns the newest `count` tasks, leaving out console sessions. If `onlyFailed` is true, returns only failed tasks. */
+/**
+ * Returns the newest `count` tasks, leaving out console sessions.
+ * If `onlyFailed` is true, returns only failed tasks.
+ */
 export function useHistory(
   { nodes, offline = [], vmid }: TaskScope,
   count: number,

@@ -1,7 +1,7 @@
 /**
- * Provides the cluster's data to the page, and keeps it up to date. Events from the server (`stream.ts`) update the cached
- * answers. If an event only says that something has changed, the page requests that data again. Without an event stream, the page
- * polls every few seconds.
+ * Provides the cluster's data to the page, and keeps it up to date. Events from the server (`stream.ts`)
+ * update the cached answers. If an event only says that something has changed, the page requests that data
+ * again. Without an event stream, the page polls every few seconds.
  */
 
 import { keepPreviousData, QueryClient, useQuery, type UseQueryResult } from "@tanstack/react-query";
@@ -26,14 +26,20 @@ import type {
   Version,
 } from "./types";
 
-/** The polling interval for an API method that this server doesn't have. The method may appear when the node joins a cluster. */
+/**
+ * The polling interval for an API method that this server doesn't have.
+ * The method may appear when the node joins a cluster.
+ */
 const UNAVAILABLE_POLL_MS = 30_000;
 /** The polling interval for a node's load average and swap usage, which are not part of any event. */
 const NODE_STATUS_MS = 10_000;
 /** The polling interval for links, clocks and the QDevice, which have no events. */
 export const POLL_MS = 10_000;
 const REALMS_KEY = "realms";
-/** How often a failed request about a guest is retried. During a migration, the guest's node may briefly be unknown. */
+/**
+ * How often a failed request about a guest is retried.
+ * During a migration, the guest's node may briefly be unknown.
+ */
 const GUEST_RETRIES = 4;
 const GUEST_RETRY_MS = 700;
 
@@ -69,7 +75,10 @@ function retryFailed(): void {
   void liveData.invalidateQueries({ predicate: (query) => query.state.status === "error" });
 }
 
-/** Removes the previous user's data from the cache. The list of realms stays, because it is public and the login needs it. */
+/**
+ * Removes the previous user's data from the cache.
+ * The list of realms stays, because it is public and the login needs it.
+ */
 export function forgetAll(): void {
   liveData.removeQueries({ predicate: (query) => query.queryKey[0] !== REALMS_KEY });
 }
@@ -83,7 +92,10 @@ export const useConfiguredNodes = () =>
   useLive<ConfiguredNode[]>(["votes"], "/cluster/config/nodes", { missing: NO_NODES });
 export const useQuorum = () => useLive<QuorumAnswer | null>(["quorum"], "/kvorum/quorum", { missing: null });
 
-/** Returns the state of the links and clocks. They have no events, so they are polled while the page shows them. */
+/**
+ * Returns the state of the links and clocks.
+ * They have no events, so they are polled while the page shows them.
+ */
 export const useLinks = () =>
   useQuery({
     queryKey: ["links"],
@@ -100,7 +112,9 @@ export const useGuestStatus = (node: string, vmid: number) =>
 export const useGuestConfig = (node: string, vmid: number) =>
   useGuest<GuestConfig>("config", node, vmid, "config");
 
-/** Returns the digest of a guest's configuration file. Sends a request only if the cache has no fresh copy. */
+/**
+ * Returns the digest of a guest's configuration file. Sends a request only if the cache has no fresh copy.
+ */
 export async function digestOf(node: string, vmid: number): Promise<string | undefined> {
   const config = await liveData.query({
     queryKey: ["config", vmid, node],
@@ -127,8 +141,9 @@ export const useVersion = () =>
   });
 
 /**
- * Returns the answer to GET `path`, and requests it again when it is outdated. `missing` is returned if this server has no such
- * method. Set `polled` for data that has no events, so that it is polled while the page shows it.
+ * Returns the answer to GET `path`, and requests it again when it is outdated.
+ * `missing` is returned if this server has no such method.
+ * Set `polled` for data that has no events, so that it is polled while the page shows it.
  */
 export function useLive<T>(
   key: readonly unknown[],
@@ -156,7 +171,10 @@ export function useLive<T>(
 
 type Apply<Row> = (rows: Row[], changes: readonly Change[]) => Row[];
 
-/** Returns a list that is kept up to date by events. Events that arrive during the request are applied to its answer, too. */
+/**
+ * Returns a list that is kept up to date by events.
+ * Events that arrive during the request are applied to its answer, too.
+ */
 function useEventList<Row>(
   key: string,
   path: string,
@@ -218,8 +236,9 @@ function refreshNodeStatus(id: string): void {
 }
 
 /**
- * Requests data about a guest from its node. While the guest migrates, the previous answer stays visible. If a request fails, the
- * guest may have moved, so the page looks up its node and retries before it shows an error.
+ * Requests data about a guest from its node. While the guest migrates, the previous answer stays visible.
+ * If a request fails, the guest may have moved, so the page looks up its node and retries before it shows an
+ * error.
  */
 export function useGuest<T>(
   key: string,
@@ -245,5 +264,7 @@ export function useGuest<T>(
 const NO_NODES: ConfiguredNode[] = [];
 const NO_STATUS_ROWS: ClusterStatusRow[] = [];
 
-/** Status codes that mean "this method is not available", for example because the node is not in a cluster. */
+/**
+ * Status codes that mean "this method is not available", for example because the node is not in a cluster.
+ */
 const UNAVAILABLE_STATUSES = new Set([403, 404, 424, 501]);

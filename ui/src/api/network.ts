@@ -40,7 +40,10 @@ export interface NetworkAnswer extends Body {
 
 const networkPath = (node: string) => `${nodePath(node)}/network`;
 
-/** Returns a node's interfaces. They have no events, so they are polled, and reloaded after each change on this page. */
+/**
+ * Returns a node's interfaces.
+ * They have no events, so they are polled, and reloaded after each change on this page.
+ */
 export const useInterfaces = (node: string): Live<NetworkAnswer> =>
   useQuery({
     queryKey: ["interfaces", node],
@@ -65,17 +68,24 @@ export async function revertNetwork(node: string): Promise<void> {
   await callAndRefresh("DELETE", networkPath(node));
 }
 
-/** Applies the pending changes, and returns the task's UPID. The node reverts them unless `confirmNetwork` follows. */
+/**
+ * Applies the pending changes, and returns the task's UPID.
+ * The node reverts them unless `confirmNetwork` follows.
+ */
 export async function applyNetwork(node: string): Promise<string> {
   return call<string>("PUT", networkPath(node));
 }
 
 const CONFIRM_INTERVAL_MS = 2_000;
-/** How long `confirmNetwork` keeps trying. It is longer than the node needs to time out and restore its old configuration. */
+/**
+ * How long `confirmNetwork` keeps trying.
+ * It is longer than the node needs to time out and restore its old configuration.
+ */
 const GIVE_UP_MS = 200_000;
 
 /**
- * Repeatedly tells the node that this page can still reach it, until the task has ended. Returns the task's exit status.
+ * Repeatedly tells the node that this page can still reach it, until the task has ended.
+ * Returns the task's exit status.
  *
  * Failed requests are ignored, because the node may be unreachable for a while. Throws after `GIVE_UP_MS`.
  */

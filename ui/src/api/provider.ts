@@ -1,4 +1,7 @@
-/** Logs in through an OpenID Connect provider. The browser visits the provider, and comes back with a code in the URL. */
+/**
+ * Logs in through an OpenID Connect provider.
+ * The browser visits the provider, and comes back with a code in the URL.
+ */
 
 import { words } from "../i18n/current";
 import { call } from "./client";
@@ -22,9 +25,11 @@ export async function goToProvider(realm: string): Promise<void> {
 let pendingLogin: Promise<Challenge | undefined> | undefined;
 
 /**
- * Completes the login if the browser has just come back from the provider. On any other page load, returns undefined.
+ * Completes the login if the browser has just come back from the provider.
+ * On any other page load, returns undefined.
  *
- * Only a login that began in this tab is accepted. Without that check, a link could log the user in as somebody else.
+ * Only a login that began in this tab is accepted.
+ * Without that check, a link could log the user in as somebody else.
  */
 export function finishProviderLogin(): Promise<Challenge | undefined> | undefined {
   if (pendingLogin) return pendingLogin;
@@ -37,8 +42,8 @@ export function finishProviderLogin(): Promise<Challenge | undefined> | undefine
 }
 
 /**
- * Parses the provider's answer from a URL's query string. `savedState` is the `state` that this tab saved when it began the login.
- * Returns undefined if the query has a different `state`, or none.
+ * Parses the provider's answer from a URL's query string. `savedState` is the `state` that this tab saved
+ * when it began the login. Returns undefined if the query has a different `state`, or none.
  */
 export function parseProviderAnswer(
   query: string,

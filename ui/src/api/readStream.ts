@@ -7,8 +7,8 @@ export type OnChunk = (events: ServerEvent[], id: string) => void;
 /**
  * Reads a stream of events to its end, and calls `onChunk` for each chunk that arrives. Never throws.
  *
- * Returns undefined if the stream opened and later ended. If it could not be opened, returns the HTTP status, or 0 if there was
- * no answer.
+ * Returns undefined if the stream opened and later ended.
+ * If it could not be opened, returns the HTTP status, or 0 if there was no answer.
  */
 export async function readStream(
   path: string,

@@ -36,7 +36,10 @@ export const switchSyncJob = ({ id, realm, schedule, enabled }: SyncJob): Promis
   callAndRefresh("PUT", jobPath(id), { realm, schedule, enabled: enabled ? 0 : 1 });
 export const removeSyncJob = (id: string): Promise<void> => callAndRefresh("DELETE", jobPath(id));
 
-/** Runs a sync job now, and returns the task's UPID. With `dryRun`, the task only reports what it would change. */
+/**
+ * Runs a sync job now, and returns the task's UPID.
+ * With `dryRun`, the task only reports what it would change.
+ */
 export function syncNow(job: SyncJob, dryRun: boolean): Promise<string> {
   const { scope, "remove-vanished": removeVanished, "enable-new": enableNew } = job;
   return call<string>("POST", `/access/domains/${encodeURIComponent(job.realm)}/sync`, {

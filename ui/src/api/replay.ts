@@ -5,7 +5,9 @@ import type { ServerEvent } from "./sse";
 const MAX_ENTRIES = 500;
 
 export class Replay {
-  /** The events with their ids. An entry may have only an id, so that a window can resume from that id, too. */
+  /**
+   * The events with their ids. An entry may have only an id, so that a window can resume from that id, too.
+   */
   private entries: { id: string; event?: ServerEvent }[];
 
   /** `id` is the event id from which the stream is resumed. */
@@ -25,8 +27,8 @@ export class Replay {
   }
 
   /**
-   * Returns the events after `id`. The caller may already have seen some of them. Like the server, this answers an empty id with
-   * `hello`, and an unknown id with `reset`.
+   * Returns the events after `id`. The caller may already have seen some of them.
+   * Like the server, this answers an empty id with `hello`, and an unknown id with `reset`.
    */
   since(id: string): ServerEvent[] {
     if (id === "") return [{ name: "hello", data: "{}", id: this.id }];

@@ -57,7 +57,10 @@ export const rollBackTo = (node: string, id: string, point: string): Promise<str
     { point },
   );
 
-/** Creates and starts a new VM from a restore point, on the node that stores the point. Returns the task's UPID. */
+/**
+ * Creates and starts a new VM from a restore point, on the node that stores the point.
+ * Returns the task's UPID.
+ */
 export const clonePoint = (target: string, id: string, point: string, newid: string): Promise<string> =>
   call<string>(
     "POST",

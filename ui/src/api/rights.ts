@@ -10,8 +10,9 @@ export type Granted = Readonly<Record<string, Readonly<Record<string, Flag>>>>;
 export type May = (path: string, ...privileges: string[]) => boolean;
 
 /**
- * Returns a function that checks privileges against `granted`. A path that is not listed inherits from its nearest parent with
- * inheritable privileges. If `granted` is unknown, the function allows everything and leaves the check to the server.
+ * Returns a function that checks privileges against `granted`.
+ * A path that is not listed inherits from its nearest parent with inheritable privileges.
+ * If `granted` is unknown, the function allows everything and leaves the check to the server.
  */
 export function privilegeChecker(granted: Granted | null | undefined): May {
   if (!granted) return () => true;

@@ -1,4 +1,7 @@
-/** Registers and uses security keys and passkeys through the browser's WebAuthn API. The server sends the options as JSON. */
+/**
+ * Registers and uses security keys and passkeys through the browser's WebAuthn API.
+ * The server sends the options as JSON.
+ */
 
 import { words } from "../i18n/current";
 
@@ -24,7 +27,10 @@ export async function signChallenge({ publicKey }: KeyOptions): Promise<string> 
   );
 }
 
-/** Runs a WebAuthn call and returns its result as JSON. If it fails, throws an error with a message for the user. */
+/**
+ * Runs a WebAuthn call and returns its result as JSON.
+ * If it fails, throws an error with a message for the user.
+ */
 async function runWebAuthn(request: () => Promise<Credential | null>): Promise<string> {
   const t = words().keyErrors;
   if (

@@ -1,6 +1,7 @@
 /**
- * Keeps the user logged in. The ticket is in a cookie, and the CSRF token is only in memory. A ticket is valid for two hours. The
- * page renews the ticket and the token when it loads, every 15 minutes, and when a sleeping tab wakes up.
+ * Keeps the user logged in. The ticket is in a cookie, and the CSRF token is only in memory.
+ * A ticket is valid for two hours.
+ * The page renews the ticket and the token when it loads, every 15 minutes, and when a sleeping tab wakes up.
  */
 
 import { useSyncExternalStore } from "react";
@@ -28,7 +29,9 @@ const KEY_CHANGE_GRACE_MS = 180_000;
 let session: Session = { state: "checking" };
 let renewedAt = 0;
 let graceUntil = 0;
-/** Counts the logouts. A renewal drops its answer if this number has changed, so that it can't undo a logout. */
+/**
+ * Counts the logouts. A renewal drops its answer if this number has changed, so that it can't undo a logout.
+ */
 let logoutCount = 0;
 let retryTimer: ReturnType<typeof setTimeout> | undefined;
 const listeners = new Set<() => void>();
@@ -66,14 +69,20 @@ export async function logIn({ username, realm, password }: Credentials): Promise
   return acceptLogin(await call<Ticket>("POST", "/access/ticket", { username: user, password }));
 }
 
-/** Starts the session from the server's answer to a login. If a second factor is needed, returns its challenge instead. */
+/**
+ * Starts the session from the server's answer to a login.
+ * If a second factor is needed, returns its challenge instead.
+ */
 export function acceptLogin(answer: Ticket): Challenge | undefined {
   if (answer.NeedTFA) return parseChallenge(answer.username, answer.ticket);
   beginSession(answer);
   return undefined;
 }
 
-/** Returns `name@realm` for a typed user name, without surrounding spaces. A realm in the typed name overrides `realm`. */
+/**
+ * Returns `name@realm` for a typed user name, without surrounding spaces.
+ * A realm in the typed name overrides `realm`.
+ */
 export function qualifiedUser(input: string, realm: string): string {
   const name = input.trim();
   return /^[^@]+@[^@.]+$/.test(name) ? name : `${name}@${realm}`;
@@ -95,8 +104,8 @@ export async function answerChallenge(
 }
 
 /**
- * Reads the allowed second factors from a challenge ticket, `PVE:!tfa!{"totp":true,…}:TIME::SIGNATURE`, whose JSON is
- * percent-encoded. If the ticket can't be parsed, one-time passwords and recovery keys are offered.
+ * Reads the allowed second factors from a challenge ticket, `PVE:!tfa!{"totp":true,…}:TIME::SIGNATURE`, whose
+ * JSON is percent-encoded. If the ticket can't be parsed, one-time passwords and recovery keys are offered.
  */
 export function parseChallenge(user: string, ticket: string): Challenge {
   const encoded = /^PVE:!tfa!([^:]*)/.exec(ticket)?.[1] ?? "";
@@ -121,7 +130,10 @@ export function logOut(reason?: string): void {
   endSession(reason);
 }
 
-/** A message to the browser's other windows. They share the cookie, so a login or logout applies to all of them. */
+/**
+ * A message to the browser's other windows.
+ * They share the cookie, so a login or logout applies to all of them.
+ */
 type WindowMessage =
   { kind: "in"; answer: Ticket } | { kind: "out"; reason?: string } | { kind: "patient"; until: number };
 
@@ -149,8 +161,8 @@ function endSession(reason?: string): void {
 /**
  * Keeps the session alive while the node joins or leaves a cluster. Call this before sending that request.
  *
- * The node's signing keys change, so it may refuse the ticket for a while. For `KEY_CHANGE_GRACE_MS`, a refusal does not log
- * the user out. Instead, the page resends the ticket until the node accepts it.
+ * The node's signing keys change, so it may refuse the ticket for a while. For `KEY_CHANGE_GRACE_MS`, a
+ * refusal does not log the user out. Instead, the page resends the ticket until the node accepts it.
  */
 export function expectNewKeys(): void {
   graceUntil = Date.now() + KEY_CHANGE_GRACE_MS;
@@ -175,8 +187,8 @@ export async function resumeSession(): Promise<void> {
 /**
  * Exchanges the ticket for a new one, and ends the session if the server refuses.
  *
- * Only one window sends the request, and it shares the result with the others. Each refusal counts as a failed login and delays
- * the next login, so the windows must not all try.
+ * Only one window sends the request, and it shares the result with the others.
+ * Each refusal counts as a failed login and delays the next login, so the windows must not all try.
  */
 export async function renewSession(): Promise<void> {
   const [requestedAt, oldLogoutCount] = [Date.now(), logoutCount];
@@ -213,7 +225,8 @@ async function renew(): Promise<void> {
     if (answer.NeedTFA) logOut(words().errors.expired);
     else beginSession(answer);
   } catch (error) {
-    // If the server did not answer, the ticket may still be valid. The session then continues until the next renewal.
+    // If the server did not answer, the ticket may still be valid.
+    // The session then continues until the next renewal.
     const refused = error instanceof ApiError && error.status === 401;
     if (session.state === "in" && Date.now() < graceUntil) scheduleRenewal();
     else if (refused) logOut(session.state === "in" ? words().errors.expired : undefined);
@@ -230,7 +243,8 @@ function scheduleRenewal(): void {
 
 function storeTicket(answer: Ticket): void {
   if (session.state === "in" && session.user !== answer.username) {
-    location.reload(); // A different user has logged in from another window, and this page still shows the previous user's data.
+    // A different user has logged in from another window, and this page still shows the previous user's data.
+    location.reload();
     return;
   }
   document.cookie = `${COOKIE}=${encodeURIComponent(answer.ticket)}; path=/; SameSite=Strict; Secure`;
@@ -253,7 +267,9 @@ export function ticketInCookie(cookies: string): string | undefined {
   return undefined;
 }
 
-/** Returns the user named in the cookie's ticket, which all windows share. Returns "" if there is no ticket. */
+/**
+ * Returns the user named in the cookie's ticket, which all windows share. Returns "" if there is no ticket.
+ */
 export function userInCookie(): string {
   return userOf(ticketInCookie(document.cookie) ?? "");
 }

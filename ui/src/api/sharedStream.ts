@@ -1,11 +1,13 @@
 /**
- * Shares each event stream among all windows of the browser, because a browser opens at most six connections to a host.
+ * Shares each event stream among all windows of the browser, because a browser opens at most six connections
+ * to a host.
  *
- * The window that holds the stream's Web Lock reads the stream, and forwards the events over a BroadcastChannel. If that window
- * closes, hangs or is hidden, another window takes the lock and resumes after the last event that it received.
+ * The window that holds the stream's Web Lock reads the stream, and forwards the events over a
+ * BroadcastChannel. If that window closes, hangs or is hidden, another window takes the lock and resumes
+ * after the last event that it received.
  *
- * A SharedWorker can't do this job. If the user has accepted the node's untrusted certificate as an exception, browsers still
- * block a worker's requests.
+ * A SharedWorker can't do this job. If the user has accepted the node's untrusted certificate as an
+ * exception, browsers still block a worker's requests.
  */
 
 import { readStream, type OnChunk } from "./readStream";
@@ -15,12 +17,18 @@ import type { ServerEvent } from "./sse";
 
 /** How long a window waits for an answer from the reading window before it takes over the stream. */
 export const TAKEOVER_MS = 4_000;
-/** The locks that limit the browser to two streamed task logs. With the main stream, this leaves three connections free. */
+/**
+ * The locks that limit the browser to two streamed task logs.
+ * With the main stream, this leaves three connections free.
+ */
 const LOG_LOCKS = ["kvorum log 1", "kvorum log 2"];
 /** The status that `readLog` returns when too many task logs are being streamed. */
 export const BUSY = 503;
 
-/** A message between windows. The windows may run different versions of the page, so keep these names unchanged. */
+/**
+ * A message between windows.
+ * The windows may run different versions of the page, so keep these names unchanged.
+ */
 type WindowMessage =
   /** A window asks for all events after `id`. */
   | { kind: "ask"; window: string; id: string }
@@ -33,7 +41,9 @@ type WindowMessage =
 
 type Read = typeof readStream;
 
-/** Reads a stream like `readStream`, or gets its events from another window of the same user. Never throws. */
+/**
+ * Reads a stream like `readStream`, or gets its events from another window of the same user. Never throws.
+ */
 export function readShared(
   path: string,
   lastId: string,

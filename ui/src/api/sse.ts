@@ -15,7 +15,10 @@ export interface ParserState {
 
 export const INITIAL_STATE: ParserState = { rest: "", id: "" };
 
-/** Parses the next chunk of the stream, and returns the events that it completes. A block without data only sets the id. */
+/**
+ * Parses the next chunk of the stream, and returns the events that it completes.
+ * A block without data only sets the id.
+ */
 export function parseChunk(state: ParserState, chunk: string): { state: ParserState; events: ServerEvent[] } {
   const blocks = (state.rest + chunk.replaceAll("\r", "")).split("\n\n");
   const rest = blocks.pop() ?? "";

@@ -1,4 +1,7 @@
-/** The requests that list a storage's content, delete volumes, and download files. Uploads are in `uploads.ts`. */
+/**
+ * The requests that list a storage's content, delete volumes, and download files.
+ * Uploads are in `uploads.ts`.
+ */
 
 import { call, type Parameters } from "./client";
 import type { VolumeRow } from "./guest";

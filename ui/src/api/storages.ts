@@ -1,4 +1,7 @@
-/** The requests that manage the cluster's storages (storage.cfg), and that list a file server's exports or shares. */
+/**
+ * The requests that manage the cluster's storages (storage.cfg), and that list a file server's exports or
+ * shares.
+ */
 
 import { useQuery } from "@tanstack/react-query";
 import { call, type Parameters } from "./client";
@@ -36,7 +39,9 @@ export async function exportsOf(node: string, server: string): Promise<string[]>
   return rows.map(({ path }) => path);
 }
 
-/** Returns the shares of an SMB server that a user can see. Without a user, it logs in with SMB guest access. */
+/**
+ * Returns the shares of an SMB server that a user can see. Without a user, it logs in with SMB guest access.
+ */
 export async function sharesOf(node: string, server: string, credentials: Parameters): Promise<string[]> {
   const rows = await call<{ share: string }[]>("GET", `${nodePath(node)}/scan/cifs`, {
     server,

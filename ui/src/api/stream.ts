@@ -1,4 +1,7 @@
-/** Reads the server's event stream and passes the events on. `feed.ts` decides when to open and close the stream. */
+/**
+ * Reads the server's event stream and passes the events on.
+ * `feed.ts` decides when to open and close the stream.
+ */
 
 import { useSyncExternalStore } from "react";
 import { INITIAL_FEED, step, type Effect, type Feed, type FeedInput } from "./feed";
@@ -24,7 +27,10 @@ export interface StreamHandlers {
   retry: () => void;
 }
 
-/** Returns the value that `select` derives from the stream's state. The component is rendered again when the value changes. */
+/**
+ * Returns the value that `select` derives from the stream's state.
+ * The component is rendered again when the value changes.
+ */
 export function useFeed<T extends string | number | boolean>(select: (feed: Feed) => T): T {
   return useSyncExternalStore(subscribe, () => select(feed));
 }

@@ -5,7 +5,9 @@ import type { LogLine, TaskStatus } from "./types";
 
 export interface TaskReport {
   lines: LogLine[];
-  /** The progress from 0 to 1. This and `doing`, the current step, are only set while the task reports them. */
+  /**
+   * The progress from 0 to 1. This and `doing`, the current step, are only set while the task reports them.
+   */
   progress: number | undefined;
   doing: string | undefined;
   /** The exit status; undefined while the task is running. */

@@ -1,4 +1,7 @@
-/** Follows the log and progress of a task. It uses an event stream while the task runs, and falls back to polling. */
+/**
+ * Follows the log and progress of a task.
+ * It uses an event stream while the task runs, and falls back to polling.
+ */
 
 import { useEffect, useState } from "react";
 import { call } from "./client";
@@ -21,7 +24,10 @@ export interface FollowedTask extends TaskReport {
   error: Error | undefined;
 }
 
-/** Returns a task's whole log, progress and result, and keeps them up to date. Starts over when `upid` changes. */
+/**
+ * Returns a task's whole log, progress and result, and keeps them up to date.
+ * Starts over when `upid` changes.
+ */
 export function useTaskReport(node: string, upid: string): FollowedTask {
   const [followed, setFollowed] = useState<FollowedTask>({ ...EMPTY_REPORT, error: undefined });
   useEffect(() => {
@@ -36,7 +42,10 @@ export function useTaskReport(node: string, upid: string): FollowedTask {
 
 type OnUpdate = (report: TaskReport, error?: Error) => void;
 
-/** Calls `onUpdate` until the task ends or `signal` aborts. Lines that the stream missed are fetched separately. */
+/**
+ * Calls `onUpdate` until the task ends or `signal` aborts.
+ * Lines that the stream missed are fetched separately.
+ */
 async function follow(node: string, upid: string, signal: AbortSignal, onUpdate: OnUpdate): Promise<void> {
   let report = EMPTY_REPORT;
   let pause = FIRST_PAUSE_MS;

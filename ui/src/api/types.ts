@@ -76,8 +76,8 @@ export interface QuorumAnswer {
   writable?: Flag | boolean;
   reason?: string;
   /**
-   * `fatal` lists each voter whose failure alone ends quorum. `losses` lists the smallest sets of voters that end quorum by
-   * failing together.
+   * `fatal` lists each voter whose failure alone ends quorum.
+   * `losses` lists the smallest sets of voters that end quorum by failing together.
    */
   fatal?: string[];
   losses?: LossChoice[][];
@@ -100,7 +100,10 @@ export interface Caution {
   node?: string;
 }
 
-/** The answer of GET /kvorum/links: the state of each link between two nodes, and the differences between their clocks. */
+/**
+ * The answer of GET /kvorum/links: the state of each link between two nodes, and the differences between
+ * their clocks.
+ */
 export interface LinksAnswer {
   links: {
     node: string;
@@ -120,7 +123,10 @@ export interface LinksAnswer {
   silent: string[];
 }
 
-/** The answer of GET /kvorum/cluster/votes: the quorum after a proposed change, and any reasons to refuse the change. */
+/**
+ * The answer of GET /kvorum/cluster/votes: the quorum after a proposed change, and any reasons to refuse the
+ * change.
+ */
 export interface VotesForecast extends QuorumAnswer {
   refusals: string[];
 }
@@ -169,7 +175,10 @@ export interface NetworkRow {
 /** The answer of GET /cluster/config/qdevice: the daemon's own labels and values. Empty without a QDevice. */
 export type DeviceStatus = Record<string, string>;
 
-/** A row of GET /cluster/resources. `cpu` is a share of `maxcpu` (0 to 1), sizes are in bytes, and `uptime` is in seconds. */
+/**
+ * A row of GET /cluster/resources.
+ * `cpu` is a share of `maxcpu` (0 to 1), sizes are in bytes, and `uptime` is in seconds.
+ */
 export interface Resource {
   id: string;
   type: "node" | "qemu" | "lxc" | "storage" | "pool" | "sdn" | "network" | "openvz";
@@ -241,8 +250,8 @@ export interface MigrationCheck {
 }
 
 /**
- * A row of GET /cluster/tasks. A running task has no `endtime`. For a finished task, `status` is the result. Times are in Unix
- * seconds.
+ * A row of GET /cluster/tasks. A running task has no `endtime`. For a finished task, `status` is the result.
+ * Times are in Unix seconds.
  */
 export interface TaskRow {
   upid: string;
@@ -260,7 +269,9 @@ export interface TaskStatus {
   upid: string;
   status: "running" | "stopped";
   exitstatus?: string;
-  /** The progress from 0 to 1. This and `doing`, the current step, are only set while the task reports them. */
+  /**
+   * The progress from 0 to 1. This and `doing`, the current step, are only set while the task reports them.
+   */
   progress?: number;
   doing?: string;
 }

@@ -53,7 +53,8 @@ export function beginUpload(
   const form = new FormData();
   for (const [name, value] of Object.entries({ content: source.content, ...source.more }))
     form.append(name, value);
-  form.append("filename", source.file, source.name); // The file comes last, because the server needs the other fields first.
+  // The file comes last, because the server needs the other fields first.
+  form.append("filename", source.file, source.name);
   const request = new XMLHttpRequest(); // fetch can't report an upload's progress.
   request.open("POST", `/api2/json${nodePath(node)}/storage/${encodeURIComponent(storage)}/upload`);
   for (const [name, value] of Object.entries(csrfHeaders())) request.setRequestHeader(name, value);

@@ -105,14 +105,20 @@ export function selectionText(
   return job.node === undefined ? text : chosen.onNode(text, String(job.node));
 }
 
-/** Returns whether the form can be saved: it needs a schedule, a destination, a selection of VMs and a valid retention. */
+/**
+ * Returns whether the form can be saved: it needs a schedule, a destination, a selection of VMs and a valid
+ * retention.
+ */
 export function isComplete({ choice, vmids, pool, retention, rules, values }: JobForm): boolean {
   if (!values.schedule || (!values.storage && !values.dumpdir)) return false;
   if (retention === "rules" && Object.values(rules).every((count) => !(Number(count) > 0))) return false;
   return choice === "pool" ? pool !== "" : choice === "all" || vmids.length > 0;
 }
 
-/** Returns the API parameters for the form. For an existing job, it returns only those that differ from `before`. */
+/**
+ * Returns the API parameters for the form.
+ * For an existing job, it returns only those that differ from `before`.
+ */
 export function printJob(form: JobForm, before?: JobForm): Parameters {
   const newSettings = settingsOf(form);
   const oldSettings = before ? settingsOf(before) : {};
@@ -159,7 +165,10 @@ const JOB_ONLY_KEYS: ReadonlySet<string> = new Set([
   ],
 ]);
 
-/** Returns the parameters that select the VMs. The server treats them as one setting, so they replace the old selection. */
+/**
+ * Returns the parameters that select the VMs.
+ * The server treats them as one setting, so they replace the old selection.
+ */
 function selectionOf({ choice, vmids, pool }: JobForm): Parameters {
   if (choice === "pool") return { pool };
   if (choice === "vmid") return { vmid: vmids.join() };

@@ -1,4 +1,7 @@
-/** Finds the storages that may hold a guest's backups. Backups stay behind when the guest moves to another node. */
+/**
+ * Finds the storages that may hold a guest's backups.
+ * Backups stay behind when the guest moves to another node.
+ */
 
 import type { BackupLocation } from "../api/backup";
 import type { Node } from "../tree/model";

@@ -3,7 +3,10 @@
 import type { PendingRow } from "../api/guest";
 import { printProperties, readProperties } from "../guest/properties";
 
-/** The settings that are shown for every guest, in order. One row for each network card's addresses follows them. */
+/**
+ * The settings that are shown for every guest, in order.
+ * One row for each network card's addresses follows them.
+ */
 export const COMMON_KEYS = [
   "ciuser",
   "cipassword",
@@ -23,7 +26,10 @@ export interface CloudRow {
   deleted: boolean;
 }
 
-/** Returns the table's rows. `settings` is the guest's configuration, and `drive` is the content of its cloud-init drive. */
+/**
+ * Returns the table's rows.
+ * `settings` is the guest's configuration, and `drive` is the content of its cloud-init drive.
+ */
 export function rowsOf(settings: Readonly<Record<string, string>>, drive: readonly PendingRow[]): CloudRow[] {
   const nics = Object.keys(settings)
     .filter((key) => /^net\d+$/.test(key))
@@ -63,7 +69,10 @@ export function printKeys(text: string): string {
   return encodeURIComponent(lines.join("\n"));
 }
 
-/** Returns a one-line summary of SSH keys. It names each key by its comment, or by its type if it has no comment. */
+/**
+ * Returns a one-line summary of SSH keys.
+ * It names each key by its comment, or by its type if it has no comment.
+ */
 export function summarizeKeys(text: string): string {
   return readKeys(text)
     .split("\n")

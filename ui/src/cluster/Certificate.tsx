@@ -1,4 +1,7 @@
-/** Tells the user after a join that the page still uses the node's old certificate, and offers to switch to the cluster's. */
+/**
+ * Tells the user after a join that the page still uses the node's old certificate, and offers to switch to
+ * the cluster's.
+ */
 
 import { useState } from "react";
 import { Alert, Button } from "@patternfly/react-core";

@@ -12,7 +12,10 @@ import { linkParameters, nodeAddresses, type Link } from "./links";
 const NAME = /^[A-Za-z0-9]([A-Za-z0-9-]*[A-Za-z0-9])?$/;
 export const LINK_NAMES = Array.from({ length: 8 }, (_, number) => `link${number}`);
 
-/** The dialog that creates a cluster. `address` is the IP address of the node's name, and the default for link 0. */
+/**
+ * The dialog that creates a cluster.
+ * `address` is the IP address of the node's name, and the default for link 0.
+ */
 export function CreateDialog({
   node,
   address,

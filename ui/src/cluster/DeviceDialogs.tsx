@@ -1,5 +1,6 @@
 /**
- * The dialogs that set up and remove the QDevice. The setup is done by hand, or over SSH once the user has checked the host key.
+ * The dialogs that set up and remove the QDevice.
+ * The setup is done by hand, or over SSH once the user has checked the host key.
  */
 
 import { useState } from "react";

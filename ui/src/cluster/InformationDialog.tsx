@@ -1,4 +1,7 @@
-/** Shows the information that another node needs to join. Also creates join tokens, which replace the password. */
+/**
+ * Shows the information that another node needs to join.
+ * Also creates join tokens, which replace the password.
+ */
 
 import { useState } from "react";
 import { Button, ClipboardCopy, FormGroup, FormSelect, FormSelectOption } from "@patternfly/react-core";

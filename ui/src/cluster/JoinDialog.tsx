@@ -215,7 +215,10 @@ interface ManualFieldsProps {
   onChange: (peer: { address: string; fingerprint: string }) => void;
 }
 
-/** The fields for a join without join information. The user enters a member's address and checks its fingerprint. */
+/**
+ * The fields for a join without join information.
+ * The user enters a member's address and checks its fingerprint.
+ */
 function ManualFields({ peer, errors, onChange }: ManualFieldsProps) {
   const t = useText();
   const request = useAttempt();

@@ -1,6 +1,6 @@
 /**
- * Shows the progress of a join, during which the node stops answering for some seconds. After the join, it offers to switch to
- * the cluster's certificate.
+ * Shows the progress of a join, during which the node stops answering for some seconds.
+ * After the join, it offers to switch to the cluster's certificate.
  */
 
 import { useEffect } from "react";

@@ -1,4 +1,6 @@
-/** The fields for Corosync's links. For each link, the user selects an address of this node and a priority. */
+/**
+ * The fields for Corosync's links. For each link, the user selects an address of this node and a priority.
+ */
 
 import { Button, FormSelect, FormSelectOption, TextInput } from "@patternfly/react-core";
 import TrashIcon from "@patternfly/react-icons/dist/esm/icons/trash-icon";
@@ -9,7 +11,10 @@ import { MAX_LINKS, addLink, type Link, type NodeAddress } from "./links";
 interface Props {
   links: Link[];
   addresses: NodeAddress[];
-  /** Set for a join: a member's address on each link. The user then can't add or remove links, or set priorities. */
+  /**
+   * Set for a join: a member's address on each link.
+   * The user then can't add or remove links, or set priorities.
+   */
   peers?: ReadonlyMap<number, string>;
   errors: Readonly<Record<string, string>>;
   onChange: (links: Link[]) => void;

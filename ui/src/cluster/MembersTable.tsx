@@ -1,4 +1,7 @@
-/** The table of the cluster's nodes. It shows each node's state, votes, link addresses, link quality and clock offset. */
+/**
+ * The table of the cluster's nodes.
+ * It shows each node's state, votes, link addresses, link quality and clock offset.
+ */
 
 import { Button, Tooltip } from "@patternfly/react-core";
 import PencilIcon from "@patternfly/react-icons/dist/esm/icons/pencil-alt-icon";
@@ -94,7 +97,10 @@ function LinkNote({ state }: { state: LinkState | undefined }) {
   return <span className={isDegraded ? "kv-note kv-bad" : "kv-note kv-quiet"}>{notes.join(" · ")}</span>;
 }
 
-/** Shows a clock's offset. One second or more is highlighted, because tickets and certificates depend on the time. */
+/**
+ * Shows a clock's offset.
+ * One second or more is highlighted, because tickets and certificates depend on the time.
+ */
 function ClockNote({ ms }: { ms: number | undefined }) {
   const { language } = useLanguage();
   if (ms === undefined) return null;

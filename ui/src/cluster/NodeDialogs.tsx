@@ -1,4 +1,7 @@
-/** The dialogs that remove a dead node, take this node out of the cluster, and lower the expected votes to regain quorum. */
+/**
+ * The dialogs that remove a dead node, take this node out of the cluster, and lower the expected votes to
+ * regain quorum.
+ */
 
 import { useState } from "react";
 import { Alert, Checkbox } from "@patternfly/react-core";

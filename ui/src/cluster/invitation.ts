@@ -1,6 +1,6 @@
 /**
- * Writes and parses the text that a user copies from a cluster member to the joining node. The text is either the join
- * information (JSON in base64) or a join token. A token also replaces the password.
+ * Writes and parses the text that a user copies from a cluster member to the joining node. The text is either
+ * the join information (JSON in base64) or a join token. A token also replaces the password.
  */
 
 import type { JoinAnswer } from "../api/types";
@@ -20,7 +20,9 @@ const TOKEN_PREFIX = "kvorum-join-";
 const RING = /^ring(\d)_addr$/;
 const FINGERPRINT = /^([0-9A-F]{2}:){31}[0-9A-F]{2}$/i;
 
-/** Returns the join information as text to copy. It tells the joining node to contact `answer.preferred_node`. */
+/**
+ * Returns the join information as text to copy. It tells the joining node to contact `answer.preferred_node`.
+ */
 export function informationText(answer: JoinAnswer): string {
   const node = answer.nodelist.find(({ name }) => name === answer.preferred_node);
   const links = linksOf(node ?? {});
@@ -45,7 +47,10 @@ export function linksOf(node: Readonly<Record<string, unknown>>): Map<number, st
   return new Map([...links].sort(([a], [b]) => a - b));
 }
 
-/** Parses pasted join information or a join token. Returns undefined if the text is incomplete or is something else. */
+/**
+ * Parses pasted join information or a join token.
+ * Returns undefined if the text is incomplete or is something else.
+ */
 export function readInvitation(text: string): Invitation | undefined {
   const encoded = text.replace(/\s+/g, "");
   try {
@@ -74,7 +79,10 @@ function readInformation(encoded: string): Invitation | undefined {
   return { address, fingerprint: fingerprint.toUpperCase(), links, cluster, token: undefined };
 }
 
-/** Parses a join token. It encodes the MessagePack array [1, address, certificate digest, {link: address}, secret]. */
+/**
+ * Parses a join token.
+ * It encodes the MessagePack array [1, address, certificate digest, {link: address}, secret].
+ */
 function readToken(encoded: string): Invitation | undefined {
   const reader = new MessagePackReader(
     decodeBase64(encoded.slice(TOKEN_PREFIX.length).replaceAll("-", "+").replaceAll("_", "/")),

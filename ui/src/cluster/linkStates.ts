@@ -14,7 +14,10 @@ export interface LinkState {
   lossPercent: number | undefined;
 }
 
-/** Returns the state of one link of a node, from the reports of both ends. Returns undefined if there is no report. */
+/**
+ * Returns the state of one link of a node, from the reports of both ends.
+ * Returns undefined if there is no report.
+ */
 export function linkState(answer: LinksAnswer | null, node: string, link: number): LinkState | undefined {
   const rows = (answer?.links ?? []).filter(
     (row) => row.link === link && (row.node === node || row.to === node),
@@ -30,7 +33,10 @@ export function linkState(answer: LinksAnswer | null, node: string, link: number
   };
 }
 
-/** Returns how many milliseconds a node's clock is ahead of the local clock. The most precise measurement is used. */
+/**
+ * Returns how many milliseconds a node's clock is ahead of the local clock.
+ * The most precise measurement is used.
+ */
 export function clockAhead(answer: LinksAnswer | null, local: string, node: string): number | undefined {
   const rows = (answer?.clocks ?? [])
     .filter((row) => (row.node === local && row.to === node) || (row.node === node && row.to === local))

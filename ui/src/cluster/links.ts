@@ -33,8 +33,8 @@ export function nodeAddresses(rows: readonly NetworkRow[]): NodeAddress[] {
 }
 
 /**
- * Returns the links for a join. `peers` has a member's address on each link. Each link gets an address of this node in the same
- * subnet, or an empty one if none fits. No address is used twice.
+ * Returns the links for a join. `peers` has a member's address on each link. Each link gets an address of
+ * this node in the same subnet, or an empty one if none fits. No address is used twice.
  */
 export function linksTo(peers: ReadonlyMap<number, string>, addresses: readonly NodeAddress[]): Link[] {
   const free = [...addresses];

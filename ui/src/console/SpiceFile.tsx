@@ -1,6 +1,6 @@
 /**
- * A button that downloads the connection file for virt-viewer. The file names this page's host as the SPICE proxy, because the
- * user's computer is known to reach that host.
+ * A button that downloads the connection file for virt-viewer. The file names this page's host as the SPICE
+ * proxy, because the user's computer is known to reach that host.
  */
 
 import { useState } from "react";

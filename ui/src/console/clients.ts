@@ -1,4 +1,7 @@
-/** Loads the console clients, noVNC and xterm. Both are large, so they load when a console opens or the page is idle. */
+/**
+ * Loads the console clients, noVNC and xterm.
+ * Both are large, so they load when a console opens or the page is idle.
+ */
 
 import { NotLoaded } from "../shell/Boundary";
 import { alsoLater } from "../shell/later";

@@ -1,6 +1,9 @@
 /** Finds the consoles of a guest in its configuration. Pure. */
 
-/** Returns the names of the guest's consoles, such as `display` and `serial0`. The default console comes first. */
+/**
+ * Returns the names of the guest's consoles, such as `display` and `serial0`.
+ * The default console comes first.
+ */
 export function consolesOf(config: Readonly<Record<string, string | number>>): string[] {
   const serial = Object.keys(config)
     .filter((key) => /^serial\d$/.test(key) && config[key] === "socket")

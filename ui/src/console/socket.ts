@@ -27,7 +27,10 @@ export function openSocket(path: string, offer: ConsoleOffer): WebSocket {
   return socket;
 }
 
-/** Returns the message that sends typed text to a terminal, `0:LENGTH:TEXT`. The length is in bytes, not characters. */
+/**
+ * Returns the message that sends typed text to a terminal, `0:LENGTH:TEXT`.
+ * The length is in bytes, not characters.
+ */
 export function keysFrame(keys: string): Uint8Array<ArrayBuffer> {
   const bytes = new TextEncoder().encode(keys);
   const head = new TextEncoder().encode(`0:${bytes.length}:`);

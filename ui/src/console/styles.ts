@@ -1,9 +1,13 @@
 /**
- * Lets xterm work under the page's Content-Security-Policy, which forbids `<style>` elements. When xterm creates one, it gets a
- * hidden `<span>` instead. The CSS that xterm writes into the span goes into an adopted style sheet of the page.
+ * Lets xterm work under the page's Content-Security-Policy, which forbids `<style>` elements.
+ * When xterm creates one, it gets a hidden `<span>` instead.
+ * The CSS that xterm writes into the span goes into an adopted style sheet of the page.
  */
 
-/** Creates an element without calling `document.createElement`, which `withStyleSubstitutes` replaces temporarily. */
+/**
+ * Creates an element without calling `document.createElement`, which `withStyleSubstitutes` replaces
+ * temporarily.
+ */
 function createPlainElement(tag: string): HTMLElement {
   return document.createElementNS("http://www.w3.org/1999/xhtml", tag);
 }
@@ -31,8 +35,8 @@ class StyleSubstitute {
 }
 
 /**
- * Calls `open` with `document.createElement` temporarily replaced. This is needed because xterm 6.0.0 creates one of its style
- * elements through the real document, even when it is given `strictDocument()`.
+ * Calls `open` with `document.createElement` temporarily replaced. This is needed because xterm 6.0.0 creates
+ * one of its style elements through the real document, even when it is given `strictDocument()`.
  */
 export function withStyleSubstitutes(open: () => void): void {
   const value = (tag: string) =>

@@ -8,7 +8,10 @@ export interface Session {
   close: () => void;
 }
 
-/** A function that opens a console in `screen`. It calls `onEnded` once when the session ends, with the server's reason if any. */
+/**
+ * A function that opens a console in `screen`.
+ * It calls `onEnded` once when the session ends, with the server's reason if any.
+ */
 export type Open<S extends Session> = (
   screen: HTMLElement,
   onEnded: (reason: string) => void,

@@ -1,4 +1,7 @@
-/** The wizard that creates a VM. If the server rejects a parameter, the wizard returns to that field and shows the error. */
+/**
+ * The wizard that creates a VM.
+ * If the server rejects a parameter, the wizard returns to that field and shows the error.
+ */
 
 import { useEffect, useState } from "react";
 import { Alert, Button, Form, Modal, ModalBody, ModalFooter, ModalHeader } from "@patternfly/react-core";
@@ -53,7 +56,8 @@ export default function CreateWizard({
   useEffect(() => {
     void nextId().then((vmid) => setDraft((before) => (before.vmid === "" ? { ...before, vmid } : before)));
   }, []);
-  // `next` is based on the last rendered draft. If the server has suggested a VM id since that render, keep the id.
+  // `next` is based on the last rendered draft.
+  // If the server has suggested a VM id since that render, keep the id.
   const change = (next: Draft) =>
     setDraft((before) => (next.vmid === draft.vmid ? { ...next, vmid: before.vmid } : next));
   // When the server rejects a different field than before, go to the step that contains that field.

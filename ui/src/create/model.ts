@@ -1,4 +1,6 @@
-/** The wizard's logic: it adapts and checks the draft of a new guest, and converts it to API parameters. Pure. */
+/**
+ * The wizard's logic: it adapts and checks the draft of a new guest, and converts it to API parameters. Pure.
+ */
 
 import type { Settings } from "../api/guest";
 import { printNic, type Nic } from "../guest/properties";
@@ -41,8 +43,9 @@ export const busOf = ({ ostype, drivers }: Draft): "sata" | "scsi" =>
 /**
  * Returns the API parameters that create the guest.
  *
- * The boot order is normally left to the server, so that it also covers disks and images that are added later. The wizard sets it
- * only if an empty disk comes before an imported disk. The guest then boots from the imported disk.
+ * The boot order is normally left to the server, so that it also covers disks and images that are added
+ * later. The wizard sets it only if an empty disk comes before an imported disk.
+ * The guest then boots from the imported disk.
  */
 export function settingsOf(
   draft: Draft,
@@ -76,7 +79,10 @@ export function settingsOf(
   };
 }
 
-/** Returns the settings for UEFI with Secure Boot keys and for a TPM. Their volumes go on the same storage as `disk`. */
+/**
+ * Returns the settings for UEFI with Secure Boot keys and for a TPM.
+ * Their volumes go on the same storage as `disk`.
+ */
 function uefiSettings(disk: DiskForm | undefined): Settings {
   const format = disk?.format ? `,format=${disk.format}` : "";
   return {
@@ -88,8 +94,8 @@ function uefiSettings(disk: DiskForm | undefined): Settings {
 }
 
 /**
- * Returns the draft with a different operating system. Memory and the first disk are raised to the system's minimum, and the
- * network card is changed to a supported model.
+ * Returns the draft with a different operating system. Memory and the first disk are raised to the system's
+ * minimum, and the network card is changed to a supported model.
  */
 export function withSystem(draft: Draft, ostype: string): Draft {
   const next = withSupportedNic({ ...draft, ostype });
@@ -121,7 +127,10 @@ export function stepOf(parameter: string): Step {
 /** The server requires names in the form of a DNS name. */
 const NAME = /^(?=.{1,253}$)[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?(\.[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?)*$/i;
 
-/** Checks the id and the name as the server would, so that the first step can show errors. `usedIds` lists the ids in use. */
+/**
+ * Checks the id and the name as the server would, so that the first step can show errors.
+ * `usedIds` lists the ids in use.
+ */
 export function generalProblems(
   { vmid, name }: Pick<Draft, "vmid" | "name">,
   usedIds: readonly number[],

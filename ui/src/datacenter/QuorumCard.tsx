@@ -1,4 +1,7 @@
-/** Explains the quorum in words and with a diagram. The diagram has a mark for each vote and a line at the majority. */
+/**
+ * Explains the quorum in words and with a diagram.
+ * The diagram has a mark for each vote and a line at the majority.
+ */
 
 import CheckCircleIcon from "@patternfly/react-icons/dist/esm/icons/check-circle-icon";
 import ExclamationCircleIcon from "@patternfly/react-icons/dist/esm/icons/exclamation-circle-icon";
@@ -56,7 +59,10 @@ export function QuorumCard({ quorum, showLosses = false, action }: Props) {
   );
 }
 
-/** The quorum's state. It is green if all is well, amber if one more failure could end quorum, and red without quorum. */
+/**
+ * The quorum's state.
+ * It is green if all is well, amber if one more failure could end quorum, and red without quorum.
+ */
 function Verdict({ quorum }: { quorum: Quorum }) {
   const t = useText();
   const state = quorumHealth(quorum);

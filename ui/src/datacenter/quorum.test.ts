@@ -12,7 +12,10 @@ import {
   quorumHealth,
 } from "./quorum";
 
-/** Builds a cluster from a text such as "a:1 b:2 -c:1". Each word is a node with its votes, and a dash marks it as offline. */
+/**
+ * Builds a cluster from a text such as "a:1 b:2 -c:1".
+ * Each word is a node with its votes, and a dash marks it as offline.
+ */
 function cluster(text: string, quorate: boolean) {
   const status: ClusterStatusRow[] = [
     { type: "cluster", id: "cluster", name: "c", version: 1, nodes: 0, quorate: quorate ? 1 : 0 },

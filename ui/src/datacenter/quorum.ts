@@ -1,4 +1,7 @@
-/** Explains the quorum: how many votes are present and needed, which nodes may fail, and which must return to restore it. */
+/**
+ * Explains the quorum: how many votes are present and needed, which nodes may fail, and which must return to
+ * restore it.
+ */
 
 import type { ClusterStatusRow, ConfiguredNode, LossChoice, QuorumAnswer } from "../api/types";
 import type { Dictionary } from "../i18n/en";
@@ -22,7 +25,10 @@ export interface Quorum {
   answer: QuorumAnswer | undefined;
 }
 
-/** Builds the quorum from the nodes' status and configured votes. The server's own count takes precedence if it is known. */
+/**
+ * Builds the quorum from the nodes' status and configured votes.
+ * The server's own count takes precedence if it is known.
+ */
 export function readQuorum(
   status: ClusterStatusRow[],
   configured: ConfiguredNode[],
@@ -48,7 +54,10 @@ export function readQuorum(
   };
 }
 
-/** Returns the QDevice as an offline voter if its vote is missing. It is not a node, so the list of nodes lacks it. */
+/**
+ * Returns the QDevice as an offline voter if its vote is missing.
+ * It is not a node, so the list of nodes lacks it.
+ */
 function absentDevice(nodes: Voter[], expected: number, answer: QuorumAnswer | null): Voter | undefined {
   const name = answer?.missing?.find((missing) => nodes.every((node) => node.name !== missing));
   const votes = expected - sumVotes(nodes);
@@ -71,8 +80,8 @@ export function toleratedFailures(quorum: Quorum): number {
 export type QuorumHealth = "fine" | "some" | "none" | "lost";
 
 /**
- * Returns how safe the quorum is. `fine` means that any one node may fail, `some` that only certain nodes may, and `none` that no
- * node may. `lost` means that there is no quorum. A single node counts as `fine`.
+ * Returns how safe the quorum is. `fine` means that any one node may fail, `some` that only certain nodes
+ * may, and `none` that no node may. `lost` means that there is no quorum. A single node counts as `fine`.
  */
 export function quorumHealth(quorum: Quorum): QuorumHealth {
   if (!quorum.quorate) return "lost";
@@ -88,8 +97,8 @@ function dispensableVoters(quorum: Quorum): Voter[] {
 /**
  * Returns the options for restoring quorum. Each option is a list of offline voters that must come back.
  *
- * Every voter that is enough alone is an option. If there is no such voter, the smallest group with enough votes is the only
- * option. The result is empty if all offline voters together are too few.
+ * Every voter that is enough alone is an option. If there is no such voter, the smallest group with enough
+ * votes is the only option. The result is empty if all offline voters together are too few.
  */
 export function recoveryOptions(quorum: Quorum): Voter[][] {
   const missing = quorum.needed - quorum.present;
@@ -121,7 +130,10 @@ export function explainQuorum(quorum: Quorum, t: Dictionary): string[] {
   ];
 }
 
-/** Returns the warnings about the cluster's votes. A warning without a translation keeps the server's English text. */
+/**
+ * Returns the warnings about the cluster's votes.
+ * A warning without a translation keeps the server's English text.
+ */
 export function cautions(quorum: Quorum, t: Dictionary): string[] {
   const warnings = quorum.answer?.cautions;
   if (!warnings) return isEvenPair(quorum) ? [t.quorum.twoNodes] : [];
@@ -135,7 +147,10 @@ export function cautions(quorum: Quorum, t: Dictionary): string[] {
 
 const MAX_LOSS_SETS = 8;
 
-/** Describes the sets of voters that end quorum by failing together. Returns undefined if no set has more than one voter. */
+/**
+ * Describes the sets of voters that end quorum by failing together.
+ * Returns undefined if no set has more than one voter.
+ */
 export function lossesText(quorum: Quorum, t: Dictionary): string | undefined {
   const sets = quorum.answer?.losses ?? [];
   if (!quorum.quorate || !sets.some((set) => sizeOf(set) > 1)) return undefined;

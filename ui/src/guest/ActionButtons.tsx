@@ -39,7 +39,8 @@ interface ActionButtonProps {
 
 function ActionButton({ choice, refused, onClick }: ActionButtonProps) {
   const t = useText();
-  // A refused button is only aria-disabled, because a disabled button cannot show the tooltip with the reason.
+  // A refused button is only aria-disabled, because a disabled button cannot show the tooltip with the
+  // reason.
   const button = (
     <Button
       size="sm"

@@ -15,10 +15,11 @@ interface Props {
 }
 
 /**
- * Shows the new value of each setting that has changed since the dialog opened. Renders nothing if none has changed.
+ * Shows the new value of each setting that has changed since the dialog opened.
+ * Renders nothing if none has changed.
  *
- * The user's input is kept. A save sends the digest of the settings shown here, so it only overwrites values that the user has
- * seen.
+ * The user's input is kept.
+ * A save sends the digest of the settings shown here, so it only overwrites values that the user has seen.
  */
 export function Edited({ settings, names, format = (value) => value }: Props) {
   const t = useText();

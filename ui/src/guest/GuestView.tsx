@@ -22,7 +22,10 @@ import { ConfigTable } from "./ConfigTable";
 import { HARDWARE_RIGHTS, useRefusal } from "./refusal";
 
 const RECENT_TASKS = 6;
-/** How many tasks to request. It is more than `RECENT_TASKS`, because console sessions are filtered out afterwards. */
+/**
+ * How many tasks to request.
+ * It is more than `RECENT_TASKS`, because console sessions are filtered out afterwards.
+ */
 const REQUESTED_TASKS = 25;
 const ConsoleTab = laterView(async () => (await import("../console/ConsoleTab")).default);
 const HardwareTab = laterView(async () => (await import("../hardware/HardwareTab")).default);
@@ -151,7 +154,10 @@ function Summary({ guest, status, config, scope }: SummaryProps) {
   );
 }
 
-/** Returns the guest with the state that its own node reports, which may be newer than the cluster's list of guests. */
+/**
+ * Returns the guest with the state that its own node reports, which may be newer than the cluster's list of
+ * guests.
+ */
 function withLiveState(guest: Guest, status: GuestStatus | undefined): Guest {
   if (status === undefined || guest.state === "template") return guest;
   return { ...guest, state: stateOf(status) };

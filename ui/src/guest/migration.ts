@@ -12,10 +12,11 @@ export interface Target {
 }
 
 /**
- * Returns all nodes except the guest's own. Possible targets come first, with the most free memory at the top.
+ * Returns all nodes except the guest's own.
+ * Possible targets come first, with the most free memory at the top.
  *
- * The order uses the memory figures in `initialNodes`, the nodes as they were when the dialog opened. This keeps the list from
- * reordering while the user looks at it.
+ * The order uses the memory figures in `initialNodes`, the nodes as they were when the dialog opened.
+ * This keeps the list from reordering while the user looks at it.
  */
 export function targetsFor(
   guest: Guest,

@@ -13,7 +13,10 @@ export function readProperties(text: string, defaultKey: string): Properties {
   return properties;
 }
 
-/** Builds a property string. It begins with the bare value of the property `defaultKey`. Other properties are left out if empty. */
+/**
+ * Builds a property string. It begins with the bare value of the property `defaultKey`.
+ * Other properties are left out if empty.
+ */
 export function printProperties(
   properties: Readonly<Record<string, string | undefined>>,
   defaultKey: string,
@@ -59,7 +62,10 @@ export function printNic({
   return printProperties({ model: mac === "" ? model : `${model}=${mac}`, ...options }, "model");
 }
 
-/** Returns the first unused key with a prefix. For example, it returns `scsi1` for `scsi` if only `scsi0` is taken. */
+/**
+ * Returns the first unused key with a prefix.
+ * For example, it returns `scsi1` for `scsi` if only `scsi0` is taken.
+ */
 export function freeKey(prefix: string, taken: Iterable<string>): string {
   const used = new Set(taken);
   let number = 0;

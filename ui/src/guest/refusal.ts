@@ -1,11 +1,16 @@
-/** Explains why an action on a guest is not allowed: the cluster has no quorum, or the user lacks a privilege. */
+/**
+ * Explains why an action on a guest is not allowed: the cluster has no quorum, or the user lacks a privilege.
+ */
 
 import { useRights } from "../api/rights";
 import type { DeviceKind } from "../hardware/model";
 import { useText } from "../i18n/text";
 import type { Cluster } from "../tree/model";
 
-/** A function that returns why an action is refused, or undefined if it is allowed. Any one of the privileges is enough. */
+/**
+ * A function that returns why an action is refused, or undefined if it is allowed.
+ * Any one of the privileges is enough.
+ */
 export type Refusal = (...privileges: string[]) => string | undefined;
 
 export function useRefusal(vmid: number, cluster: Cluster): Refusal {
@@ -13,7 +18,8 @@ export function useRefusal(vmid: number, cluster: Cluster): Refusal {
   const may = useRights();
   return (...privileges) => {
     if (!cluster.quorate) return t.quorum.actionRefused;
-    const path = privileges[0]?.startsWith("Sys.") ? "/" : `/vms/${vmid}`; // Sys.* privileges are checked on the path /.
+    // Sys.* privileges are checked on the path /.
+    const path = privileges[0]?.startsWith("Sys.") ? "/" : `/vms/${vmid}`;
     return may(path, ...privileges) ? undefined : t.rights.lacks(privileges[0] ?? "");
   };
 }

@@ -92,7 +92,10 @@ export function HaTab({ cluster }: { cluster: Cluster }) {
   );
 }
 
-/** Shows the quorum, the HA master and each node's agent. If a daemon is not running, shows the command that enables it. */
+/**
+ * Shows the quorum, the HA master and each node's agent.
+ * If a daemon is not running, shows the command that enables it.
+ */
 function Daemons({ ha }: { ha: HaStatus }) {
   const t = useText();
   const missing = missingDaemons(ha, t);
@@ -124,7 +127,10 @@ function Daemons({ ha }: { ha: HaStatus }) {
   );
 }
 
-/** Returns the seconds that have passed since the time `since` (in ms). The value is updated every second while `ticking` is true. */
+/**
+ * Returns the seconds that have passed since the time `since` (in ms).
+ * The value is updated every second while `ticking` is true.
+ */
 function useElapsedSeconds(since: number, ticking: boolean): number {
   const [now, setNow] = useState(since);
   useEffect(() => {

@@ -1,4 +1,7 @@
-/** Shows what would happen to a node's VMs if the node failed, as a table of all nodes or in detail for one node. */
+/**
+ * Shows what would happen to a node's VMs if the node failed, as a table of all nodes or in detail for one
+ * node.
+ */
 
 import { useOutlook, type GuestFate, type NodeOutlook } from "../api/ha";
 import { useText } from "../i18n/text";
@@ -70,7 +73,10 @@ function OutcomeList({ outcomes, guests }: { outcomes: readonly GuestFate[]; gue
   );
 }
 
-/** Shows what would happen to each guest if this node failed, and what a shutdown or reboot does to its HA guests. */
+/**
+ * Shows what would happen to each guest if this node failed, and what a shutdown or reboot does to its HA
+ * guests.
+ */
 export function NodeOutlookPanel({ node, guests }: { node: string; guests: readonly Guest[] }) {
   const t = useText();
   const rows = useOutlook().data ?? [];

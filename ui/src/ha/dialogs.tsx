@@ -19,7 +19,10 @@ import { Act } from "../shell/parts";
 import type { Guest } from "../tree/model";
 import { nameOf, readSettings, REQUESTS, stateLabel, type Request, type Settings } from "./model";
 
-/** The HA dialog of one guest. It edits the guest's HA settings, or adds the guest if HA does not manage it yet. */
+/**
+ * The HA dialog of one guest.
+ * It edits the guest's HA settings, or adds the guest if HA does not manage it yet.
+ */
 export function GuestDialog({ guest, onClose }: { guest: Guest; onClose: () => void }) {
   const t = useText();
   const resources = useHaResources();

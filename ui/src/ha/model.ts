@@ -1,4 +1,6 @@
-/** Converts the HA status for display: the state of the daemons and guests, and the rules as sentences. Pure. */
+/**
+ * Converts the HA status for display: the state of the daemons and guests, and the rules as sentences. Pure.
+ */
 
 import type { Failover, Fencing, GuestFate, HaResource, HaRow, HaRule } from "../api/ha";
 import type { Dictionary } from "../i18n/en";
@@ -9,7 +11,10 @@ import type { Guest, Node } from "../tree/model";
 export const REQUESTS = ["started", "stopped", "disabled", "ignored"] as const;
 export type Request = (typeof REQUESTS)[number];
 
-/** A node's HA agent, the local resource manager (LRM). It is `missing` if the node is online but the agent doesn't report. */
+/**
+ * A node's HA agent, the local resource manager (LRM).
+ * It is `missing` if the node is online but the agent doesn't report.
+ */
 export interface Agent {
   node: string;
   state: "active" | "idle" | "maintenance" | "restart" | "shutdown" | "missing" | "offline";
@@ -90,7 +95,9 @@ export function readSettings(row: HaRow | HaResource, request: string | undefine
   };
 }
 
-/** Returns a warning if the guest lacks what it needs for a failover, or has just failed over to a replica. */
+/**
+ * Returns a warning if the guest lacks what it needs for a failover, or has just failed over to a replica.
+ */
 export function riskOf({ shortage, failover }: ManagedGuest, t: Dictionary): string | undefined {
   const { risks } = t.ha;
   if (failover) return risks.failover(failover.node, duration(failover.lost));
@@ -111,8 +118,8 @@ export function missingDaemons(ha: HaStatus, t: Dictionary): string | undefined 
 const SETTLED = new Set(["started", "stopped", "disabled", "ignored"]);
 
 /**
- * Returns what a guest is waiting for, or undefined if it has reached its requested state. `elapsed` is the age of the server's
- * answer in seconds.
+ * Returns what a guest is waiting for, or undefined if it has reached its requested state.
+ * `elapsed` is the age of the server's answer in seconds.
  */
 export function waitReason(
   managed: ManagedGuest,
@@ -151,7 +158,10 @@ function masterWaitReason({ node, waits }: ManagedGuest, t: Dictionary, elapsed:
   return waits && Object.hasOwn(labels, waits.cause) ? labels[waits.cause] : undefined;
 }
 
-/** Returns whether a guest can only be recovered after an administrator confirms that its unreachable node is off. */
+/**
+ * Returns whether a guest can only be recovered after an administrator confirms that its unreachable node is
+ * off.
+ */
 export function awaitsConfirmation({ state, node, fencing }: ManagedGuest, ha: HaStatus): boolean {
   const isOffline = ha.agents.some((agent) => agent.node === node && agent.state === "offline");
   return Boolean(fencing?.unprotected) || (state === "freeze" && isOffline && !ha.disarmed);
@@ -193,7 +203,10 @@ export function ruleText(rule: HaRule, guests: readonly Guest[], t: Dictionary):
   return rule.strict ? t.ha.only(guestNames, placement) : t.ha.preferred(guestNames, placement);
 }
 
-/** Groups a list of nodes by priority, the highest first. For example, `n1:2,n2:2,n3` becomes `[[n1, n2], [n3]]`. */
+/**
+ * Groups a list of nodes by priority, the highest first.
+ * For example, `n1:2,n2:2,n3` becomes `[[n1, n2], [n3]]`.
+ */
 export function byPriority(nodes: string | undefined): string[][] {
   const groups = new Map<number, string[]>();
   for (const entry of splitList(nodes)) {

@@ -30,7 +30,10 @@ export const NEW_RULE: RuleForm = {
 
 export const isNodeRule = (kind: RuleKind): boolean => kind === "preferred" || kind === "only";
 
-/** Returns the kinds to which an existing rule can be changed. Its type (node or resource affinity) must stay the same. */
+/**
+ * Returns the kinds to which an existing rule can be changed.
+ * Its type (node or resource affinity) must stay the same.
+ */
 export function compatibleKinds(kind: RuleKind): RuleKind[] {
   return RULE_KINDS.filter((other) => isNodeRule(other) === isNodeRule(kind));
 }
@@ -51,7 +54,8 @@ export function readRule(rule: HaRule): RuleForm {
 }
 
 /**
- * Returns whether the rule can be saved. It needs a name. A node rule also needs a VM and a node, and other rules need two VMs.
+ * Returns whether the rule can be saved. It needs a name.
+ * A node rule also needs a VM and a node, and other rules need two VMs.
  */
 export function isComplete({ name, kind, resources, nodes }: RuleForm): boolean {
   const hasMembers = isNodeRule(kind)
@@ -60,7 +64,10 @@ export function isComplete({ name, kind, resources, nodes }: RuleForm): boolean 
   return name !== "" && hasMembers;
 }
 
-/** Returns the API parameters for the form. For an existing rule, it returns only the type and what differs from `before`. */
+/**
+ * Returns the API parameters for the form.
+ * For an existing rule, it returns only the type and what differs from `before`.
+ */
 export function printRule(form: RuleForm, before?: RuleForm): Parameters {
   const newSettings = settingsOf(form);
   const oldSettings = before ? settingsOf(before) : { comment: "", disable: 0 };

@@ -64,7 +64,8 @@ interface GuestProps {
 }
 
 /**
- * The props of a dialog that changes settings. Set `asTask` if the change creates volumes, so that it runs as a task with a log.
+ * The props of a dialog that changes settings.
+ * Set `asTask` if the change creates volumes, so that it runs as a task with a log.
  */
 interface FormProps extends GuestProps {
   title: string;

@@ -1,4 +1,7 @@
-/** Adds a special device: an EFI disk, a TPM, a cloud-init drive, a random number generator, or an imported disk. */
+/**
+ * Adds a special device: an EFI disk, a TPM, a cloud-init drive, a random number generator, or an imported
+ * disk.
+ */
 
 import { useState } from "react";
 import { setDevices, useStorages, type PendingRow, type Settings } from "../api/guest";

@@ -42,7 +42,10 @@ export function MemoryFields({ memory, balloon, errors, onMemory, onBalloon }: M
   );
 }
 
-/** Returns the parameters that set the memory size and its minimum (`balloon`). An empty minimum deletes that setting. */
+/**
+ * Returns the parameters that set the memory size and its minimum (`balloon`).
+ * An empty minimum deletes that setting.
+ */
 export function memorySettings(memory: string, balloon: string, settings: Values): Settings {
   if (balloon !== "") return { memory, balloon };
   return "balloon" in settings ? { memory, delete: "balloon" } : { memory };
@@ -109,7 +112,10 @@ export function CpuFields({ node, cpu, onChange, errors }: CpuProps) {
 
 const CPU_DEFAULTS: Readonly<Record<string, string>> = { sockets: "1", cores: "1" };
 
-/** Returns the parameters for the CPU settings that differ from `settings`. An emptied field deletes its setting. */
+/**
+ * Returns the parameters for the CPU settings that differ from `settings`.
+ * An emptied field deletes its setting.
+ */
 export function cpuSettings({ sockets, cores, type, limit }: CpuForm, settings: Values): Settings {
   const values = { sockets, cores, cpu: type, cpulimit: limit };
   const changed = Object.entries(values).filter(

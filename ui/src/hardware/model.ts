@@ -1,4 +1,6 @@
-/** Turns a guest's settings into one row for each device, with its values now and after the next start. Pure. */
+/**
+ * Turns a guest's settings into one row for each device, with its values now and after the next start. Pure.
+ */
 
 import type { PendingRow } from "../api/guest";
 
@@ -94,7 +96,10 @@ export function hasDialog(kind: DeviceKind): boolean {
   return kind !== "other" && kind !== "cloudinit" && kind !== "serial" && kind !== "unused";
 }
 
-/** Returns whether a device's volume can be moved to another storage. This is true of disks, EFI disks and TPM states. */
+/**
+ * Returns whether a device's volume can be moved to another storage.
+ * This is true of disks, EFI disks and TPM states.
+ */
 export function isMovable(device: Device): boolean {
   return device.kind === "disk" || /^(efidisk|tpmstate)0$/.test(device.key);
 }

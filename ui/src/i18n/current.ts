@@ -1,4 +1,6 @@
-/** Holds the dictionary of the current language, for code that builds messages outside of React components. */
+/**
+ * Holds the dictionary of the current language, for code that builds messages outside of React components.
+ */
 
 import { en, type Dictionary } from "./en";
 

@@ -1,4 +1,7 @@
-/** Returns the label of a key combination, such as "Ctrl-Alt-Del". `names` has the labels printed on the keyboard. */
+/**
+ * Returns the label of a key combination, such as "Ctrl-Alt-Del".
+ * `names` has the labels printed on the keyboard.
+ */
 export function named(keys: readonly string[], names: Readonly<Record<string, string>>): string {
   return keys.map((key) => names[key] ?? key).join("-");
 }

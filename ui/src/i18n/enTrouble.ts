@@ -1,4 +1,6 @@
-/** The English error messages for missing privileges, unreachable servers, and parts of the page that fail. */
+/**
+ * The English error messages for missing privileges, unreachable servers, and parts of the page that fail.
+ */
 export const enTrouble = {
   rights: {
     lacks: (privilege: string) => `You need the privilege ${privilege} for this.`,

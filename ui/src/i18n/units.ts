@@ -16,12 +16,18 @@ export function bytes(count: number, language: Language): string {
   return `${value.toLocaleString(language, { maximumFractionDigits: digits })} ${BINARY_UNITS[unit] ?? ""}`;
 }
 
-/** Formats a number with `digits` decimal places. With two, 1.5 becomes "1.50" in English and "1,50" in German. */
+/**
+ * Formats a number with `digits` decimal places.
+ * With two, 1.5 becomes "1.50" in English and "1,50" in German.
+ */
 export function decimal(value: number, digits: number, language: Language): string {
   return value.toLocaleString(language, { minimumFractionDigits: digits, maximumFractionDigits: digits });
 }
 
-/** Formats a fraction as a percentage, with one decimal place below 10 %: 0.034 becomes "3.4 %", and 0.1234 becomes "12 %". */
+/**
+ * Formats a fraction as a percentage, with one decimal place below 10 %: 0.034 becomes "3.4 %", and 0.1234
+ * becomes "12 %".
+ */
 export function percent(fraction: number, language: Language): string {
   return `${(fraction * 100).toLocaleString(language, { maximumFractionDigits: fraction < 0.1 ? 1 : 0 })} %`;
 }

@@ -211,7 +211,10 @@ function RemoveDialog({ node, iface, onClose }: { node: string; iface: string; o
   );
 }
 
-/** The dialog that applies the changes. Until the task ends, it keeps telling the node that this page can still reach it. */
+/**
+ * The dialog that applies the changes.
+ * Until the task ends, it keeps telling the node that this page can still reach it.
+ */
 function ApplyDialog({ node, onClose }: { node: string; onClose: () => void }) {
   const t = useText();
   const { follow } = useTaskFocus();

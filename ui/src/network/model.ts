@@ -128,7 +128,10 @@ function settings(form: InterfaceForm): Record<string, string | number> {
   };
 }
 
-/** Returns what an interface is built from: a bridge's ports, a bond's slaves and mode, or a VLAN's device and tag. */
+/**
+ * Returns what an interface is built from: a bridge's ports, a bond's slaves and mode, or a VLAN's device and
+ * tag.
+ */
 export function componentsText(row: InterfaceRow): string {
   if (row.type === "bond") return [row.slaves, row.bond_mode].filter(Boolean).join(" · ");
   if (row.type === "vlan") {
@@ -138,7 +141,10 @@ export function componentsText(row: InterfaceRow): string {
   return row.bridge_ports ?? "";
 }
 
-/** Returns an interface's IPv4 and IPv6 addresses. For a dynamic address, it returns the method, such as `dhcp`. */
+/**
+ * Returns an interface's IPv4 and IPv6 addresses.
+ * For a dynamic address, it returns the method, such as `dhcp`.
+ */
 export function addressesOf(row: InterfaceRow): string[] {
   const ipv4 =
     row.cidr ?? (row.method && !["manual", "static"].includes(row.method) ? row.method : undefined);

@@ -21,7 +21,9 @@ const LIST_FIELDS = new Set(["mailto", "mailto-user"]);
 /** Fields with one value per line. */
 export const MULTILINE_FIELDS: ReadonlySet<string> = new Set(["header", "body", "secret"]);
 
-/** Returns a target's settings as texts for the form. Secrets are missing, because the API never returns them. */
+/**
+ * Returns a target's settings as texts for the form. Secrets are missing, because the API never returns them.
+ */
 export function readForm(settings: TargetSettings | undefined): TargetForm {
   const form: Record<string, string> = {};
   for (const [key, value] of Object.entries(settings ?? {})) {
@@ -68,8 +70,8 @@ export function rulesOf(matcher: MatcherRow): readonly string[] {
 const SEPARATORS = { header: ":", secret: "=" };
 
 /**
- * Formats a header as `NAME: VALUE`, or a secret as `NAME=VALUE`, for the form. A stored secret appears as `NAME` alone, and
- * saving it that way keeps its value.
+ * Formats a header as `NAME: VALUE`, or a secret as `NAME=VALUE`, for the form.
+ * A stored secret appears as `NAME` alone, and saving it that way keeps its value.
  */
 function printPair(text: string, key: "header" | "secret"): string {
   const [, name = "", value] = /^name=([^,]*)(?:,value=(.*))?$/.exec(text) ?? [];

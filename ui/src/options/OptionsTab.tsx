@@ -1,4 +1,7 @@
-/** A guest's options. Each has a small dialog. Values that apply at the next start are shown beside the present ones. */
+/**
+ * A guest's options. Each has a small dialog.
+ * Values that apply at the next start are shown beside the present ones.
+ */
 
 import { useState, type ReactNode } from "react";
 import { Alert, Button, Checkbox, FormGroup, TextArea } from "@patternfly/react-core";

@@ -1,4 +1,7 @@
-/** Lists a replication job's restore points. The user can roll the guest back to a point, or test a point in a new VM. */
+/**
+ * Lists a replication job's restore points.
+ * The user can roll the guest back to a point, or test a point in a new VM.
+ */
 
 import { useState } from "react";
 import { Button } from "@patternfly/react-core";

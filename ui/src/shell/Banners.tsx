@@ -1,4 +1,7 @@
-/** The banners above every view. They warn if the server doesn't answer, a proxy buffers events, or quorum is lost. */
+/**
+ * The banners above every view.
+ * They warn if the server doesn't answer, a proxy buffers events, or quorum is lost.
+ */
 
 import { Alert } from "@patternfly/react-core";
 import { isUnanswered } from "../api/client";

@@ -1,4 +1,7 @@
-/** If a part of the page crashes, shows an error message and a reload button in its place. The rest keeps working. */
+/**
+ * If a part of the page crashes, shows an error message and a reload button in its place.
+ * The rest keeps working.
+ */
 
 import { Component, useState, type ReactNode } from "react";
 import { Alert, Button, Modal, ModalBody, ModalFooter, ModalHeader } from "@patternfly/react-core";
@@ -71,7 +74,10 @@ function CrashMessage({ error, onClose }: { error: unknown; onClose: Props["onCl
   );
 }
 
-/** Reloads the page, but only if the server answers. A failed reload would leave the user on the browser's error page. */
+/**
+ * Reloads the page, but only if the server answers.
+ * A failed reload would leave the user on the browser's error page.
+ */
 async function reload(): Promise<void> {
   const response = await fetch(location.pathname, { cache: "no-store", signal: AbortSignal.timeout(5000) });
   if (!response.ok) throw new Error(response.statusText);

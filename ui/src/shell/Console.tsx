@@ -1,4 +1,7 @@
-/** The frame of the page: the masthead at the top, the tree on the left, the view in the middle, the tasks at the bottom. */
+/**
+ * The frame of the page: the masthead at the top, the tree on the left, the view in the middle, the tasks at
+ * the bottom.
+ */
 
 import { useEffect, useMemo, useState } from "react";
 import { Spinner } from "@patternfly/react-core";
@@ -95,7 +98,10 @@ function CurrentView({ route, cluster }: { route: Route; cluster: Cluster }) {
   );
 }
 
-/** Moves the focus to the main content. The skip link can't use a normal anchor, because the URL's fragment is the route. */
+/**
+ * Moves the focus to the main content.
+ * The skip link can't use a normal anchor, because the URL's fragment is the route.
+ */
 function skipToContent(event: React.MouseEvent): void {
   event.preventDefault();
   document.getElementById("main")?.focus();

@@ -47,7 +47,10 @@ export function Masthead({ user, cluster, treeOpen, onToggleTree }: Props) {
   );
 }
 
-/** The button that opens the VM wizard. It preselects the node being viewed, or else the node that serves the page. */
+/**
+ * The button that opens the VM wizard.
+ * It preselects the node being viewed, or else the node that serves the page.
+ */
 function CreateButton({ cluster }: { cluster: Cluster }) {
   const t = useText();
   const route = useRoute();

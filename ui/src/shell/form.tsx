@@ -1,6 +1,6 @@
 /**
- * Components for the forms in dialogs. Each field shows the server's error for its parameter. All other errors appear together in
- * one alert.
+ * Components for the forms in dialogs. Each field shows the server's error for its parameter.
+ * All other errors appear together in one alert.
  */
 
 import { useState, type ReactNode } from "react";
@@ -27,8 +27,8 @@ export interface Attempt {
 }
 
 /**
- * Returns `attempt`, which runs an action and records its error. `fields` names the parameters whose errors are shown at their
- * own fields.
+ * Returns `attempt`, which runs an action and records its error.
+ * `fields` names the parameters whose errors are shown at their own fields.
  */
 export function useAttempt(...fields: string[]): Attempt {
   const [failure, setFailure] = useState<string>();
@@ -79,8 +79,9 @@ interface FieldProps {
 /**
  * A text field that converts what the user types to the API's format, such as "1,5" to "1.5".
  *
- * `value` and the argument of `onChange` are in the API's format. The field shows the text as typed until it loses the focus. If
- * the text can't be parsed, the field shows an error at once, and `hasUnparsableField` keeps the form from being submitted.
+ * `value` and the argument of `onChange` are in the API's format. The field shows the text as typed until it
+ * loses the focus. If the text can't be parsed, the field shows an error at once, and `hasUnparsableField`
+ * keeps the form from being submitted.
  */
 export function Field({
   id,
@@ -133,7 +134,9 @@ const INPUT_MODES = {
   "MB/s": "decimal",
 } as const;
 
-/** Returns whether a form has a field whose text can't be parsed, and moves the focus to the first such field. */
+/**
+ * Returns whether a form has a field whose text can't be parsed, and moves the focus to the first such field.
+ */
 export function hasUnparsableField(form: HTMLFormElement): boolean {
   const field = form.querySelector<HTMLInputElement>('input[data-unread="true"]');
   field?.focus();

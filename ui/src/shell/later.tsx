@@ -1,4 +1,7 @@
-/** Loads parts of the page lazily. A part's code is fetched when the part is first opened, or earlier if the page is idle. */
+/**
+ * Loads parts of the page lazily.
+ * A part's code is fetched when the part is first opened, or earlier if the page is idle.
+ */
 
 import { lazy, Suspense, useState, type ComponentType } from "react";
 import { Spinner } from "@patternfly/react-core";
@@ -10,7 +13,10 @@ type Load<P> = () => Promise<ComponentType<P>>;
 const loaders: (() => Promise<unknown>)[] = [];
 const IDLE_MS = 2000;
 
-/** Returns a lazily loaded view. It shows a spinner while it loads, and an error with a reload button if loading fails. */
+/**
+ * Returns a lazily loaded view.
+ * It shows a spinner while it loads, and an error with a reload button if loading fails.
+ */
 export function laterView<P extends object>(load: Load<P>): ComponentType<P> {
   const getComponent = registerLazy(load);
   return function Later(props: P) {
@@ -41,14 +47,17 @@ export function laterDialog<P extends { onClose: () => void }>(load: Load<P>): C
   };
 }
 
-/** Registers a dynamic import that is not a view or dialog, so that it is also prefetched when the page is idle. */
+/**
+ * Registers a dynamic import that is not a view or dialog, so that it is also prefetched when the page is
+ * idle.
+ */
 export function alsoLater(load: () => Promise<unknown>): void {
   loaders.push(load);
 }
 
 /**
- * Prefetches the code of all lazy parts, one after another. This keeps unopened views working after the node is upgraded or goes
- * offline. Returns a function that cancels the prefetching.
+ * Prefetches the code of all lazy parts, one after another. This keeps unopened views working after the node
+ * is upgraded or goes offline. Returns a function that cancels the prefetching.
  */
 export function fetchWhenIdle(): () => void {
   let active = true;
@@ -67,8 +76,8 @@ export function fetchWhenIdle(): () => void {
 }
 
 /**
- * Registers a part for prefetching, and returns a function that gives its lazy component. If loading fails, the
- * page tries again the next time the user opens the part.
+ * Registers a part for prefetching, and returns a function that gives its lazy component.
+ * If loading fails, the page tries again the next time the user opens the part.
  */
 function registerLazy<P>(load: Load<P>): () => ComponentType<P> {
   loaders.push(load);

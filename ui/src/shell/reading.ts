@@ -1,6 +1,12 @@
-/** Converts typed input to the API's format. It handles spaces, decimal commas, units and MAC address notations. Pure. */
+/**
+ * Converts typed input to the API's format.
+ * It handles spaces, decimal commas, units and MAC address notations. Pure.
+ */
 
-/** The kind of value in a field: any text, a whole number, a number, a size in MiB or GiB, a rate, or a MAC address. */
+/**
+ * The kind of value in a field: any text, a whole number, a number, a size in MiB or GiB, a rate, or a MAC
+ * address.
+ */
 export type ValueKind = "text" | "whole" | "number" | "MiB" | "GiB" | "MB/s" | "mac";
 
 /** Returns the text for the API, or undefined if the input is ambiguous or invalid. */
@@ -27,13 +33,17 @@ export function read(input: string, kind: ValueKind): string | undefined {
 const UNIT_PREFIXES = ["B", "K", "M", "G", "T", "P"];
 
 /**
- * Returns the power of 1024 for a unit, or -1 if it is unknown. `G`, `GB`, `GiB` and `gb` all give 3, as everywhere in Kvorum.
+ * Returns the power of 1024 for a unit, or -1 if it is unknown.
+ * `G`, `GB`, `GiB` and `gb` all give 3, as everywhere in Kvorum.
  */
 function powerOf(unit: string): number {
   return /^([kmgtp])(i?b)?$/i.test(unit) ? UNIT_PREFIXES.indexOf(unit.charAt(0).toUpperCase()) : -1;
 }
 
-/** Parses a whole number with optional thousands separators. Leading zeros are kept, because one-time passwords have them. */
+/**
+ * Parses a whole number with optional thousands separators.
+ * Leading zeros are kept, because one-time passwords have them.
+ */
 function parseWhole(text: string): string | undefined {
   const compact = text.replace(/\s/g, "");
   if (/^\d+$/.test(compact)) return compact;
@@ -48,7 +58,10 @@ function parseDecimal(text: string): number | undefined {
   return Number(compact.replace(",", "."));
 }
 
-/** Converts the usual spellings of a MAC address to pairs with colons. Other texts are left for the server to check. */
+/**
+ * Converts the usual spellings of a MAC address to pairs with colons.
+ * Other texts are left for the server to check.
+ */
 function normalizeMac(text: string): string {
   const digits = text.replace(/[\s:.-]/g, "").toUpperCase();
   return /^[\dA-F]{12}$/.test(digits) ? (digits.match(/../g) ?? []).join(":") : text;

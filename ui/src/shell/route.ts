@@ -1,10 +1,13 @@
-/** Converts between views and URL fragments. A guest's URL does not name its node, so it stays valid after a migration. */
+/**
+ * Converts between views and URL fragments.
+ * A guest's URL does not name its node, so it stays valid after a migration.
+ */
 
 import { useSyncExternalStore } from "react";
 
 /**
- * The tabs of each view, with the default tab first. A new tab also needs a label under `tab` in the dictionaries, and a
- * component in its view.
+ * The tabs of each view, with the default tab first.
+ * A new tab also needs a label under `tab` in the dictionaries, and a component in its view.
  */
 export const TABS = {
   datacenter: ["summary", "cluster", "storage", "backups", "ha", "notifications", "realms", "guests"],
@@ -31,8 +34,8 @@ export type Route =
   | { view: "guest"; vmid: number; tab?: Tab<"guest"> };
 
 /**
- * Parses a URL fragment such as `#/datacenter/cluster`, `#/node/n1/tasks`, `#/storage/n1/local` or `#/guest/100`. An unknown
- * fragment leads to the datacenter.
+ * Parses a URL fragment such as `#/datacenter/cluster`, `#/node/n1/tasks`, `#/storage/n1/local` or
+ * `#/guest/100`. An unknown fragment leads to the datacenter.
  */
 export function parseRoute(hash: string): Route {
   const [, view, name = "", segment = ""] = hash.replace(/^#/, "").split("/");

@@ -1,4 +1,7 @@
-/** Arranges a guest's snapshots as the rows of a tree. The current state appears as a child of its parent snapshot. Pure. */
+/**
+ * Arranges a guest's snapshots as the rows of a tree.
+ * The current state appears as a child of its parent snapshot. Pure.
+ */
 
 import type { SnapshotRow } from "../api/guest";
 
@@ -9,7 +12,10 @@ export interface Branch {
   depth: number;
 }
 
-/** Returns the snapshots in tree order, with older siblings first. A snapshot whose parent does not exist becomes a root. */
+/**
+ * Returns the snapshots in tree order, with older siblings first.
+ * A snapshot whose parent does not exist becomes a root.
+ */
 export function treeOf(rows: readonly SnapshotRow[]): Branch[] {
   const names = new Set(rows.map(({ name }) => name));
   const childrenOf = (parent: string | undefined) =>
@@ -28,7 +34,10 @@ export function treeOf(rows: readonly SnapshotRow[]): Branch[] {
   return walk(undefined, 0);
 }
 
-/** Returns whether a snapshot name is valid: 2 to 40 letters, digits, `-` or `_`, starting with a letter, and not `current`. */
+/**
+ * Returns whether a snapshot name is valid: 2 to 40 letters, digits, `-` or `_`, starting with a letter, and
+ * not `current`.
+ */
 export function isValidName(name: string): boolean {
   return /^[A-Za-z][A-Za-z0-9_-]{1,39}$/.test(name) && name !== CURRENT;
 }

@@ -101,7 +101,10 @@ export function UploadDialog({ node, storage, contentTypes, rows, dropped, onClo
   );
 }
 
-/** Returns whether a file's content is qcow2. The name may not tell, because Ubuntu's cloud images end in `.img`. */
+/**
+ * Returns whether a file's content is qcow2.
+ * The name may not tell, because Ubuntu's cloud images end in `.img`.
+ */
 async function isQcow2(file: File): Promise<boolean> {
   return (await file.slice(0, 3).text()) === "QFI";
 }

@@ -21,8 +21,8 @@ export function kindOf(name: string, contentTypes: readonly UploadContent[]): Up
 }
 
 /**
- * Returns the name under which a file of type `kind` is stored. For a disk image, `.img` is replaced by `.qcow2` or `.raw`. The
- * default is `.qcow2`, because cloud images that end in `.img` have this format.
+ * Returns the name under which a file of type `kind` is stored. For a disk image, `.img` is replaced by
+ * `.qcow2` or `.raw`. The default is `.qcow2`, because cloud images that end in `.img` have this format.
  */
 export function nameForKind(kind: UploadContent, name: string, qcow2 = true): string {
   return kind === "import" ? name.replace(/\.img$/i, qcow2 ? ".qcow2" : ".raw") : name;
@@ -39,7 +39,9 @@ export function storedName(name: string): string {
   return (name.split(/[/\\]/).at(-1) ?? "").replace(/[^A-Za-z0-9._-]/gu, "_");
 }
 
-/** Returns why the server would refuse this file name, so that the user finds out before uploading gigabytes. */
+/**
+ * Returns why the server would refuse this file name, so that the user finds out before uploading gigabytes.
+ */
 export function nameProblem(
   kind: UploadContent,
   name: string,
@@ -75,7 +77,9 @@ const ALGORITHM_BY_LENGTH: Readonly<Record<number, string>> = {
   128: "sha512",
 };
 
-/** Finds a checksum in a text, such as a line of SHA256SUMS. The checksum's length determines the algorithm. */
+/**
+ * Finds a checksum in a text, such as a line of SHA256SUMS. The checksum's length determines the algorithm.
+ */
 export function findChecksum(text: string): Checksum | undefined {
   for (const [hex] of text.matchAll(/\b[0-9a-f]{32,}\b/gi)) {
     const algorithm = ALGORITHM_BY_LENGTH[hex.length];

@@ -51,7 +51,10 @@ function unescape(text: string): string {
 const PERCENT = /(?<![\w.])(\d{1,3}(?:\.\d+)?) ?%/g;
 const TAIL_LINES = 5;
 
-/** Returns a task's progress (0 to 100), from the last percentage near the end of its log; undefined if there is none. */
+/**
+ * Returns a task's progress (0 to 100), from the last percentage near the end of its log; undefined if there
+ * is none.
+ */
 export function progressOf(log: LogLine[]): number | undefined {
   for (const line of log.slice(-TAIL_LINES).reverse()) {
     const last = [...line.t.matchAll(PERCENT)].at(-1)?.[1];
@@ -80,7 +83,10 @@ export function isConsole({ type }: Pick<TaskRow, "type">): boolean {
   return /^(vnc|spice|term)(proxy|shell)$/.test(type);
 }
 
-/** Returns the newest `count` tasks without duplicates. If a task appears twice, the row with an end time is kept. */
+/**
+ * Returns the newest `count` tasks without duplicates.
+ * If a task appears twice, the row with an end time is kept.
+ */
 export function newest(tasks: readonly TaskRow[], count: number, onlyFailed: boolean): TaskRow[] {
   const byUpid = new Map<string, TaskRow>();
   for (const task of tasks)

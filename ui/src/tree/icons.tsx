@@ -1,4 +1,7 @@
-/** Icons for nodes, guests and storages. Each icon also gives its state as text, for tooltips and screen readers. */
+/**
+ * Icons for nodes, guests and storages.
+ * Each icon also gives its state as text, for tooltips and screen readers.
+ */
 
 import DesktopIcon from "@patternfly/react-icons/dist/esm/icons/desktop-icon";
 import LockIcon from "@patternfly/react-icons/dist/esm/icons/lock-icon";

@@ -14,7 +14,9 @@ export interface Guest {
   resource: Resource;
 }
 
-/** Returns whether the guest is hibernated: its memory is saved on disk, and the next start resumes from it. */
+/**
+ * Returns whether the guest is hibernated: its memory is saved on disk, and the next start resumes from it.
+ */
 export function isHibernated(guest: Pick<Guest, "lock" | "state">): boolean {
   return guest.lock === "suspended" && guest.state === "stopped";
 }
@@ -52,7 +54,10 @@ export type Row =
 
 export const DATACENTER_KEY = "datacenter";
 
-/** Builds the model of the cluster from /cluster/status and /cluster/resources. Its lists are sorted in a stable order. */
+/**
+ * Builds the model of the cluster from /cluster/status and /cluster/resources.
+ * Its lists are sorted in a stable order.
+ */
 export function readCluster(status: ClusterStatusRow[], resources: Resource[]): Cluster {
   const clusterRow = status.find((row) => row.type === "cluster");
   const nodes = new Map<string, Node>();
@@ -200,8 +205,8 @@ function focusOn(row: Row | undefined): Step {
 }
 
 /**
- * Returns the guests that match every word of `text` in their id, name, node or tags. Guests whose id begins with the first word
- * come first.
+ * Returns the guests that match every word of `text` in their id, name, node or tags.
+ * Guests whose id begins with the first word come first.
  */
 export function matchGuests(guests: Guest[], text: string, limit: number): Guest[] {
   const words = text.toLowerCase().split(/\s+/).filter(Boolean);
