@@ -20,6 +20,7 @@ from pathlib import Path
 import msgspec
 
 from kvorum.core import durable
+from kvorum.core.background import cancelled_on_exit
 from kvorum.core.errors import KvorumError, NoQuorum, OutcomeUnknown
 from kvorum.core.ids import VolumeId
 from kvorum.core.intents import IntentLog
@@ -90,7 +91,7 @@ class Incoming:
         try:
             await self._preparation.make_disks(session)
             answer = await self._preparation.listen(session)
-            self._follow_store(session, locked=False)
+            self._start_watcher(session, locked=False)
         except BaseException:
             await asyncio.shield(self._roll_back(session, source_has_disks=True))
             raise
@@ -132,7 +133,7 @@ class Incoming:
                 continue
             session = self._begin(request)
             session.volumes, session.guest = volumes, guests.pop(request.vmid, None)
-            self._follow_store(session, locked=True)
+            self._start_watcher(session, locked=True)
         for guest in guests.values():
             await guest.stop("its migration is unknown")
 
@@ -160,15 +161,127 @@ class Incoming:
             raise GuestError(f"VM {vmid} is no longer being migrated to node '{self._manager.store.node}'")
         return session
 
-    async def _resume_once(self, session: Session, *, memory_sent: bool) -> bool:
-        """Resume the guest. Returns ``False`` if another call has already resumed it.
+    async def _end(self, session: Session) -> None:
+        session.done = True
+        session.announcer.close()
+        vmid = session.request.vmid
+        if session.resumed:
+            self._completed_tokens[vmid] = session.request.token
+        if session.guest is not None and session.resumed and session.request.online:
+            await secret.forget(session.guest.monitor)
+        secret.remove(secret.folder(self._manager.starter.files.directory, vmid))
+        await durable.in_thread(session.intent.remove)
+        self._intents.end(session.intent)
+        self._sessions.pop(vmid, None)
+        if session.watcher is not None and session.watcher is not asyncio.current_task():
+            session.watcher.cancel()
+
+    # Following the store
+
+    def _start_watcher(self, session: Session, *, locked: bool) -> None:
+        watch = self._watch(session, locked)
+        session.watcher = asyncio.create_task(watch, name=f"incoming {session.request.vmid}")
+
+    async def _watch(self, session: Session, locked: bool) -> None:
+        """Wait until the store shows how the migration has ended, then resume, reboot or discard the guest.
+
+        After an error, tries again every minute. This task is cancelled if the source's ``resume`` or
+        ``abort`` call ends the session first.
+        """
+        last_error = ""
+        while True:
+            try:
+                ending = await self._wait_for_ending(session, locked)
+                await self._resume_or_discard(session, ending)
+                return
+            except (KvorumError, OSError) as error:
+                if str(error) != last_error:
+                    log.error(
+                        "VM %d: can't complete its migration to this node: %s", session.request.vmid, error
+                    )
+                last_error = str(error)
+            await asyncio.sleep(RETRY_S)
+            locked = True  # by now, the source's lock has reached this node's copy of the store
+
+    async def _wait_for_ending(self, session: Session, locked: bool) -> Ending:
+        """Wait until the store shows how the migration has ended, and return that ending.
+
+        If the source abandons the migration meanwhile, this method ends the guest's QEMU and keeps waiting.
+        """
+        store, request = self._manager.store, session.request
+        ending = asyncio.create_task(
+            arrival.wait_for_ending(store, request.vmid, request.source, locked=locked)
+        )
+        async with cancelled_on_exit(ending):
+            orphaned = False
+            while not ending.done():
+                await asyncio.wait({ending}, timeout=ORPHAN_S)
+                was_orphaned, orphaned = orphaned, not ending.done() and await self._is_orphaned(session)
+                if was_orphaned and orphaned:
+                    log.warning(
+                        "VM %d: '%s' does not answer; stopping the VM's QEMU on this node",
+                        request.vmid,
+                        request.source,
+                    )
+                    session.announcer.close()
+                    session.abandoned = True
+                    await self._manager.end(request.vmid, "its migration was cancelled")
+        return ending.result()
+
+    async def _is_orphaned(self, session: Session) -> bool:
+        """Returns whether the source has abandoned the migration while a QEMU here is waiting for the guest.
+
+        The migration counts as abandoned if the source is offline. It also counts as abandoned if the source
+        has sent all memory but has not moved the guest's configuration to this node.
+        """
+        guest, request = session.guest, session.request
+        if guest is None or guest.process.ended.is_set():
+            return False
+        if not self._manager.store.membership.is_online(request.source):
+            return True
+        try:
+            return request.online and await guest.refresh() != "inmigrate"
+        except GuestError:
+            return False
+
+    async def _resume_or_discard(self, session: Session, ending: Ending) -> None:
+        """Resume, reboot or discard the guest, depending on how its migration has ended (``ending``).
+
+        Does nothing if the session is already over.
+        """
+        store, request = self._manager.store, session.request
+        if ending in (Ending.UNLOCKED, Ending.MOVED) or (ending is Ending.COMMITTED and not request.online):
+            await asyncio.sleep(STORE_GRACE_S)
+        if session.resumed or session.done:
+            return
+        match ending:
+            case Ending.CANCELLED | Ending.GONE:
+                has_disks = ending is Ending.CANCELLED or store.membership.is_online(request.source)
+                await self._roll_back(session, source_has_disks=has_disks)
+            case Ending.MOVED:
+                await self._boot_again(session, committed=False)
+            case Ending.COMMITTED | Ending.UNLOCKED:
+                # The store acknowledges changes in order. So once it has acknowledged this empty transaction,
+                # it has also acknowledged the move of the configuration.
+                file = self._manager.registry.file(request.vmid)
+                await store.transact((), [Expect(file.path, file.version)], who="root@pam")
+                try:
+                    await self._resume(session, memory_sent=ending is Ending.COMMITTED)
+                except Incomplete:
+                    await self._boot_again(session, committed=True)
+
+    # Resuming the guest
+
+    async def _resume(self, session: Session, *, memory_sent: bool) -> None:
+        """Resume the guest and clean up. Does nothing if another call has already resumed the guest.
 
         The guest's configuration must already be on this node. If several calls overlap, the later ones wait
-        for the first. Set ``memory_sent`` if the source has certainly sent all memory.
+        until the first has resumed the guest. Set ``memory_sent`` if the source has certainly sent all
+        memory. After a live migration, the clean-up runs in the background.
         """
         async with session.resuming:
             if session.resumed:
-                return False
+                return
             session.resumed = True
             try:
                 if session.guest is not None and session.request.online:
@@ -177,7 +290,12 @@ class Incoming:
             except BaseException:
                 session.resumed = False
                 raise
-        return True
+        if session.request.online:
+            task = asyncio.create_task(self._close(session), name=f"arrived {session.request.vmid}")
+            self._cleanup_tasks.add(task)
+            task.add_done_callback(self._cleanup_tasks.discard)
+        else:
+            await self._close(session)
 
     async def _resume_qemu(self, session: Session, guest: RunningGuest, memory_sent: bool) -> None:
         """Resume the guest. Raises ``Incomplete`` if part of its memory has not arrived."""
@@ -233,97 +351,7 @@ class Incoming:
                     await self._storages.of(volume).make_base(volume)
         await self._end(session)
 
-    async def _resume(self, session: Session, *, memory_sent: bool) -> None:
-        if not await self._resume_once(session, memory_sent=memory_sent):
-            return
-        if not session.request.online:
-            await self._close(session)
-            return
-        task = asyncio.create_task(self._close(session), name=f"arrived {session.request.vmid}")
-        self._cleanup_tasks.add(task)
-        task.add_done_callback(self._cleanup_tasks.discard)
-
-    async def _resume_by_store(self, session: Session, *, memory_sent: bool) -> None:
-        """Resume the guest once its configuration is on this node, without the source's ``resume`` call.
-
-        Raises ``KvorumError``.
-        """
-        file = self._manager.registry.file(session.request.vmid)
-        # The store acknowledges changes in order. So once it has acknowledged this empty transaction, it has
-        # also acknowledged the move of the configuration.
-        await self._manager.store.transact((), [Expect(file.path, file.version)], who="root@pam")
-        await self._resume(session, memory_sent=memory_sent)
-
-    def _follow_store(self, session: Session, *, locked: bool) -> None:
-        watch = self._watch(session, locked)
-        session.watcher = asyncio.create_task(watch, name=f"incoming {session.request.vmid}")
-
-    async def _watch(self, session: Session, locked: bool) -> None:
-        """Wait until the store shows how the migration has ended, then resume, reboot or discard the guest.
-
-        After an error, tries again every minute. This task is cancelled if the source's ``resume`` or
-        ``abort`` call ends the session first.
-        """
-        last_error = ""
-        while True:
-            try:
-                return await self._end_by_store(session, locked)
-            except (KvorumError, OSError) as error:
-                if str(error) != last_error:
-                    log.error(
-                        "VM %d: can't complete its migration to this node: %s", session.request.vmid, error
-                    )
-                last_error = str(error)
-            await asyncio.sleep(RETRY_S)
-            locked = True  # by now, the source's lock has reached this node's copy of the store
-
-    async def _end_by_store(self, session: Session, locked: bool) -> None:
-        store, request = self._manager.store, session.request
-        ending = asyncio.create_task(
-            arrival.wait_for_ending(store, request.vmid, request.source, locked=locked)
-        )
-        try:
-            orphaned = False
-            while not ending.done():
-                await asyncio.wait({ending}, timeout=ORPHAN_S)
-                was_orphaned, orphaned = orphaned, not ending.done() and await self._is_orphaned(session)
-                if was_orphaned and orphaned:
-                    log.warning(
-                        "VM %d: '%s' does not answer; stopping the VM's QEMU on this node",
-                        request.vmid,
-                        request.source,
-                    )
-                    session.announcer.close()
-                    session.abandoned = True
-                    await self._manager.end(request.vmid, "its migration was cancelled")
-            await self._carry_out(session, ending.result())
-        finally:
-            ending.cancel()
-            await asyncio.gather(ending, return_exceptions=True)
-
-    async def _carry_out(self, session: Session, ending: Ending) -> None:
-        """Resume, reboot or discard the guest, depending on how its migration has ended (``ending``).
-
-        Does nothing if the session is already over.
-        """
-        request = session.request
-        if ending in (Ending.UNLOCKED, Ending.MOVED) or (ending is Ending.COMMITTED and not request.online):
-            await asyncio.sleep(STORE_GRACE_S)
-        if session.resumed or session.done:
-            return
-        match ending:
-            case Ending.CANCELLED | Ending.GONE:
-                has_disks = ending is Ending.CANCELLED or self._manager.store.membership.is_online(
-                    request.source
-                )
-                await self._roll_back(session, source_has_disks=has_disks)
-            case Ending.MOVED:
-                await self._boot_again(session, committed=False)
-            case Ending.COMMITTED | Ending.UNLOCKED:
-                try:
-                    await self._resume_by_store(session, memory_sent=ending is Ending.COMMITTED)
-                except Incomplete:
-                    await self._boot_again(session, committed=True)
+    # Handling a failed migration
 
     async def _boot_again(self, session: Session, *, committed: bool) -> None:
         """End the QEMU of a guest whose memory did not arrive completely, and boot the guest again.
@@ -381,22 +409,6 @@ class Incoming:
                 await store.transact([write], [Expect(file.path, file.version)], who="root@pam")
                 return
 
-    async def _is_orphaned(self, session: Session) -> bool:
-        """Returns whether the source has abandoned the migration while a QEMU here is waiting for the guest.
-
-        The migration counts as abandoned if the source is offline. It also counts as abandoned if the source
-        has sent all memory but has not moved the guest's configuration to this node.
-        """
-        guest, request = session.guest, session.request
-        if guest is None or guest.process.ended.is_set():
-            return False
-        if not self._manager.store.membership.is_online(request.source):
-            return True
-        try:
-            return request.online and await guest.refresh() != "inmigrate"
-        except GuestError:
-            return False
-
     async def _roll_back(self, session: Session, *, source_has_disks: bool) -> None:
         """Remove everything that was created on this node for a migration that has failed.
 
@@ -418,18 +430,3 @@ class Incoming:
                 source = session.request.source
                 log.warning("'%s' is a copy from '%s', which is offline; the copy is kept", volume, source)
         await self._end(session)
-
-    async def _end(self, session: Session) -> None:
-        session.done = True
-        session.announcer.close()
-        vmid = session.request.vmid
-        if session.resumed:
-            self._completed_tokens[vmid] = session.request.token
-        if session.guest is not None and session.resumed and session.request.online:
-            await secret.forget(session.guest.monitor)
-        secret.remove(secret.folder(self._manager.starter.files.directory, vmid))
-        await durable.in_thread(session.intent.remove)
-        self._intents.end(session.intent)
-        self._sessions.pop(vmid, None)
-        if session.watcher is not None and session.watcher is not asyncio.current_task():
-            session.watcher.cancel()
