@@ -23,6 +23,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from pathlib import Path
 
+from kvorum.core.background import start_task
 from kvorum.core.errors import Conflict, KvorumError
 from kvorum.lab import cache, faults, kernel, machine_setup, plan, power_switch, relay
 from kvorum.lab.cgroup import Cgroup
@@ -281,9 +282,7 @@ async def _serve(settings: dict[str, object], report_fd: int, page_fd: int | Non
     loop = asyncio.get_running_loop()
     while True:
         connection, _ = await loop.sock_accept(listener)
-        task = asyncio.create_task(_handle_connection(supervisor, connection))
-        handlers.add(task)
-        task.add_done_callback(handlers.discard)
+        start_task(_handle_connection(supervisor, connection), keep_in=handlers)
 
 
 def _prepare_namespaces() -> None:

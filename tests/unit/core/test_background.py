@@ -1,4 +1,4 @@
-"""Tests that the daemons' loops survive unexpected errors."""
+"""Tests background tasks, and that the daemons' loops survive unexpected errors."""
 
 import asyncio
 import re
@@ -37,6 +37,14 @@ async def test_a_block_that_fails_ends_its_tasks() -> None:
         async with background.cancelled_on_exit(task):
             raise KeyError
     assert task.cancelled()
+
+
+async def test_a_started_task_stays_in_its_set_until_it_ends() -> None:
+    tasks: set[asyncio.Task[None]] = set()
+    task = background.start_task(asyncio.sleep(0), keep_in=tasks, name="short")
+    assert tasks == {task} and task.get_name() == "short"
+    await task
+    assert not tasks
 
 
 def test_no_service_starts_an_unwatched_loop() -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 
+from kvorum.core.background import start_task
 from kvorum.systemd import Systemd
 
 UNIT = "pvedaemon.service"
@@ -28,12 +29,10 @@ def restart_daemon(after_s: float, change_lock: asyncio.Lock) -> None:
                 await systemd.enqueue_restart(UNIT)
             await asyncio.sleep(END_S)
 
-    task = asyncio.get_running_loop().create_task(restart())
-    _restart_tasks.add(task)
+    task = start_task(restart(), keep_in=_restart_tasks)
     task.add_done_callback(_on_restart_done)
 
 
 def _on_restart_done(task: asyncio.Task[None]) -> None:
-    _restart_tasks.discard(task)
     if not task.cancelled() and (error := task.exception()) is not None:
         _logger.error("can't restart pvedaemon: %s; run 'systemctl restart pvedaemon'", error)

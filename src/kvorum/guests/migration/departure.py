@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 
+from kvorum.core.background import start_task
 from kvorum.core.errors import KvorumError
 from kvorum.guests.lifecycle.manager import GuestManager
 
@@ -21,9 +22,7 @@ def end_soon(manager: GuestManager, vmid: int, target: str) -> None:
     """End the guest's QEMU on this node in the background."""
     if (guest := manager.running(vmid)) is not None:
         guest.end_reason = f"migrated to '{target}'"
-        task = asyncio.create_task(_end(manager, vmid, target), name=f"end {vmid}")
-        _tasks.add(task)
-        task.add_done_callback(_tasks.discard)
+        start_task(_end(manager, vmid, target), keep_in=_tasks, name=f"end {vmid}")
 
 
 async def until_gone(manager: GuestManager, vmid: int) -> None:

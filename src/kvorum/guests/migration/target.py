@@ -20,7 +20,7 @@ from pathlib import Path
 import msgspec
 
 from kvorum.core import durable
-from kvorum.core.background import cancelled_on_exit
+from kvorum.core.background import cancelled_on_exit, start_task
 from kvorum.core.errors import KvorumError, NoQuorum, OutcomeUnknown
 from kvorum.core.ids import VolumeId
 from kvorum.core.intents import IntentLog
@@ -291,9 +291,9 @@ class Incoming:
                 session.resumed = False
                 raise
         if session.request.online:
-            task = asyncio.create_task(self._close(session), name=f"arrived {session.request.vmid}")
-            self._cleanup_tasks.add(task)
-            task.add_done_callback(self._cleanup_tasks.discard)
+            start_task(
+                self._close(session), keep_in=self._cleanup_tasks, name=f"arrived {session.request.vmid}"
+            )
         else:
             await self._close(session)
 

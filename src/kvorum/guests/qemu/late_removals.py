@@ -11,6 +11,7 @@ import asyncio
 import contextlib
 import logging
 
+from kvorum.core.background import start_task
 from kvorum.core.errors import KvorumError
 from kvorum.guests.change import Changes
 from kvorum.guests.errors import QmpLost
@@ -37,9 +38,7 @@ class LateRemovals:
 
         This includes devices that the guest released while the daemon was not running.
         """
-        task = asyncio.create_task(self._follow(guest), name=f"late removals of VM {guest.vmid}")
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
+        start_task(self._follow(guest), keep_in=self._tasks, name=f"late removals of VM {guest.vmid}")
 
     async def close(self) -> None:
         """Stop watching the guests for released devices.

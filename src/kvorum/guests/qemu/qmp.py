@@ -26,6 +26,7 @@ from qemu.qmp.error import QMPError
 from qemu.qmp.message import Message
 from qemu.qmp.qmp_client import ExecuteError
 
+from kvorum.core.background import start_task
 from kvorum.guests.errors import QmpError, QmpLate, QmpLost, QmpRefused
 
 log = logging.getLogger(__name__)
@@ -267,9 +268,7 @@ class Monitor:
                 result = answer.result()
                 id_in_result = isinstance(result, dict) and id_key in result
                 value = result[id_key] if id_in_result else arguments.get(id_key)
-                task = asyncio.create_task(self._undo(undo_command, {name: value}))
-                self._undo_tasks.add(task)
-                task.add_done_callback(self._undo_tasks.discard)
+                start_task(self._undo(undo_command, {name: value}), keep_in=self._undo_tasks)
 
         if not self._late:
             self._late_since = time.monotonic()

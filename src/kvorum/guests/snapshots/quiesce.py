@@ -14,10 +14,11 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Callable
 
 import msgspec
 
+from kvorum.core.background import start_task
 from kvorum.core.errors import KvorumError
 from kvorum.guests.errors import AgentAbsent, QmpError, QmpLost
 from kvorum.guests.lifecycle.manager import GuestManager
@@ -110,7 +111,7 @@ async def resume_or_retry(manager: GuestManager, guest: RunningGuest, task_log: 
             f"VM {guest.vmid} could not be resumed: {error}; the node tries again, or run 'qm resume'"
         )
         _set_flags(manager, guest, needs_resume=True)
-        _in_background(_retry_resume(manager, guest), f"resume {guest.vmid}")
+        start_task(_retry_resume(manager, guest), keep_in=_retry_tasks, name=f"resume {guest.vmid}")
     else:
         _set_flags(manager, guest, needs_resume=False)
 
@@ -163,7 +164,7 @@ async def _thaw_or_retry(manager: GuestManager, guest: RunningGuest, task_log: T
         await _thaw(manager, guest, task_log)
     finally:
         if guest.record.needs_thaw:
-            _in_background(_retry_thaw(manager, guest), f"thaw {guest.vmid}")
+            start_task(_retry_thaw(manager, guest), keep_in=_retry_tasks, name=f"thaw {guest.vmid}")
 
 
 async def _retry_thaw(manager: GuestManager, guest: RunningGuest) -> None:
@@ -208,12 +209,6 @@ def _set_flags(manager: GuestManager, guest: RunningGuest, **flags: bool) -> Non
     record = msgspec.structs.replace(guest.record, **flags)
     if record != guest.record and manager.running(guest.vmid) is guest:
         manager.starter.update_record(guest, record)
-
-
-def _in_background(retries: Coroutine[None, None, None], name: str) -> None:
-    task = asyncio.create_task(retries, name=name)
-    _retry_tasks.add(task)
-    task.add_done_callback(_retry_tasks.discard)
 
 
 async def retry_qmp(work: Callable[[], Awaitable[None]]) -> None:

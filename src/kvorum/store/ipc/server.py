@@ -23,6 +23,7 @@ from typing import TypeAlias
 
 import msgspec
 
+from kvorum.core.background import start_task
 from kvorum.core.errors import KvorumError
 from kvorum.store.api import File
 from kvorum.store.disk.revisions import read_history
@@ -300,9 +301,7 @@ class Server:
             )
             client.send(stream.frame(stream.Reply(message.id, 0, "error", text)))
             return
-        task = asyncio.get_running_loop().create_task(self._handle_request(client, message))
-        client.requests.add(task)
-        task.add_done_callback(client.requests.discard)
+        start_task(self._handle_request(client, message), keep_in=client.requests)
 
     async def _handle_request(self, client: _Client, message: _Request) -> None:
         try:
