@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import re
 import shutil
 import subprocess
@@ -20,10 +21,11 @@ from migrating_guest import assert_at_target, assert_still_at_source, begin, cre
 from kvorum.core.ids import VolumeId
 from kvorum.guests.clone.plan import CloneOptions
 from kvorum.guests.config import GuestConfig
-from kvorum.guests.errors import MigrationFailed
+from kvorum.guests.errors import AgentAbsent, MigrationFailed
 from kvorum.guests.migration import network
 from kvorum.guests.qemu import block_nodes
 from kvorum.guests.qemu.qmp import Monitor
+from kvorum.guests.snapshots import quiesce
 
 pytestmark = [
     pytest.mark.slow,
@@ -45,6 +47,69 @@ async def test_a_running_guest_on_a_shared_storage_moves(world: World) -> None:
     await assert_at_target(world)
     assert any("downtime" in line for line in world.log.lines)
     assert not world.log.warnings
+
+
+class Agent:
+    """A guest's agent, as one node reaches it."""
+
+    def __init__(self) -> None:
+        self.absent = False
+        self.thawed = asyncio.Event()
+
+    async def execute(self, command: str, *, deadline_s: float) -> None:
+        if self.absent:
+            raise AgentAbsent("QEMU guest agent is not running")
+        if command == "guest-fsfreeze-thaw":
+            self.thawed.set()
+
+
+async def begin_frozen(world: World, monkeypatch: pytest.MonkeyPatch) -> tuple[Agent, Agent]:
+    """Starts a guest whose thaw fails. Returns its agent on the source (absent) and on the target."""
+    at_source, at_target = Agent(), Agent()
+    monkeypatch.setattr(world.nodes["n1"].manager, "agent", lambda vmid: at_source)
+    monkeypatch.setattr(world.nodes["n2"].manager, "agent", lambda vmid: at_target)
+    await begin(world, extra="agent: 1\n")
+    manager = world.nodes["n1"].manager
+    before = set(quiesce._retry_tasks)
+    async with quiesce.Quiesce(manager, manager.require_running(100), guests_world.Lines()) as frozen:
+        await frozen.freeze()
+        at_source.absent = True
+    (retry_task,) = quiesce._retry_tasks - before
+    retry_task.cancel()  # the migration begins before the next retry
+    return at_source, at_target
+
+
+async def test_a_pending_thaw_is_done_before_the_guest_leaves(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The target takes no part in this thaw, so it may be an older node."""
+    at_source, _ = await begin_frozen(world, monkeypatch)
+    at_source.absent = False
+    await world.migration().run()
+    await assert_at_target(world)
+    assert at_source.thawed.is_set() and not world.log.warnings
+    assert not world.nodes["n2"].manager.require_running(100).record.needs_thaw
+
+
+@pytest.mark.parametrize("paused", [False, True])
+async def test_the_target_takes_over_a_pending_thaw_that_the_source_cannot_do(
+    world: World, monkeypatch: pytest.MonkeyPatch, paused: bool
+) -> None:
+    _, at_target = await begin_frozen(world, monkeypatch)
+    monkeypatch.setattr(quiesce, "RETRY_INTERVAL_S", 0.01)
+    at_target.absent = True
+    if paused:
+        await world.nodes["n1"].manager.suspend(100)
+    await world.migration().run()
+    manager = world.nodes["n2"].manager
+    record = manager.starter.files.read(100)
+    assert record is not None and record.needs_thaw, "a restarted daemon must know it too"
+    assert any("may still be frozen" in warning for warning in world.log.warnings)
+    assert await manager.require_running(100).refresh() == ("paused" if paused else "running")
+    at_target.absent = False
+    await manager.resume(100)
+    await asyncio.wait_for(at_target.thawed.wait(), 10)
+    assert not manager.require_running(100).record.needs_thaw
 
 
 async def test_a_guest_that_comes_back_at_once_waits_for_the_end_of_its_old_process(world: World) -> None:

@@ -140,6 +140,7 @@ class Outgoing:
             config=plain_text.readable(target_config.document.render()),
             online=guest is not None,
             running=guest is not None and guest.status == "running",
+            needs_thaw=record is not None and record.needs_thaw,
             disks=self._disks(target_config),
             bridges={key: nic.bridge for key, nic in config.nics.items() if nic.bridge},
             machine=record.machine if record else "",

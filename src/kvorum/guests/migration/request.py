@@ -41,6 +41,8 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
     online: bool
     running: bool = True
     """Whether the guest is running. A paused guest stays paused at the target."""
+    needs_thaw: bool = False
+    """Whether the target must thaw the guest's file systems. An older target ignores this field."""
     disks: list[DiskRequest] = []
     bridges: dict[str, str] = {}
     """The bridge of each network card."""

@@ -53,7 +53,7 @@ from kvorum.guests.migration.request import (
 from kvorum.guests.migration.sequence import Do, Outcome, State, begin, step
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.registry import config_path
-from kvorum.guests.snapshots.quiesce import resume_or_retry
+from kvorum.guests.snapshots.quiesce import resume_or_retry, thaw
 from kvorum.guests.volumes.unfinished import Unfinished, VolumeOperation
 from kvorum.interface import Peers, TaskLog
 from kvorum.storage import Storages
@@ -114,6 +114,8 @@ class Migration:
             self._replica = await self._services.copies.renew(vmid, self._options.target, self._log)
         async with self._manager.exclusive(vmid, f"migrate to {self._options.target}"):
             if self._manager.running(vmid) is self._guest:  # otherwise ``check`` refuses
+                if self._guest is not None and self._guest.record.needs_thaw:
+                    await thaw(self._manager, self._guest, self._log)  # an older target would not do it
                 self._request = self._outgoing.request(self._guest, self._token)  # settings may have changed
             has_local_disks = any(not disk.shared for disk in self._request.disks)
             state = begin(online=self._request.online, local_disks=has_local_disks)
@@ -410,6 +412,12 @@ class Migration:
         seconds = time.monotonic() - self._started_at
         if not state.committed:
             return
+        if self._request.needs_thaw:
+            self._log.warn(
+                f"the file systems of VM {self._options.vmid} may still be frozen; node "
+                f"'{self._options.target}' keeps trying to thaw them, unless it has an older version of "
+                f"Kvorum; in that case, run 'qm guest cmd {self._options.vmid} fsfreeze-thaw' there"
+            )
         self._log.line("steps: " + durations(self._started_at, self._ended_at))
         if Do.RESUME_TARGET in state.attempted and Do.RESUME_TARGET not in dict(self._ended_at):
             vmid = self._options.vmid

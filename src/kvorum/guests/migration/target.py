@@ -37,6 +37,7 @@ from kvorum.guests.migration.session import Session
 from kvorum.guests.qemu.disks import node_name
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.qemu.nic import announce
+from kvorum.guests.snapshots.quiesce import thaw_later
 from kvorum.storage import Storages
 from kvorum.store import Expect, Write
 
@@ -315,9 +316,14 @@ class Incoming:
         self._manager.starter.update_record(
             guest,
             msgspec.structs.replace(
-                guest.record, incoming=False, running_since=time.time(), prelaunch_allowed=True
+                guest.record,
+                incoming=False,
+                running_since=time.time(),
+                prelaunch_allowed=True,
+                needs_thaw=session.request.needs_thaw,
             ),
         )
+        thaw_later(self._manager, guest)
 
     async def _close(self, session: Session) -> None:
         """Clean up after the guest has arrived. Other operations on the guest wait for the clean-up."""

@@ -3,7 +3,7 @@
 Afterwards, the guest is resumed and its file systems are thawed, even if the operation has failed. If QEMU or
 the guest agent does not answer, the daemon keeps trying to resume or thaw the guest for as long as QEMU runs.
 If the daemon dies meanwhile, the flags ``RunRecord.needs_resume`` and ``RunRecord.needs_thaw`` tell the next
-daemon what is left to do.
+daemon what is left to do. If the guest migrates, the target node takes over ``needs_thaw``.
 
 The two flags are independent. For example, a user may pause the guest after it was resumed, but before it is
 thawed. The daemon then leaves the guest paused, and thaws it only when it runs again.
@@ -161,10 +161,15 @@ async def _retry_resume(manager: GuestManager, guest: RunningGuest) -> None:
 async def _thaw_or_retry(manager: GuestManager, guest: RunningGuest, task_log: TaskLog) -> None:
     """Thaw a guest's file systems. If the thaw fails or is cancelled, retries in the background."""
     try:
-        await _thaw(manager, guest, task_log)
+        await thaw(manager, guest, task_log)
     finally:
-        if guest.record.needs_thaw:
-            start_task(_retry_thaw(manager, guest), keep_in=_retry_tasks, name=f"thaw {guest.vmid}")
+        thaw_later(manager, guest)
+
+
+def thaw_later(manager: GuestManager, guest: RunningGuest) -> None:
+    """Keep trying to thaw a guest in the background. Does nothing unless ``needs_thaw`` is set."""
+    if guest.record.needs_thaw:
+        start_task(_retry_thaw(manager, guest), keep_in=_retry_tasks, name=f"thaw {guest.vmid}")
 
 
 async def _retry_thaw(manager: GuestManager, guest: RunningGuest) -> None:
@@ -177,10 +182,10 @@ async def _retry_thaw(manager: GuestManager, guest: RunningGuest) -> None:
         with contextlib.suppress(KvorumError):  # the guest is busy
             async with manager.exclusive(guest.vmid, "thaw"):
                 if manager.running(guest.vmid) is guest and guest.record.needs_thaw:
-                    await _thaw(manager, guest, DaemonLog())
+                    await thaw(manager, guest, DaemonLog())
 
 
-async def _thaw(manager: GuestManager, guest: RunningGuest, task_log: TaskLog) -> None:
+async def thaw(manager: GuestManager, guest: RunningGuest, task_log: TaskLog) -> None:
     """Have the guest's agent thaw the file systems. Clears ``needs_thaw`` if the agent confirms the thaw.
 
     While the file systems are frozen, the agent accepts no other command and may react slowly. This function
