@@ -105,6 +105,47 @@ def refuse_command(monkeypatch: pytest.MonkeyPatch) -> Callable[[str, str], None
     return refuse
 
 
+CARD = "virtio=BC:24:11:00:00:01,bridge=vmbr0"
+
+
+async def start_with_tap(node: Node, monkeypatch: pytest.MonkeyPatch, settings: str = "") -> AsyncMock:
+    """Starts a guest with the network card ``CARD``. Returns the mock that changes the card's tap."""
+    await node.store.write(
+        "nodes/n1/qemu-server/100.conf", f"memory: 32\nvga: none\nnet0: {CARD}\n{settings}"
+    )
+    await node.manager.start(100)
+    change_link = AsyncMock()
+    monkeypatch.setattr(node.manager.starter.resources, "change_link", change_link, raising=False)
+    return change_link
+
+
+@pytest.mark.parametrize("settings", ["", "hotplug: 0\n"])
+async def test_the_hosts_side_of_a_card_changes_without_the_guests_help(
+    node: Node, monkeypatch: pytest.MonkeyPatch, settings: str
+) -> None:
+    change_link = await start_with_tap(node, monkeypatch, settings)
+    for card in (f"{CARD},rate=10", f"{CARD},tag=5", f"{CARD},trunks=6", CARD.replace("vmbr0", "vmbr1")):
+        old = config(node).nics["net0"]
+        await change(node, {"net0": card})
+        assert config(node).settings["net0"] == card and not config(node).pending
+        change_link.assert_awaited_with(100, "net0", old, config(node).nics["net0"])
+
+
+@pytest.mark.parametrize("failing", ["tap", "cable"])
+async def test_a_failed_change_of_the_hosts_side_is_undone_and_stays_pending(
+    node: Node, monkeypatch: pytest.MonkeyPatch, refuse_command: Callable[[str, str], None], failing: str
+) -> None:
+    change_link = await start_with_tap(node, monkeypatch)
+    if failing == "tap":
+        change_link.side_effect = GuestError("the kernel refuses")
+    else:
+        refuse_command("set_link", "net0")
+    with pytest.raises(ParameterError, match="the change is pending"):
+        await change(node, {"net0": f"{CARD},tag=5"})
+    assert config(node).settings["net0"] == CARD and "net0" in config(node).pending.changes
+    assert [call.args[3].tag for call in change_link.await_args_list] == ([5] if failing == "tap" else [5, 0])
+
+
 async def test_a_disk_that_cannot_be_opened_adds_no_controller(
     node: Node, refuse_command: Callable[[str, str], None]
 ) -> None:

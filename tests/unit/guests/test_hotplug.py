@@ -59,6 +59,27 @@ def test_the_hotplug_setting_decides_which_devices_can_be_plugged(hotplug: str, 
     assert apply_mode(config, "net1", "virtio=BC:24:11:00:00:02,bridge=vmbr0") is expected
 
 
+@pytest.mark.parametrize(
+    ("old", "new", "expected"),
+    [
+        ("bridge=vmbr0", "bridge=vmbr1", ApplyMode.HOTPLUG),
+        ("bridge=vmbr0", "bridge=vmbr0,rate=10,tag=5,trunks=6;7,firewall=1", ApplyMode.HOTPLUG),
+        ("bridge=vmbr0,rate=10,tag=5", "bridge=vmbr0", ApplyMode.HOTPLUG),
+        ("bridge=vmbr0,mtu=1400", "bridge=vmbr1,mtu=1400", ApplyMode.HOTPLUG),
+        ("bridge=vmbr0,mtu=1", "bridge=vmbr0,mtu=1,tag=5", ApplyMode.HOTPLUG),
+        ("bridge=vmbr0,mtu=1", "bridge=vmbr1,mtu=1", ApplyMode.NEXT_START),  # the guest sees the bridge's MTU
+        ("bridge=vmbr0", "bridge=vmbr0,rate=10,queues=2", ApplyMode.NEXT_START),
+        ("bridge=vmbr0", "rate=10", ApplyMode.NEXT_START),  # NAT has no tap
+        ("rate=10", "bridge=vmbr0", ApplyMode.NEXT_START),
+    ],
+)
+def test_only_the_hosts_side_of_a_card_changes_without_network_hotplug(
+    old: str, new: str, expected: ApplyMode
+) -> None:
+    config = GuestConfig.parse(100, f"hotplug: 0\nnet0: virtio=BC:24:11:00:00:01,{old}\n")
+    assert apply_mode(config, "net0", f"virtio=BC:24:11:00:00:01,{new}") is expected
+
+
 def test_usb_stays_pending_if_its_hotplug_is_disabled() -> None:
     config = GuestConfig.parse(100, f"{CONFIG}hotplug: disk,network\n")
     assert apply_mode(config, "usb0", None) is apply_mode(config, "usb1", "host=1-3") is ApplyMode.NEXT_START

@@ -160,7 +160,7 @@ class Kernel:
         self._record("vlan", command, *(value for _, value in request["IFLA_AF_SPEC"]["attrs"]))
         return ()
 
-    def tc(self, command: str, kind: str, index: int, handle: int = 0, **attributes: object) -> object:
+    def tc(self, command: str, kind: str | None, index: int, handle: int = 0, **attributes: object) -> object:
         self._record(command, kind, attributes.get("rate"))
         return ()
 

@@ -21,7 +21,7 @@ FREE = frozenset({
 })  # fmt: skip
 """Settings that can be changed at any time, because the running QEMU does not have to be updated."""
 _FREE_DISK = frozenset({"size", "backup", "replicate", "shared"})
-_FREE_NIC = frozenset({"link_down", "firewall"})
+_FREE_NIC = frozenset({"link_down", "firewall", "rate", "tag", "trunks"})
 
 
 class ApplyMode(Enum):
@@ -109,6 +109,11 @@ def _usb_apply_mode(before: GuestConfig, old: Usb | None, new: Usb | None) -> Ap
 def fixed_nic_properties(nic: Nic) -> tuple[object, ...]:
     """Returns the network card's properties that can't be changed while it is plugged in.
 
-    To change one of them, the card must be unplugged and replaced.
+    To change one of them, the card must be unplugged and replaced. The bridge normally concerns only the
+    card's tap, but there are two exceptions. A card without a bridge has no tap. And a virtio card with
+    ``mtu=1`` tells the guest the MTU of its bridge.
     """
-    return nic.model, nic.mac, nic.bridge, {k: v for k, v in nic.options.items() if k not in _FREE_NIC}
+    inherits_mtu = nic.model == "virtio" and int(nic.options.get("mtu", "0")) == 1
+    fixed_bridge = nic.bridge if inherits_mtu else None
+    options = {name: value for name, value in nic.options.items() if name not in _FREE_NIC}
+    return nic.model, nic.mac, nic.bridge is None, fixed_bridge, options

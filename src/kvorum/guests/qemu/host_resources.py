@@ -90,6 +90,14 @@ class HostResources(ABC):
         The caller closes the descriptors.
         """
 
+    @abstractmethod
+    async def change_link(self, vmid: int, key: str, old: Nic, new: Nic) -> None:
+        """Give the tap of a running guest's network card the bridge, VLANs and rate limit of ``new``.
+
+        Either both ``old`` and ``new`` have a bridge, or neither has. On failure, restores the settings of
+        ``old`` and raises ``GuestError``.
+        """
+
     async def open_links(self, config: GuestConfig) -> dict[str, Link]:
         """Open the host's side of all of a guest's network cards. Raises ``GuestError``."""
         links: dict[str, Link] = {}
@@ -163,9 +171,15 @@ class PlainHostResources(HostResources):
         return True
 
     async def open_link(self, vmid: int, key: str, nic: Nic) -> Link:
+        self._refuse_vlans(key, nic)
+        return Link()
+
+    async def change_link(self, vmid: int, key: str, old: Nic, new: Nic) -> None:
+        self._refuse_vlans(key, new)
+
+    def _refuse_vlans(self, key: str, nic: Nic) -> None:
         if "tag" in nic.options or "trunks" in nic.options:
             raise GuestError(f"{key}: VLANs need a bridge; remove 'tag' and 'trunks'")
-        return Link()
 
     async def move_to_scope(self, config: GuestConfig, pids: Sequence[int]) -> None:
         return
@@ -179,7 +193,7 @@ class SystemHostResources(HostResources):
         self._one_way = False
         """Whether this kernel can limit only the traffic that a guest receives, not the traffic it sends.
 
-        This is detected when a network card with a rate limit is opened.
+        This is detected when a network card with a rate limit is opened or changed.
         """
 
     def identity(self, vmid: int) -> Identity | None:
@@ -199,15 +213,22 @@ class SystemHostResources(HostResources):
 
     async def open_link(self, vmid: int, key: str, nic: Nic) -> Link:
         if nic.bridge is None:
-            if "tag" in nic.options or "trunks" in nic.options:
-                raise GuestError(
-                    f"{key}: 'tag' and 'trunks' need a bridge; add bridge=BRIDGE, or remove them"
-                )
+            self._refuse_vlans(key, nic)
             return Link()
         taps = await tap.open_tap(vmid, key, nic)
         vhosts = [tap.open_vhost() for _ in taps.fds] if nic.model == "virtio" else []
         self._one_way |= taps.one_way
         return Link(taps.fds, tuple(fd for fd in vhosts if fd is not None), taps.mtu)
+
+    async def change_link(self, vmid: int, key: str, old: Nic, new: Nic) -> None:
+        if new.bridge is None:
+            self._refuse_vlans(key, new)
+        elif await tap.change_tap(vmid, key, old, new):
+            self._one_way = True
+
+    def _refuse_vlans(self, key: str, nic: Nic) -> None:
+        if "tag" in nic.options or "trunks" in nic.options:
+            raise GuestError(f"{key}: 'tag' and 'trunks' need a bridge; add bridge=BRIDGE, or remove them")
 
     async def move_to_scope(self, config: GuestConfig, pids: Sequence[int]) -> None:
         from dbus_fast import Variant  # imported late: pveproxy loads this module but starts no guests

@@ -329,7 +329,7 @@ class Hotplug:
 
     async def _change_nic(self, key: str, old: Nic | None, new: Nic | None) -> None:
         if old and new and fixed_nic_properties(old) == fixed_nic_properties(new):
-            await self._guest.set_cable(key, new)
+            await self._reconnect_nic(key, old, new)
             return
         if old:
             with self._awaiting_release(key):
@@ -338,6 +338,20 @@ class Hotplug:
         if new:
             async with _restore_on_error(lambda: self._plug_nic(key, old) if old else None):
                 await self._plug_nic(key, new)
+
+    async def _reconnect_nic(self, key: str, old: Nic, new: Nic) -> None:
+        """Change a network card's tap and its virtual cable. The card stays in the guest."""
+        resources, vmid = self._starter.resources, self._guest.vmid
+        # A cable is unplugged before the tap changes, and plugged in afterwards. So the guest never reaches a
+        # network for which ``link_down`` is set.
+        if new.link_down:
+            await self._guest.set_cable(key, new)
+            async with _restore_on_error(lambda: self._guest.set_cable(key, old)):
+                await resources.change_link(vmid, key, old, new)
+        else:
+            await resources.change_link(vmid, key, old, new)
+            async with _restore_on_error(lambda: resources.change_link(vmid, key, new, old)):
+                await self._guest.set_cable(key, new)
 
     async def _plug_nic(self, key: str, nic: Nic) -> None:
         link = await self._starter.resources.open_link(self._guest.vmid, key, nic)

@@ -14,6 +14,8 @@ from kvorum.guests.qemu.nic.vlan import DEFAULT_VLAN, Cable
 
 _PVID, _UNTAGGED = 0x2, 0x4
 """The flags BRIDGE_VLAN_INFO_PVID and BRIDGE_VLAN_INFO_UNTAGGED from linux/if_bridge.h."""
+_ROOT_PARENT, _INGRESS_PARENT = 0xFFFFFFFF, 0xFFFFFFF1
+"""The parents of a device's two qdiscs: TC_H_ROOT and TC_H_INGRESS from linux/pkt_sched.h."""
 _INGRESS = 0xFFFF0000
 """The handle of the ingress qdisc, see linux/pkt_sched.h."""
 _ETH_P_ALL = 0x0003
@@ -43,7 +45,7 @@ class Route(Protocol):
         """Change the VLANs of a bridge's port."""
         ...
 
-    def tc(self, command: str, kind: str, index: int, handle: int = 0, **attributes: object) -> object:
+    def tc(self, command: str, kind: str | None, index: int, handle: int = 0, **attributes: object) -> object:
         """Change queueing disciplines and filters."""
         ...
 
@@ -112,6 +114,16 @@ def set_rate(route: Route, tap: int, plan: Cable) -> bool:
             return False
         raise
     return True
+
+
+def remove_rate(route: Route, tap: int) -> None:
+    """Remove a tap's rate limits. Does nothing if the tap has none."""
+    for parent in (_ROOT_PARENT, _INGRESS_PARENT):
+        try:
+            route.tc("del", None, tap, parent=parent)
+        except Exception as error:
+            if getattr(error, "code", None) != errno.ENOENT:
+                raise
 
 
 def _as_guest_error(error: Exception, summary: str) -> Exception:

@@ -1,4 +1,4 @@
-"""Creates tap devices. A tap is the host's side of a guest's network card, and is attached to a bridge.
+"""Creates and changes tap devices. A tap is the host's side of a network card, and is attached to a bridge.
 
 A tap exists only as long as a process holds its descriptor. So no tap is left behind, even if the daemon or
 QEMU is killed. QEMU gets the descriptor from the daemon, and needs no access to /dev/net/tun.
@@ -12,6 +12,7 @@ import fcntl
 import os
 import socket
 import struct
+from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -69,6 +70,24 @@ async def open_tap(vmid: int, key: str, nic: Nic) -> OpenTap:
         ) from None
 
 
+async def change_tap(vmid: int, key: str, old: Nic, new: Nic) -> bool:
+    """Give the tap of a running guest the bridge, VLANs and rate limit of ``new``. Both cards need a bridge.
+
+    Returns true if the new rate limit applies in only one direction (see ``OpenTap.one_way``). If the kernel
+    refuses, restores the settings of ``old`` and raises ``GuestError``.
+    """
+    if _network(old) == _network(new) and old.rate_bytes_s == new.rate_bytes_s:
+        return False
+    name = tap_name(vmid, int(key[3:]))
+    try:
+        async with asyncio.timeout(DEADLINE_S):
+            return await asyncio.to_thread(_change, name, key, old, new)
+    except TimeoutError:
+        raise GuestError(
+            f"'{name}' could not be changed within {DEADLINE_S:g} s, but the kernel may still change it"
+        ) from None
+
+
 def open_vhost() -> int | None:
     """Open /dev/vhost-net, the kernel's virtio-net back end. Returns ``None`` if it is not available."""
     with contextlib.suppress(OSError):
@@ -122,27 +141,72 @@ def _open_queue(name: str, multi_queue: bool) -> int:
     return descriptor
 
 
+def _change(name: str, key: str, old: Nic, new: Nic) -> bool:
+    """Does the work of ``change_tap``. This call blocks."""
+    assert old.bridge is not None and new.bridge is not None
+    connect = _change_rate if _network(old) == _network(new) else _replug
+    plan = cable(key, new, read_bridge(new.bridge))
+    try:
+        return connect(name, key, plan)
+    except Exception as error:
+        try:
+            connect(name, key, cable(key, old, read_bridge(old.bridge)))
+        except GuestError as undo_error:
+            raise GuestError(f"{error}; the old settings can't be restored either: {undo_error}") from error
+        raise
+
+
+def _network(nic: Nic) -> tuple[object, ...]:
+    """Returns the settings that decide which network a card reaches."""
+    return nic.bridge, nic.tag, nic.trunks
+
+
+def _change_rate(name: str, key: str, plan: Cable) -> bool:
+    """Replace a tap's rate limit without interrupting its traffic. Returns and raises like ``_plug``."""
+    with _netlink(name, plan) as route:
+        tap = socket.if_nametoindex(name)
+        wiring.remove_rate(route, tap)
+        return bool(plan.rate_bytes_s) and not wiring.set_rate(route, tap, plan)
+
+
+def _replug(name: str, key: str, plan: Cable) -> bool:
+    """Detach a tap from its bridge, and attach it as ``plan`` says. Returns and raises like ``_plug``."""
+    with _netlink(name, plan) as route:
+        tap = socket.if_nametoindex(name)
+        route.link("set", index=tap, state="down")
+        route.link("set", index=tap, master=0)  # the kernel also drops the port's VLANs
+        wiring.remove_rate(route, tap)
+    return _plug(name, key, plan)
+
+
 def _plug(name: str, key: str, plan: Cable) -> bool:
     """Attach a tap to its bridge, set its VLANs and rate limit from ``plan``, and bring it up.
 
     Returns true if the rate limit is incomplete, because the kernel applies it in only one direction. Raises
-    ``OSError``, or ``GuestError`` with the kernel's message.
+    ``GuestError`` with the kernel's message.
     """
+    with _netlink(name, plan) as route:
+        if plan.carriers or not bridge_exists(plan.bridge):
+            wiring.make_vlan_bridge(route, key, plan)
+        tap, master = socket.if_nametoindex(name), socket.if_nametoindex(plan.bridge)
+        address = {"address": plan.address} if plan.address else {}
+        route.link("set", index=tap, mtu=plan.mtu, master=master, **address)
+        if plan.untagged is not None:
+            wiring.set_vlans(route, key, tap, plan)
+        one_way = bool(plan.rate_bytes_s) and not wiring.set_rate(route, tap, plan)
+        route.link("set", index=tap, state="up")  # last, so that nothing passes before the VLANs are set
+    return one_way
+
+
+@contextlib.contextmanager
+def _netlink(name: str, plan: Cable) -> Iterator[wiring.Route]:
+    """Open a netlink socket for work on the tap ``name``. Converts the kernel's errors to ``GuestError``."""
     # Imported here, because pveproxy imports this module but creates no taps. This saves 9 MB of its memory.
     from pyroute2 import IPRoute  # type: ignore[import-untyped]  # it has no types
     from pyroute2.netlink.exceptions import NetlinkError  # type: ignore[import-untyped]
 
-    with IPRoute() as route:
-        try:
-            if plan.carriers or not bridge_exists(plan.bridge):
-                wiring.make_vlan_bridge(route, key, plan)
-            tap, master = socket.if_nametoindex(name), socket.if_nametoindex(plan.bridge)
-            address = {"address": plan.address} if plan.address else {}
-            route.link("set", index=tap, mtu=plan.mtu, master=master, **address)
-            if plan.untagged is not None:
-                wiring.set_vlans(route, key, tap, plan)
-            one_way = bool(plan.rate_bytes_s) and not wiring.set_rate(route, tap, plan)
-            route.link("set", index=tap, state="up")  # last, so that nothing passes before the VLANs are set
-        except NetlinkError as error:
-            raise GuestError(f"'{name}' can't be connected to '{plan.bridge}': {error}") from error
-    return one_way
+    try:
+        with IPRoute() as route:
+            yield route
+    except (NetlinkError, OSError) as error:
+        raise GuestError(f"'{name}' can't be connected to '{plan.bridge}': {error}") from error

@@ -1,0 +1,101 @@
+"""Tests changing the tap of a running guest's network card, with a fake kernel."""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+from dataclasses import dataclass, field
+from typing import Any
+
+import pytest
+from pyroute2.netlink.exceptions import NetlinkError
+
+from kvorum.guests.config import Nic
+from kvorum.guests.errors import GuestError
+from kvorum.guests.qemu.nic import tap
+from kvorum.guests.qemu.nic.vlan import Bridge
+
+LINKS = {"vmbr0": 1, "vmbr1": 2, "tap100i0": 3}
+REFUSED_VLAN, REFUSED_RATE = 13, 13_000_000
+PARENTS = {"tbf": 0xFFFFFFFF, "ingress": 0xFFFFFFF1}
+
+
+@dataclass
+class Kernel:
+    """The state of one tap. It starts on ``vmbr0``, with the VLAN 5 and a limit of 10 MB/s."""
+
+    state: str = "up"
+    master: int = LINKS["vmbr0"]
+    vlans: set[int] = field(default_factory=lambda: {5})
+    qdiscs: dict[int, int | None] = field(
+        default_factory=lambda: {PARENTS["tbf"]: 10_000_000, PARENTS["ingress"]: None}
+    )
+    was_down: bool = field(default=False, compare=False)
+
+    def link(self, command: str, **attributes: Any) -> None:
+        self.state = attributes.get("state", self.state)
+        self.was_down |= self.state == "down"
+        if attributes.get("master", self.master) != self.master:
+            assert self.state == "down", "frames would reach the bridge's default VLAN"
+            self.master, self.vlans = attributes["master"], {1}
+
+    def vlan_filter(self, command: str, index: int, vlan_info: dict[str, int]) -> None:
+        if vlan_info["vid"] == REFUSED_VLAN:
+            raise NetlinkError(errno.ENOMEM, "no")
+        (self.vlans.add if command == "add" else self.vlans.remove)(vlan_info["vid"])
+
+    def tc(self, command: str, kind: str, index: int, handle: int = 0, **attributes: Any) -> None:
+        if attributes.get("rate") == REFUSED_RATE:
+            raise NetlinkError(errno.ENOMEM, "no")
+        if command == "add":
+            assert PARENTS[kind] not in self.qdiscs
+            self.qdiscs[PARENTS[kind]] = attributes.get("rate")
+        elif command == "del":
+            if attributes["parent"] not in self.qdiscs:
+                raise NetlinkError(errno.ENOENT, "no")
+            del self.qdiscs[attributes["parent"]]
+
+
+@pytest.fixture
+def kernel(monkeypatch: pytest.MonkeyPatch) -> Kernel:
+    def read_bridge(name: str) -> Bridge:
+        if name not in LINKS:
+            raise GuestError(f"bridge '{name}' does not exist")
+        return Bridge(name, vlan_aware=True)
+
+    kernel = Kernel()
+    monkeypatch.setattr("pyroute2.IPRoute", lambda: contextlib.nullcontext(kernel))
+    monkeypatch.setattr("socket.if_nametoindex", LINKS.__getitem__)
+    monkeypatch.setattr(tap, "bridge_exists", LINKS.__contains__)
+    monkeypatch.setattr(tap, "read_bridge", read_bridge)
+    return kernel
+
+
+async def change(new: str, old: str = "bridge=vmbr0,tag=5,rate=10") -> None:
+    await tap.change_tap(100, "net0", Nic.parse(f"virtio,{old}"), Nic.parse(f"virtio,{new}"))
+
+
+async def test_a_new_rate_does_not_interrupt_the_traffic(kernel: Kernel) -> None:
+    await change("bridge=vmbr0,tag=5,rate=20")
+    assert kernel.qdiscs[PARENTS["tbf"]] == 20_000_000 and not kernel.was_down
+
+
+@pytest.mark.parametrize("bridge", ["vmbr0", "vmbr1"])
+async def test_a_tap_keeps_nothing_of_its_old_network(kernel: Kernel, bridge: str) -> None:
+    await change(f"bridge={bridge},tag=6,trunks=7")
+    assert kernel == Kernel("up", LINKS[bridge], {6, 7}, {})
+
+
+@pytest.mark.parametrize(
+    "new", ["bridge=vmbr9", "bridge=vmbr1,tag=13", "bridge=vmbr1,tag=6,rate=13", "bridge=vmbr0,tag=5,rate=13"]
+)
+async def test_a_failed_change_restores_the_old_settings(kernel: Kernel, new: str) -> None:
+    with pytest.raises(GuestError):
+        await change(new)
+    assert kernel == Kernel()
+
+
+async def test_a_tap_that_cannot_be_restored_stays_down(kernel: Kernel) -> None:
+    with pytest.raises(GuestError, match="can't be restored either: bridge 'vmbr9' does not exist"):
+        await change("bridge=vmbr1,tag=13", old="bridge=vmbr9")
+    assert kernel.state == "down"
