@@ -97,10 +97,12 @@ class ServiceControl:
         await (await self._connected()).power(target)
 
     async def _reload(self, systemd: Systemd, unit: str, log: Callable[[str], None]) -> None:
-        from kvorum.systemd import SystemdError
+        from kvorum.systemd import ConnectionLost, SystemdError
 
         try:
             await systemd.reload(unit)
+        except ConnectionLost:
+            raise  # the reload may have succeeded, so a restart could needlessly interrupt the service
         except SystemdError as error:
             log(f"{error}; restarting it instead")
             await systemd.restart(unit)

@@ -9,13 +9,13 @@ from typing import TYPE_CHECKING
 from kvorum.systemd.notify import feed_systemd_watchdog, notify
 
 if TYPE_CHECKING:
-    from kvorum.systemd.manager import Systemd, SystemdError, Unit
+    from kvorum.systemd.manager import ConnectionLost, Systemd, SystemdError, Unit
 
-__all__ = ["Systemd", "SystemdError", "Unit", "feed_systemd_watchdog", "notify"]
+__all__ = ["ConnectionLost", "Systemd", "SystemdError", "Unit", "feed_systemd_watchdog", "notify"]
 
 
 def __getattr__(name: str) -> object:
-    if name in ("Systemd", "SystemdError", "Unit"):
+    if name in ("ConnectionLost", "Systemd", "SystemdError", "Unit"):
         from kvorum.systemd import manager
 
         return getattr(manager, name)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping, Sequence
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Self
 
@@ -17,11 +17,21 @@ if TYPE_CHECKING:  # loaded by ``connect``, because pveproxy imports this module
 _SERVICE = "org.freedesktop.systemd1"
 _PATH = "/org/freedesktop/systemd1"
 _MANAGER = "org.freedesktop.systemd1.Manager"
+_BUS_SERVICE = "org.freedesktop.DBus"
+_BUS_PATH = "/org/freedesktop/DBus"
+_JOB_REMOVED_RULE = f"type='signal',sender='{_SERVICE}',interface='{_MANAGER}',member='JobRemoved'"
 _REPLY_TIMEOUT_S = 30.0
 
 
 class SystemdError(KvorumError):
     """systemd refused a request or did not answer it, or a job failed. The message says what failed."""
+
+
+class ConnectionLost(SystemdError):
+    """The connection to D-Bus ended during a request. The request may have taken effect."""
+
+    def __init__(self, member: str) -> None:
+        super().__init__(f"systemd: {member}: the connection to D-Bus is lost; see 'journalctl -u dbus'")
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,11 +54,18 @@ class Unit:
 
 
 class Systemd:
-    """A connection to systemd. Use it as an async context manager, or call ``connect`` and ``close``."""
+    """A connection to systemd. Use it as an async context manager, or call ``connect`` and ``close``.
+
+    If the connection is lost, the running calls raise ``ConnectionLost``, and the next call connects again.
+    No call is repeated, because it may already have taken effect.
+    """
 
     def __init__(self) -> None:
         self._bus: MessageBus | None = None
-        self._jobs: dict[str, asyncio.Future[str]] = {}
+        self._bus_lock = asyncio.Lock()
+        self._disconnect_watcher: asyncio.Task[None] | None = None
+        self._jobs: dict[str, asyncio.Future[str | None]] = {}
+        """The awaited result of each job, by the job's path. ``None`` means that the connection ended."""
         self._unclaimed_results: dict[str, str] = {}
 
     async def __aenter__(self) -> Self:
@@ -60,33 +77,30 @@ class Systemd:
 
     async def connect(self) -> None:
         """Connect to the system bus. Raises ``SystemdError`` if systemd can't be reached."""
-        from dbus_fast import BusType
+        from dbus_fast import AuthError, BusType
         from dbus_fast.aio import MessageBus
 
         async with AsyncExitStack() as stack:
             try:
-                bus = await MessageBus(bus_type=BusType.SYSTEM).connect()
-                stack.callback(bus.disconnect)
-                self._bus = bus
-                bus.add_message_handler(self._on_signal)
-                await self._call(
-                    "org.freedesktop.DBus",
-                    "/org/freedesktop/DBus",
-                    "org.freedesktop.DBus",
-                    "AddMatch",
-                    "s",
-                    [f"type='signal',sender='{_SERVICE}',interface='{_MANAGER}',member='JobRemoved'"],
-                )
-                await self._call_manager("Subscribe")
-            except (OSError, EOFError) as error:
+                bus = await MessageBus(bus_type=BusType.SYSTEM, auth_timeout=_REPLY_TIMEOUT_S).connect()
+            except (OSError, EOFError, AuthError) as error:
                 raise SystemdError(f"can't connect to systemd over D-Bus: {error}") from error
+            stack.callback(bus.disconnect)
+            bus.add_message_handler(self._on_signal)
+            await _send(bus, _BUS_SERVICE, _BUS_PATH, _BUS_SERVICE, "AddMatch", "s", [_JOB_REMOVED_RULE])
+            await _send(bus, _SERVICE, _PATH, _MANAGER, "Subscribe")
             stack.pop_all()
+        self._bus = bus
+        self._disconnect_watcher = asyncio.create_task(self._end_waits_on_disconnect(bus))
 
     async def close(self) -> None:
         """Close the connection. Jobs that still run are not stopped."""
-        if self._bus is not None:
-            self._bus.disconnect()
-            self._bus = None
+        async with self._bus_lock:
+            if self._bus is not None:
+                self._bus.disconnect()
+                self._bus = None
+            if self._disconnect_watcher is not None:
+                await asyncio.wait([self._disconnect_watcher], timeout=_REPLY_TIMEOUT_S)
 
     async def start(self, unit: str, *, timeout: float = 90.0) -> None:
         """Start a unit and wait until it has started. Raises ``SystemdError`` if that fails."""
@@ -144,7 +158,8 @@ class Systemd:
     async def active_state(self, unit: str) -> str:
         """Returns a unit's state, such as ``active``, ``inactive``, ``failed`` or ``activating``."""
         (path,) = await self._call_manager("LoadUnit", "s", [unit])
-        (value,) = await self._call(
+        (value,) = await _send(
+            await self._connected_bus(),
             _SERVICE,
             str(path),
             "org.freedesktop.DBus.Properties",
@@ -198,7 +213,7 @@ class Systemd:
         self, unit: str, member: str, signature: str, body: Sequence[object], timeout: float
     ) -> None:
         (job,) = await self._call_manager(member, signature, body)
-        future: asyncio.Future[str] = asyncio.get_running_loop().create_future()
+        future: asyncio.Future[str | None] = asyncio.get_running_loop().create_future()
         if job in self._unclaimed_results:
             future.set_result(self._unclaimed_results.pop(job))
         self._jobs[str(job)] = future
@@ -209,48 +224,30 @@ class Systemd:
             raise SystemdError(f"{unit}: systemd did not finish the job within {timeout:g} s") from None
         finally:
             self._jobs.pop(str(job), None)
+        if result is None:
+            raise ConnectionLost(member)
         if result not in ("done", "skipped"):
             raise SystemdError(f"{unit}: {member} ended as '{result}'; see 'journalctl -u {unit}'")
 
     async def _call_manager(self, member: str, signature: str = "", body: Sequence[object] = ()) -> list[Any]:
-        return await self._call(_SERVICE, _PATH, _MANAGER, member, signature, body)
+        return await _send(await self._connected_bus(), _SERVICE, _PATH, _MANAGER, member, signature, body)
 
-    async def _call(
-        self,
-        destination: str,
-        path: str,
-        interface: str,
-        member: str,
-        signature: str = "",
-        body: Sequence[object] = (),
-    ) -> list[Any]:
-        if self._bus is None:
-            raise SystemdError("not connected to systemd")
-        from dbus_fast import Message, MessageType
+    async def _connected_bus(self) -> MessageBus:
+        """Returns the connection to the bus, after connecting again if it was lost."""
+        async with self._bus_lock:
+            if self._bus is None:
+                raise SystemdError("not connected to systemd")
+            if not self._bus.connected:
+                await self.connect()
+            return self._bus
 
-        message = Message(
-            destination=destination,
-            path=path,
-            interface=interface,
-            member=member,
-            signature=signature,
-            body=list(body),
-        )
-        try:
-            async with asyncio.timeout(_REPLY_TIMEOUT_S):
-                reply = await self._bus.call(message)
-        except TimeoutError:
-            raise SystemdError(
-                f"systemd did not answer {member} within {_REPLY_TIMEOUT_S:g} s; see 'journalctl _PID=1'"
-            ) from None
-        except (OSError, EOFError) as error:
-            raise SystemdError(
-                f"systemd: {member}: the connection to D-Bus is lost; see 'journalctl -u dbus'"
-            ) from error
-        if reply is None or reply.message_type is not MessageType.METHOD_RETURN:
-            text = reply.body[0] if reply is not None and reply.body else "no answer"
-            raise SystemdError(f"systemd: {member}: {text}")
-        return list(reply.body)
+    async def _end_waits_on_disconnect(self, bus: MessageBus) -> None:
+        """End all waits for jobs when the connection ends, because their results may never arrive."""
+        with suppress(Exception):  # dbus-fast raises whichever error ended the connection
+            await bus.wait_for_disconnect()  # type: ignore[no-untyped-call]
+        for future in self._jobs.values():
+            if not future.done():
+                future.set_result(None)
 
     def _on_signal(self, message: Message) -> None:
         from dbus_fast import MessageType
@@ -265,3 +262,38 @@ class Systemd:
                 self._unclaimed_results.pop(next(iter(self._unclaimed_results)))
         elif not future.done():
             future.set_result(result)
+
+
+async def _send(
+    bus: MessageBus,
+    destination: str,
+    path: str,
+    interface: str,
+    member: str,
+    signature: str = "",
+    body: Sequence[object] = (),
+) -> list[Any]:
+    """Call a D-Bus method once, and return the body of its reply. Raises ``SystemdError``."""
+    from dbus_fast import Message, MessageType
+
+    message = Message(
+        destination=destination,
+        path=path,
+        interface=interface,
+        member=member,
+        signature=signature,
+        body=list(body),
+    )
+    try:
+        async with asyncio.timeout(_REPLY_TIMEOUT_S):
+            reply = await bus.call(message)
+    except TimeoutError:
+        raise SystemdError(
+            f"systemd did not answer {member} within {_REPLY_TIMEOUT_S:g} s; see 'journalctl _PID=1'"
+        ) from None
+    except (OSError, EOFError) as error:
+        raise ConnectionLost(member) from error
+    if reply is None or reply.message_type is not MessageType.METHOD_RETURN:
+        text = reply.body[0] if reply is not None and reply.body else "no answer"
+        raise SystemdError(f"systemd: {member}: {text}")
+    return list(reply.body)
