@@ -121,3 +121,11 @@ def test_an_option_that_cannot_be_a_default_is_named(line: str) -> None:
     assert ignored_lines(line) == [
         f"/etc/vzdump.conf line 1: '{name}' is ignored here; pass it to vzdump instead"
     ]
+
+
+@pytest.mark.parametrize("line", ["all: 1", "exclude: 101", "pool: web", "stop: 1", "all: maybe", "stop: x"])
+async def test_an_ignored_option_does_not_change_the_defaults(tmp_path: Path, line: str) -> None:
+    ctx = await world(tmp_path, "")
+    built_in = await defaults(ctx, DefaultsParameters(node="n1"))
+    (tmp_path / "etc/vzdump.conf").write_text(line)
+    assert await defaults(ctx, DefaultsParameters(node="n1")) == built_in

@@ -57,8 +57,12 @@ BUILT_IN: dict[str, object] = {
     "remove": True, "stdexcludes": True, "stop": False, "stopwait": 10, "zstd": 1,
 }  # fmt: skip
 _NUMBERS = frozenset({"bwlimit", "ionice", "lockwait", "pigz", "stopwait", "zstd"})
-_FLAGS = frozenset({"all", "protected", "quiet", "remove", "stdexcludes", "stop"})
+_FLAGS = frozenset({"protected", "quiet", "remove", "stdexcludes"})
 _NO_DEFAULTS = frozenset({"all", "exclude", "pool", "stop"})
+"""The options that vzdump.conf can't set.
+
+As defaults, these options would change which guests a job backs up, or would stop every backup.
+"""
 
 
 class DefaultsFile:
@@ -100,12 +104,14 @@ def ignored_lines(text: str) -> list[str]:
 
 
 def read_defaults(text: str) -> dict[str, object]:
-    """Returns the options in vzdump.conf. Unknown ones are left out.
+    """Returns the options in vzdump.conf. Unknown options and those in ``_NO_DEFAULTS`` are left out.
 
     Raises ``KvorumError`` for a value of the wrong type.
     """
     options: dict[str, object] = {}
     for name, value in OptionsFile.parse(text).values.items():
+        if name in _NO_DEFAULTS:
+            continue
         if name in _FLAGS:
             try:
                 options[name] = property_string.boolean(value)
