@@ -9,6 +9,10 @@ The new file must be valid, and three further conditions must hold:
 The third condition matters if the network splits during the change. One partition may still count the old
 votes, while the other already counts the new ones. Without this condition, both partitions could have quorum.
 Adding or removing a single vote always meets the condition, so larger changes are made one vote at a time.
+
+A change that only adds or removes the QDevice is exempt from the third condition, because ``pvecm qdevice``
+does both in one step. If the QDevice has several votes, a split during that step can give both partitions
+quorum.
 """
 
 from __future__ import annotations
@@ -85,11 +89,11 @@ def judge(
         )
     if not force:
         errors += _online_errors(old, new, online_ids, lagging)
-    if online_ids and (groups := _two_majorities(old, new)):
+    if online_ids and not _only_adds_or_removes_device(old, new) and (groups := _two_majorities(old, new)):
         errors.append(
             "corosync.conf: the change is too large for one step: if the nodes lost their connection "
             f"during it, {groups[0]} would have quorum by the old votes and {groups[1]} by the new ones. "
-            "Change one node by one vote at a time, as 'pvecm votes' does"
+            "Change one vote at a time, as 'pvecm votes' does"
         )
     return Judgement(tuple(errors))
 
@@ -169,28 +173,28 @@ def _online_errors(
     return errors
 
 
+def _only_adds_or_removes_device(old: Configuration, new: Configuration) -> bool:
+    """Returns whether the change adds or removes the QDevice, and leaves the votes of all nodes unchanged."""
+    old_votes, new_votes = ({node.name: node.votes for node in config.nodes} for config in (old, new))
+    return (old.device is None) != (new.device is None) and old_votes == new_votes
+
+
 def _two_majorities(old: Configuration, new: Configuration) -> tuple[str, str] | None:
     """Returns two groups of voters that could both have quorum during the change, or ``None``.
 
     The groups have no voter in common. The first has a majority under the old votes, and the second has a
     majority under the new votes. Each group is returned as text, such as ``n1 and n2``.
 
-    A QDevice counts as a voter, unless the change adds it, removes it or alters its votes. After such a
-    change, the store waits for some time before it counts the QDevice's votes (see ``store.protocol.views``).
-    So this function can ignore them.
+    A QDevice counts as a voter.
     """
     old_device_votes = old.device.votes if old.device else 0
-    device_votes = old_device_votes if new.device and old_device_votes == new.device.votes else 0
+    new_device_votes = new.device.votes if new.device else 0
     names = sorted({node.name for node in (*old.nodes, *new.nodes)})
-    old_total = sum(node.votes for node in old.nodes) + device_votes
-    new_total = sum(node.votes for node in new.nodes) + device_votes
-    for first_device_votes in {0, device_votes}:
+    for first_device_votes, second_device_votes in ((0, new_device_votes), (old_device_votes, 0)):
         # Split the nodes into two sides, as in the knapsack problem. ``best`` maps each possible sum of old
         # votes on the first side to the highest sum of new votes on the second side, and to the nodes of
         # the first side.
-        best: dict[int, tuple[int, tuple[str, ...]]] = {
-            first_device_votes: (device_votes - first_device_votes, ())
-        }
+        best: dict[int, tuple[int, tuple[str, ...]]] = {first_device_votes: (second_device_votes, ())}
         for name in names:
             before, after = old.node(name), new.node(name)
             old_votes, new_votes = before.votes if before else 0, after.votes if after else 0
@@ -204,11 +208,9 @@ def _two_majorities(old: Configuration, new: Configuration) -> tuple[str, str] |
                         extended[key] = value
             best = extended
         for old_sum, (new_sum, side) in best.items():
-            if 2 * old_sum > old_total and 2 * new_sum > new_total:
+            if 2 * old_sum > old.total_votes and 2 * new_sum > new.total_votes:
                 others = [name for name in names if name not in side]
-                return _format_voters(side, first_device_votes), _format_voters(
-                    others, device_votes - first_device_votes
-                )
+                return _format_voters(side, first_device_votes), _format_voters(others, second_device_votes)
     return None
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from itertools import combinations
 
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from kvorum.corosync import Configuration, ConfiguredNode, judge, new_cluster
@@ -39,7 +39,7 @@ def forks(old: Configuration, new: Configuration) -> bool:
 
     In a split brain, some voters have a majority under ``old`` while the rest have one under ``new``.
     """
-    voters = [*(node.name for node in old.nodes), *(["device"] if old.device else [])]
+    voters = [*(node.name for node in old.nodes), "device"]
 
     def count(configuration: Configuration, side: frozenset[str]) -> int:
         side_votes = sum(node.votes for node in configuration.nodes if node.name in side)
@@ -53,6 +53,11 @@ def forks(old: Configuration, new: Configuration) -> bool:
     )
 
 
+def is_too_large(old: Configuration, new: Configuration) -> bool:
+    errors = judge(old, new.text, {node.nodeid for node in old.nodes}, force=True).errors
+    return any("too large for one step" in error for error in errors)
+
+
 votes_pairs = st.integers(1, 5).flatmap(
     lambda n: st.tuples(*[st.lists(st.integers(0, 4), min_size=n, max_size=n).map(tuple)] * 2)
 )
@@ -64,8 +69,27 @@ def test_a_change_is_too_large_exactly_when_two_sides_could_both_go_on(
 ) -> None:
     old = cluster(*pair[0]) if third is None else device(cluster(*pair[0]), third)
     new = revoted(old, pair[1])
-    errors = judge(old, new.text, {node.nodeid for node in old.nodes}, force=True).errors
-    assert any("too large for one step" in error for error in errors) is forks(old, new)
+    assert is_too_large(old, new) is forks(old, new)
+
+
+@given(votes_pairs, st.integers(1, 4), st.integers(1, 4))
+@example(((1, 1, 1, 1), (1, 1, 1, 1)), 1, 3)
+def test_a_change_of_the_qdevices_votes_counts_like_that_of_a_node(
+    pair: tuple[tuple[int, ...], tuple[int, ...]], old_votes: int, new_votes: int
+) -> None:
+    old, new = device(cluster(*pair[0]), old_votes), device(cluster(*pair[1]), new_votes).bumped()
+    assert is_too_large(old, new) is forks(old, new)
+
+
+@given(votes_pairs, st.integers(1, 4))
+@example(((1, 1), (1, 2)), 1)
+@example(((1, 1, 1), (1, 1, 1)), 2)
+def test_a_qdevice_may_come_or_go_in_one_step_if_the_nodes_keep_their_votes(
+    pair: tuple[tuple[int, ...], tuple[int, ...]], votes: int
+) -> None:
+    with_device, without = device(cluster(*pair[0]), votes), cluster(*pair[1])
+    for old, new in ((with_device, without), (without, with_device)):
+        assert is_too_large(old, new.bumped()) is (pair[0] != pair[1] and forks(old, new))
 
 
 @given(st.lists(st.integers(0, 4), min_size=1, max_size=5), st.data())
