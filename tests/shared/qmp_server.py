@@ -14,6 +14,8 @@ from collections.abc import AsyncIterator, Callable, Mapping
 from pathlib import Path
 from typing import Any
 
+from stream_server import unix_server
+
 LATE_S = 0.4
 
 
@@ -75,13 +77,14 @@ class QmpServer:
         self.jobs: dict[str, dict[str, Any]] = {}
         self._writers: set[asyncio.StreamWriter] = set()
         self._tasks: set[asyncio.Task[Any]] = set()
+        self._server = contextlib.AsyncExitStack()
 
     async def listen(self, path: Path) -> None:
-        self._server = await asyncio.start_unix_server(self._serve, path)
+        await self._server.enter_async_context(unix_server(self._serve, path))
 
     async def close(self) -> None:
-        self._server.close()
         self._exit()
+        await self._server.aclose()
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
@@ -91,9 +94,6 @@ class QmpServer:
             _send(writer, {"event": event, "data": data, "timestamp": {"seconds": 1, "microseconds": 0}})
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        task = asyncio.current_task()
-        assert task is not None
-        self._tasks.add(task)
         self._writers.add(writer)
         version = {"qemu": {"major": 10, "minor": 0, "micro": 2}, "package": ""}
         _send(writer, {"QMP": {"version": version, "capabilities": ["oob"]}})

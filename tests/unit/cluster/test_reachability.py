@@ -3,7 +3,7 @@
 A member that answers on no link is assumed to be powered off, and is ignored.
 """
 
-import asyncio
+import socket
 
 import pytest
 
@@ -34,9 +34,8 @@ def test_silent_links_are_refused_unless_only_their_node_is_off(
 
 
 async def test_a_node_that_accepts_or_refuses_is_reachable_and_a_silent_one_is_not() -> None:
-    server = await asyncio.start_server(lambda _reader, writer: writer.close(), "127.0.0.1", 0)
-    async with server:
-        port = server.sockets[0].getsockname()[1]
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        port = listener.getsockname()[1]
         nodes = {"listens": {0: "127.0.0.1"}, "refuses": {0: "127.0.0.2"}, "no way": {0: "203.0.113.1"}}
         # A loopback source address can't reach an outside address, so no packet goes to the last node.
         silent = await silent_links({0: "127.0.0.1"}, nodes, port, probe_s=1.0)

@@ -6,15 +6,15 @@ import asyncio
 import base64
 import gc
 import json
-import socket
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import ExitStack, asynccontextmanager, closing, suppress
+from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
 import pytest
 from fake_qemu import Qemu
+from stream_server import ConnectionHandler, unix_server
 
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.errors import GuestError
@@ -36,41 +36,11 @@ from kvorum.guests.qemu.power import switch_off
 Handler = Callable[[str, dict[str, Any]], Any]
 
 
-ConnectionHandler = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]
-
-
 @asynccontextmanager
 async def socket_server(path: Path, on_connect: ConnectionHandler) -> AsyncIterator[AgentChannel]:
-    """Serves a socket with ``on_connect``, and yields a channel to it.
-
-    asyncio's server is not used, because it leaks a connection that it accepts just before it is closed.
-    """
-    loop = asyncio.get_running_loop()
-    tasks: set[asyncio.Task[None]] = set()
-
-    async def serve(connection: socket.socket) -> None:
-        reader, writer = await asyncio.open_unix_connection(sock=connection)
-        with closing(writer), suppress(ConnectionError):
-            await on_connect(reader, writer)
-
-    def accept() -> None:
-        connection = sockets.enter_context(listener.accept()[0])
-        tasks.add(asyncio.create_task(serve(connection)))
-
-    with ExitStack() as sockets:
-        listener = sockets.enter_context(socket.socket(socket.AF_UNIX))
-        path.unlink(missing_ok=True)
-        listener.bind(str(path))
-        listener.listen()
-        loop.add_reader(listener, accept)
-        try:
-            yield AgentChannel(path)
-        finally:
-            loop.remove_reader(listener)
-            for task in tasks:
-                task.cancel()
-            await asyncio.gather(*tasks, return_exceptions=True)
-            await asyncio.sleep(0)
+    """Serves a socket with ``on_connect``, and yields a channel to it."""
+    async with unix_server(on_connect, path):
+        yield AgentChannel(path)
 
 
 @asynccontextmanager

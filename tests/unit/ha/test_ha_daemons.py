@@ -15,6 +15,7 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 from msgspec import structs
+from stream_server import unix_server
 
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.errors import KvorumError, NoQuorum
@@ -170,11 +171,10 @@ class World:
 @pytest.fixture
 async def world(tmp_path: Path) -> AsyncIterator[World]:
     world = World(tmp_path)
-    server = await asyncio.start_unix_server(world.device.serve, str(world.device.path))
     await world.store.transact([Write("nodes/n1/qemu-server/100.conf", b"memory: 64\n")])
-    yield world
-    server.close()
-    await until(lambda: world.device.open == 0)
+    async with unix_server(world.device.serve, world.device.path):
+        yield world
+        await until(lambda: world.device.open == 0)
 
 
 async def test_a_guest_is_started_restarted_and_stopped_as_requested(world: World) -> None:

@@ -12,6 +12,7 @@ from typing import Any
 
 import pytest
 from aiohttp import web
+from stream_server import tcp_server
 
 from kvorum.core.errors import KvorumError
 from kvorum.notifications import Event
@@ -170,16 +171,14 @@ async def test_a_silent_server_blocks_no_other_delivery(tmp_path: Path) -> None:
     async def says_nothing(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         requested.set()
         await reader.read()
-        writer.close()
 
-    server = await asyncio.start_server(says_nothing, "127.0.0.1", 0)
-    node = Node(tmp_path, relay(server.sockets[0].getsockname()[1]))
-    async with asyncio.timeout(DEADLINE_S / 2), node.running() as notifier:
-        await notifier.notify(EVENT)
-        await requested.wait()
-        await notifier.notify(EVENT)
+    async with tcp_server(says_nothing) as port:
+        node = Node(tmp_path, relay(port))
+        async with asyncio.timeout(DEADLINE_S / 2), node.running() as notifier:
+            await notifier.notify(EVENT)
+            await requested.wait()
+            await notifier.notify(EVENT)
     assert len(list(node.queue.glob("*.json"))) == 2
-    server.close()
 
 
 async def test_after_two_days_it_is_given_up_and_noted(tmp_path: Path) -> None:
