@@ -24,7 +24,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Annotated, Any, Protocol, TypeVar
 
-from pydantic import AfterValidator, BaseModel, BeforeValidator, ConfigDict, WithJsonSchema
+from pydantic import AfterValidator, BaseModel, BeforeValidator, ConfigDict, Field, WithJsonSchema
 
 from kvorum.core import ids, property_string
 from kvorum.core.errors import KvorumError, PermissionDenied
@@ -60,13 +60,21 @@ def _boolean(value: object) -> object:
     return property_string.boolean(value) if isinstance(value, str) else value
 
 
-NodeName = Annotated[str, AfterValidator(ids.node_name), SchemaPattern(ids.NODE)]
+NodeName = Annotated[
+    str, AfterValidator(ids.node_name), SchemaPattern(ids.NODE), Field(description="The node's name.")
+]
 Vmid = Annotated[
     int,
     BeforeValidator(lambda value: ids.vmid(value)),
     WithJsonSchema({"type": "integer", "minimum": ids.VMID_MIN, "maximum": ids.VMID_MAX}),
+    Field(description="The VM's id."),
 ]
-StorageName = Annotated[str, AfterValidator(ids.storage_name), SchemaPattern(ids.STORAGE)]
+StorageName = Annotated[
+    str,
+    AfterValidator(ids.storage_name),
+    SchemaPattern(ids.STORAGE),
+    Field(description="The storage's name."),
+]
 Boolean = Annotated[bool, BeforeValidator(_boolean)]
 """A boolean parameter. It accepts 1/0, on/off, yes/no and true/false, and is output as 1 or 0."""
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import json
 import re
+from collections import Counter
 from collections.abc import Iterable, Mapping
 from typing import Any
 
@@ -86,8 +87,12 @@ def document(methods: Iterable[Method], version: str) -> Schema:
     paths: dict[str, Schema] = {}
     for method in public:
         paths.setdefault(method.path, {})[method.verb.lower()] = _operation(method)
-    for path, children in directories(public).items():
-        paths.setdefault(path, {})["get"] = _directory(path, children)
+    listings = {
+        path: _directory(path, children, _path_descriptions(path, paths))
+        for path, children in directories(public).items()
+    }
+    for path, listing in listings.items():
+        paths.setdefault(path, {})["get"] = listing
     return {
         "openapi": "3.1.0",
         "info": {
@@ -314,7 +319,18 @@ def _security(method: Method) -> list[dict[str, list[str]]]:
     return [ticket, {"token": []}] if method.allow_token else [ticket]
 
 
-def _directory(path: str, children: tuple[str, ...]) -> Schema:
+def _path_descriptions(directory: str, paths: Mapping[str, Schema]) -> dict[str, str]:
+    """Maps each parameter in a directory's path to its most common description in the methods below."""
+    counts: dict[str, Counter[str]] = {name: Counter() for name in _IN_PATH.findall(directory)}
+    for path in sorted(path for path in paths if path.startswith(f"{directory}/")):
+        for operation in paths[path].values():
+            for parameter in operation["parameters"]:
+                if parameter["name"] in counts:
+                    counts[parameter["name"]][parameter.get("description", "")] += 1
+    return {name: count.most_common(1)[0][0] for name, count in counts.items()}
+
+
+def _directory(path: str, children: tuple[str, ...], descriptions: Mapping[str, str]) -> Schema:
     row = {"type": "object", "required": ["name", "subdir"], "properties": {}}
     row["properties"] = {name: {"type": "string"} for name in ("name", "subdir")}
     listing = {
@@ -326,7 +342,10 @@ def _directory(path: str, children: tuple[str, ...]) -> Schema:
         "operationId": _operation_id("GET", path),
         "summary": "List the paths below this one" + (f": {', '.join(children)}." if children else "."),
         "tags": [_area(path)],
-        "parameters": [_parameter(n, "path", {"type": "string"}, True) for n in _IN_PATH.findall(path)],
+        "parameters": [
+            _parameter(name, "path", {"type": "string", "description": text}, True)
+            for name, text in descriptions.items()
+        ],
         "responses": _response_map(listing, ["400", "401", "403", "501"], {}),
         "security": [{"ticket": []}, {"token": []}],
         "x-permission": describe_requirement(LoggedIn()),

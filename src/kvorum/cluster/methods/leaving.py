@@ -40,7 +40,7 @@ from kvorum.store import ClusterLog, Severity, Store
 
 
 class Removal(Parameters):
-    node: NodeName
+    node: NodeName = Field(description="The node to remove from the cluster.")
     force: Boolean = Field(
         False,
         description=(

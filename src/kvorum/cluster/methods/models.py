@@ -146,7 +146,7 @@ class Peer(Parameters):
 
 
 class AddNode(Links):
-    node: NodeName
+    node: NodeName = Field(description="The name of the joining node.")
     nodeid: int | None = Field(
         None,
         ge=1,

@@ -51,7 +51,7 @@ class Admit(AddNode):
 
 
 class Withdraw(Parameters):
-    node: NodeName
+    node: NodeName = Field(description="The name of the node whose join is withdrawn.")
     secret: str = _SECRET
 
 

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Literal
 
+from pydantic import Field
+
 from kvorum.guests.cloudinit import CloudInit
 from kvorum.guests.cloudinit.drive import Row, pending_rows
 from kvorum.guests.cloudinit.settings import masked
@@ -19,7 +21,7 @@ _AUDIT = Privilege("/vms/{vmid}", "VM.Audit")
 
 
 class DumpParameters(GuestPath):
-    type: Literal["user", "network", "meta"]
+    type: Literal["user", "network", "meta"] = Field(description="Which of cloud-init's three files to get.")
 
 
 @method("GET", _PATH, permission=_AUDIT, where=Where.NODE,

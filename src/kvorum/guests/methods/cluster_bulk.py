@@ -107,15 +107,19 @@ class BulkMigrate(_Bulk):
 class GuestTaskParameters(GuestPath):
     """The request that a bulk task sends to a guest's node to start the action for that guest."""
 
-    action: Action
-    user: str
-    force_stop: Boolean = False
-    timeout: int = 180
-    target: str = ""
-    online: Boolean = False
-    with_local_disks: Boolean = False
-    to_disk: Boolean = False
-    statestorage: str = ""
+    action: Action = Field(description="What to do with the guest. 'start' also resumes a paused guest.")
+    user: str = Field(description="The user or API token that the guest's task belongs to.")
+    force_stop: Boolean = Field(
+        False, description="For 'shutdown': stop the guest if it still runs after 'timeout'."
+    )
+    timeout: int = Field(180, description="For 'shutdown': how many seconds the guest has to shut down.")
+    target: str = Field("", description="For 'migrate': the node that the guest moves to.")
+    online: Boolean = Field(False, description="For 'migrate': allow moving a running guest.")
+    with_local_disks: Boolean = Field(
+        False, description="For 'migrate': allow copying a running guest's local disks."
+    )
+    to_disk: Boolean = Field(False, description="For 'suspend': hibernate the guest instead of pausing it.")
+    statestorage: str = Field("", description="For 'to_disk': the storage that receives the guest's memory.")
 
 
 def _upid(text: object) -> object:
@@ -125,7 +129,9 @@ def _upid(text: object) -> object:
 
 class WaitTaskParameters(Parameters):
     node: NodeName
-    upid: Annotated[str, BeforeValidator(_upid), SchemaPattern(ids.UPID)]
+    upid: Annotated[str, BeforeValidator(_upid), SchemaPattern(ids.UPID)] = Field(
+        description="The id of the task to wait for."
+    )
 
 
 @method("POST", f"{_BASE}/start", permission=LoggedIn(), protected=True, task=True)

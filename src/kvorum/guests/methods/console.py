@@ -41,7 +41,7 @@ class KeyParameters(GuestPath):
 
 
 class MonitorParameters(GuestPath):
-    command: str
+    command: str = Field(description="A command of QEMU's human monitor, such as 'info block'.")
 
 
 class DisplayParameters(GuestPath):

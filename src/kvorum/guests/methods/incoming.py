@@ -8,6 +8,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 import msgspec
+from pydantic import Field
 
 from kvorum.guests.errors import GuestError
 from kvorum.guests.methods.parameters import GuestPath
@@ -21,12 +22,11 @@ _INCOMING = "/kvorum/nodes/{node}/incoming/{vmid}"
 
 
 class RequestParameters(GuestPath):
-    request: str
-    """The migration's ``Request``, encoded as JSON."""
+    request: str = Field(description="The source node's description of the migration, as JSON.")
 
 
 class TokenParameters(GuestPath):
-    token: str
+    token: str = Field(description="The token that identifies the migration, as sent in its request.")
 
 
 def _incoming(ctx: Context) -> Incoming:

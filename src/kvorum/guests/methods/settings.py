@@ -35,8 +35,8 @@ class _WithSettings(Parameters):
 class CreateBase(_WithSettings):
     """The parameters for creating or restoring a guest."""
 
-    node: NodeName
-    vmid: Vmid
+    node: NodeName = Field(description="The node that the VM is created on.")
+    vmid: Vmid = Field(description="The id that the VM gets.")
     start: Boolean = Field(False, description="Start the VM as soon as it is created or restored.")
     storage: StorageName | None = Field(
         None, description="The storage for restored disks. Only with 'archive'."

@@ -26,6 +26,8 @@ from kvorum.interface import (
 )
 from kvorum.node.methods.models import AUDIT, CLUSTER_AUDIT, CLUSTER_MODIFY, NodePath, Row
 
+_NO_EFFECT = "Has no effect: the answer is always empty."
+
 
 class GuestPath(Parameters):
     node: NodeName
@@ -33,42 +35,42 @@ class GuestPath(Parameters):
 
 
 class VnetList(Parameters):
-    pending: Boolean | None = None
-    running: Boolean | None = None
+    pending: Boolean | None = Field(None, description=_NO_EFFECT)
+    running: Boolean | None = Field(None, description=_NO_EFFECT)
 
 
 class SdnList(VnetList):
-    type: str | None = None
+    type: str | None = Field(None, description=_NO_EFFECT)
 
 
 class TypeFilter(Parameters):
-    type: str | None = None
+    type: str | None = Field(None, description=_NO_EFFECT)
 
 
 class GuestTypeFilter(GuestPath):
-    type: str | None = None
+    type: str | None = Field(None, description=_NO_EFFECT)
 
 
 class CephScope(Parameters):
-    scope: Literal["all", "versions"] = "all"
+    scope: Literal["all", "versions"] = Field("all", description=_NO_EFFECT)
 
 
 class OnNode(Parameters):
-    check_node: NodeName | None = Field(None, alias="check-node")
+    check_node: NodeName | None = Field(None, alias="check-node", description=_NO_EFFECT)
 
 
 class LogQuery(NodePath):
-    start: int | None = None
-    limit: int | None = None
-    since: int | None = None
-    until: int | None = None
+    start: int | None = Field(None, description=_NO_EFFECT)
+    limit: int | None = Field(None, description=_NO_EFFECT)
+    since: int | None = Field(None, description=_NO_EFFECT)
+    until: int | None = Field(None, description=_NO_EFFECT)
 
 
 class GuestLogQuery(GuestPath):
-    start: int | None = None
-    limit: int | None = None
-    since: int | None = None
-    until: int | None = None
+    start: int | None = Field(None, description=_NO_EFFECT)
+    limit: int | None = Field(None, description=_NO_EFFECT)
+    since: int | None = Field(None, description=_NO_EFFECT)
+    until: int | None = Field(None, description=_NO_EFFECT)
 
 
 _ANY = LoggedIn()

@@ -20,26 +20,27 @@ class ReplicaPath(Parameters):
 
 
 class BeginParameters(ReplicaPath):
-    request: str
-    """A ``Request`` as JSON."""
+    request: str = Field(description="The source node's description of the replication run, as JSON.")
 
 
 class DigestsParameters(ReplicaPath):
-    key: str = Field(max_length=20)
-    offset: int = Field(ge=0)
-    length: int = Field(ge=1, le=1 << 30)
+    key: str = Field(max_length=20, description="The disk's key in the guest's configuration, such as scsi0.")
+    offset: int = Field(ge=0, description="The start of the range, in bytes.")
+    length: int = Field(ge=1, le=1 << 30, description="The length of the range, in bytes.")
 
 
 class CompleteParameters(ReplicaPath):
-    point: str = Field(pattern=r"^[0-9a-f]{16}$")
-    at: float
-    config: str
-    sent: int = Field(0, ge=0)
-    beside: str = Field("", max_length=16)  # the id of a restore point that must not expire in this run
+    point: str = Field(pattern=r"^[0-9a-f]{16}$", description="The id that the new restore point gets.")
+    at: float = Field(description="The restore point's time, in Unix seconds by the source node's clock.")
+    config: str = Field(description="The guest's configuration at the time of the restore point, as text.")
+    sent: int = Field(0, ge=0, description="How many bytes the source node sent in this run.")
+    beside: str = Field(
+        "", max_length=16, description="The id of a restore point that must not expire in this run."
+    )
 
 
 class PointParameters(ReplicaPath):
-    point: str = Field(max_length=16)
+    point: str = Field(max_length=16, description="The id of the restore point to serve.")
 
 
 @method("POST", f"{_PATH}/newest", permission=NodeOnly(), where=Where.NODE, protected=True)

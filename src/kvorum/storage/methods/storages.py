@@ -51,7 +51,7 @@ Each kind of storage can list further such settings in its ``fixed_keys``.
 
 
 class IndexParameters(Parameters):
-    type: str | None = None
+    type: str | None = Field(None, description="List only the storages of this type, such as nfs.")
 
 
 class StoragePath(Parameters):

@@ -75,7 +75,7 @@ class AllocateParameters(NodeStoragePath):
 
 class PathParameters(Parameters):
     node: NodeName
-    volume: str
+    volume: str = Field(description="The volume's id, in the form STORAGE:NAME.")
 
 
 class VolumePath(Parameters):
