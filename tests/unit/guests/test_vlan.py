@@ -3,17 +3,20 @@
 from __future__ import annotations
 
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from command_lines import FACTS
 from pyroute2.config import AF_BRIDGE
 from pyroute2.iproute.linux import get_arguments_processor
 from pyroute2.netlink.exceptions import NetlinkError
+from pyroute2.netlink.rtnl.tcmsg.common import get_rate_parameters
 
 from kvorum.guests.config import GuestConfig, Nic
 from kvorum.guests.errors import GuestError
 from kvorum.guests.qemu.commandline import Wiring, command_line, socket_names
 from kvorum.guests.qemu.hotplug import _properties
+from kvorum.guests.qemu.nic import netlink
 from kvorum.guests.qemu.nic import netlink as wiring
 from kvorum.guests.qemu.nic.arguments import Link, nic_device
 from kvorum.guests.qemu.nic.tap import read_bridge
@@ -94,6 +97,19 @@ def test_a_card_that_cannot_be_connected_is_reported(options: str, bridge: Bridg
 def test_a_wrong_value_of_a_card_is_named(option: str, message: str) -> None:
     with pytest.raises(ValueError, match=message):
         Nic.parse(f"virtio,bridge=vmbr0,{option}")
+
+
+@pytest.mark.parametrize("rate", ["0.000001", "0.0002", "0.001", "1", "4294", "4295", "5000", "999999"])
+def test_a_rate_is_either_refused_clearly_or_fits_the_kernels_fields(rate: str) -> None:
+    try:
+        plan = wired(f",rate={rate}", PLAIN)
+    except GuestError as error:
+        assert f"net0: rate={rate} is outside" in str(error) and not 0.001 <= float(rate) <= 4294
+        return
+    route = Mock()
+    netlink.set_rate(route, 1, plan)
+    fields = get_rate_parameters(route.tc.call_args_list[0].kwargs)
+    assert all(0 <= value < 1 << 32 for value in fields.values())
 
 
 def test_rate_and_queues_have_their_usual_meaning() -> None:

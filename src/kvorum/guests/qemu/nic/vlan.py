@@ -22,6 +22,8 @@ DEFAULT_VLAN = 1
 """The VLAN that Linux bridges use for untagged frames (ip-link(8), vlan_default_pvid)."""
 NAME_MAX = 15
 """The longest name of a network interface (IFNAMSIZ)."""
+MIN_RATE_BYTES_S, MAX_RATE_BYTES_S = 1000, 4_294_000_000
+"""The lowest and the highest rate limit. Other rates overflow the 32-bit fields of the kernel's request."""
 _GUEST_INTERFACE = re.compile(r"(tap|veth|fwbr|fwpr|fwln)\d+.*")
 
 
@@ -74,6 +76,11 @@ def cable(key: str, nic: Nic, bridge: Bridge) -> Cable:
         raise GuestError(
             f"{key}: mtu={card_mtu} is larger than the MTU of bridge '{bridge.name}' ({mtu}); raise the "
             "MTU of the bridge and its ports, or lower that of the card"
+        )
+    if nic.rate_bytes_s and not MIN_RATE_BYTES_S <= nic.rate_bytes_s <= MAX_RATE_BYTES_S:
+        raise GuestError(
+            f"{key}: rate={nic.options['rate']} is outside the supported range; choose a rate from "
+            f"{MIN_RATE_BYTES_S / 1e6:g} to {MAX_RATE_BYTES_S / 1e6:g} MB/s, or remove 'rate'"
         )
     plan = Cable(bridge.name, mtu, _tap_address(nic.mac), rate_bytes_s=nic.rate_bytes_s, queues=nic.queues)
     if bridge.vlan_aware:
