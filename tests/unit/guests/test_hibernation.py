@@ -14,7 +14,9 @@ import shutil
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock
 
+import msgspec
 import pytest
 from fake_qemu import Qemu
 from guests_world import Lines, MemoryStore, Node
@@ -22,7 +24,7 @@ from moments import around
 
 from kvorum.core.errors import Conflict, KvorumError, NoQuorum, OutcomeUnknown
 from kvorum.guests.config import GuestConfig
-from kvorum.guests.errors import GuestError, GuestLocked, QmpError, QmpLost
+from kvorum.guests.errors import AgentAbsent, GuestError, GuestLocked, QmpError, QmpLost
 from kvorum.guests.hibernate import state
 from kvorum.guests.qemu.starter import QemuStarter
 from kvorum.guests.volumes.unfinished import VolumeOperation
@@ -49,7 +51,6 @@ class World:
         self.node = Node("n1", root / "node", self.store, FACTS)
         self.manager = self.node.manager
         self.log = Lines()
-        """The options with which each QEMU was started."""
 
     async def setup(self, text: str = TEXT, qemu: Qemu | None = None) -> World:
         await self.store.write("storage.cfg", f"dir: local\n\tpath {self.root}/vz\n\tcontent images\n")
@@ -125,6 +126,23 @@ async def hibernated_world(at: Path) -> World:
     world = await running(at)
     await world.suspend()
     return world
+
+
+@pytest.mark.parametrize("agent_answers", [True, False])
+async def test_a_pending_thaw_is_done_or_reported_before_the_memory_is_saved(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, agent_answers: bool
+) -> None:
+    text = TEXT + "agent: 1\n"
+    qemu = Qemu(GuestConfig.parse(100, text))
+    qemu.record = msgspec.structs.replace(qemu.record, needs_thaw=True)
+    world = await World(tmp_path).setup(text, qemu)
+    agent = AsyncMock()
+    agent.execute.side_effect = None if agent_answers else AgentAbsent("QEMU guest agent is not running")
+    monkeypatch.setattr(world.manager, "agent", lambda vmid: agent)
+    await world.suspend()
+    assert world.config.lock == "suspended"
+    assert agent.execute.call_args.args == ("guest-fsfreeze-thaw",)
+    assert any("qm guest cmd 100 fsfreeze-thaw" in line for line in world.log.warnings) != agent_answers
 
 
 async def test_a_suspended_guest_is_off_and_a_start_resumes_from_its_memory(

@@ -24,7 +24,7 @@ from kvorum.guests.lifecycle.hooks import Phase
 from kvorum.guests.lifecycle.manager import GuestManager, LogLine
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.snapshots import memory
-from kvorum.guests.snapshots.quiesce import Quiesce, resume_if_left_paused
+from kvorum.guests.snapshots.quiesce import Quiesce, resume_if_left_paused, thaw
 from kvorum.guests.snapshots.state_volume import make_state, saving, start_incoming_qemu, state_settings
 from kvorum.guests.volumes.settling import Recoverer, alive, run_to_completion, warn_on_error
 from kvorum.guests.volumes.unfinished import DaemonLog, Unfinished, VolumeOperation
@@ -70,6 +70,8 @@ class Hibernator(Recoverer):
         ):
             config = self.check(vmid, storage, skiplock=skiplock)
             guest = self._manager.require_running(vmid)
+            if guest.record.needs_thaw:  # this flag is lost when QEMU ends
+                await thaw(self._manager, guest, log)
             locked = state.begun(config)
             try:
                 await self._registry.replace(config, locked, who=who)
@@ -84,6 +86,11 @@ class Hibernator(Recoverer):
             log.line(
                 f"VM {vmid} is suspended to disk: '{memory_settings['vmstate']}'; the next start resumes it"
             )
+            if guest.record.needs_thaw:
+                log.warn(
+                    f"the file systems of VM {vmid} may still be frozen; after its next start, run "
+                    f"'qm guest cmd {vmid} fsfreeze-thaw'"
+                )
 
     async def _save(
         self, guest: RunningGuest, config: GuestConfig, storage: str, operation: VolumeOperation, log: TaskLog
