@@ -19,6 +19,14 @@ def _rsa_key(number: int, *bits: int) -> certificates.Pair:
 
 
 @pytest.fixture(autouse=True)
+def no_system_bus() -> Iterator[None]:
+    """Keeps the tests away from this machine's systemd. A test that needs a D-Bus starts its own."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("DBUS_SYSTEM_BUS_ADDRESS", "unix:path=/nonexistent/system_bus_socket")
+        yield
+
+
+@pytest.fixture(autouse=True)
 def reused_rsa_keys() -> Iterator[None]:
     """Gives every test the same sequence of RSA ticket keys, because generating one takes 0.1 s."""
     numbers = itertools.count()
