@@ -28,7 +28,6 @@ _NIC_MODELS = {"e1000": "e1000", "e1000e": "e1000e", "vmxnet3": "vmxnet3", "virt
 _SCSI_MODELS = {"lsilogic": "lsi", "lsilogicsas": "megasas", "virtualscsi": "pvscsi"}
 _MAC = re.compile("[0-9A-Fa-f][02468ACEace](?:[:-][0-9A-Fa-f]{2}){5}")
 """Matches a unicast MAC address, which is one whose second hex digit is even."""
-_SCSI_PER_CONTROLLER = 15
 
 
 @dataclass(frozen=True, slots=True)
