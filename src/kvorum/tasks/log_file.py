@@ -69,7 +69,7 @@ class TaskLogFile:
         if self._bytes > MAX_BYTES:
             return
         parts = text.splitlines() or [""]
-        self._bytes += sum(len(part) + 1 for part in parts)
+        self._bytes += sum(len(part.encode(errors="replace")) + 1 for part in parts)
         if self._bytes > MAX_BYTES:
             parts.append(f"the log ends here, because it has more than {MAX_BYTES >> 20} MiB")
         self._write(parts)

@@ -203,14 +203,15 @@ async def test_unknown_tasks_are_named(runner: TaskRunner) -> None:
         await runner.wait("nonsense")
 
 
+@pytest.mark.parametrize("twenty_bytes", ["x" * 20, "ä" * 10, "😀" * 5])
 async def test_a_flooding_task_is_cut_short(
-    runner: TaskRunner, archive: Archive, monkeypatch: pytest.MonkeyPatch
+    runner: TaskRunner, archive: Archive, monkeypatch: pytest.MonkeyPatch, twenty_bytes: str
 ) -> None:
     monkeypatch.setattr("kvorum.tasks.log_file.MAX_BYTES", 100)
 
     async def floods(log: TaskLog) -> None:
         for _ in range(1000):
-            log.line("x" * 20)
+            log.line(twenty_bytes)
 
     upid = runner.start(Work("x", "", floods), "root@pam")
     await runner.wait(upid, 5)
