@@ -180,7 +180,7 @@ class NetworkChange:
             ) from error
         try:
             if command is not None:
-                await _run(command, log)
+                await _run(command, log, Interfaces.parse(old).names())
         except (KvorumError, OSError) as error:
             await durable.in_thread(self._files.remove, BACKUP_FILE)
             raise KvorumError(

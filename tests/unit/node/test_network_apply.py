@@ -273,6 +273,17 @@ async def test_an_interface_that_ifreload_could_not_set_up_is_named(ifreload: Ca
     assert network_apply.LOCKS.is_dir(), "ifreload needs it for its lock"
 
 
+async def test_an_interface_that_the_rollback_could_not_set_up_is_named(
+    ifreload: Callable[[str], str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    command = ifreload("echo error: vmbr0: no such port; exit 1")
+    monkeypatch.setattr(network_apply, "_find_program", lambda name: command)
+    world = World(tmp_path / "etc")
+    world.files.write("network/interfaces.before", "iface vmbr0 inet manual\n")
+    with pytest.raises(KvorumError, match="could not be loaded: ifreload could not set up 'vmbr0'"):
+        await world.change.recover()
+
+
 async def test_ifreloads_messages_about_the_whole_node_are_warnings(ifreload: Callable[[str], str]) -> None:
     log = Lines()
     command = ifreload("echo \"error: [Errno 2] No such file: '/etc/iproute2/rt_tables.d/x'\"; exit 1")
