@@ -221,6 +221,11 @@ def test_an_unfinished_step_is_seen_without_reading_the_snapshots() -> None:
         assert tree.unsettled(tree.marked(config(), "one", step))
 
 
+@pytest.mark.parametrize("line", ["#snapstate: prepare", "name: snapstate", "[one]\n# see snapstate"])
+def test_the_word_snapstate_in_a_text_is_no_unfinished_step(line: str) -> None:
+    assert not tree.unsettled(GuestConfig.parse(100, f"memory: 64\n{line}\n"))
+
+
 def test_two_sections_of_one_name_are_read_as_one() -> None:
     document = Document.parse("a: 1\n[x]\n#first\nb: 2\n[y]\nc: 3\n[x]\n#second\nd: 4\n")
     assert {key: (setting.value, setting.line) for key, setting in document.settings("x").items()} == {

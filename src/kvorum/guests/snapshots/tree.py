@@ -16,6 +16,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from enum import Enum
 
+from kvorum.core import plain_text
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import is_disk_key, is_foreign, owned, parse_drives
@@ -132,7 +133,8 @@ def unsettled(config: GuestConfig) -> bool:
     The daemon calls this for every guest when it starts. To be fast, it only searches the lines for
     ``snapstate`` and parses no sections.
     """
-    return any("snapstate" in line for line in config.document.lines)
+    candidates = (line for line in config.document.lines if "snapstate" in line)
+    return any(plain_text.stripped(line.partition(":")[0]) == "snapstate" for line in candidates)
 
 
 def snapshot(config: GuestConfig, name: str) -> Snapshot:
