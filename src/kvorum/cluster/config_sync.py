@@ -259,8 +259,9 @@ class CorosyncConfiguration:
     async def _handle_refusal(self) -> None:
         """Handle a version of corosync.conf that Corosync has refused to load.
 
-        If the refused version only removes nodes, it stays on disk, and the reload is tried again later. Any
-        other refused version is replaced by the running configuration, on disk and in the store.
+        The refused version is normally replaced by the running configuration, on disk and in the store.
+        ``replacement_for_refused`` makes an exception for a version that removes nodes. Such a version stays
+        on disk, and the reload is tried again later.
         """
         trial, refused = self._local.trial, self._local.on_disk()
         if trial is None or refused is None or refused.config_version != trial.version or trial.taken_back:

@@ -245,8 +245,8 @@ class StorageKind(ABC):
         """
         raise StorageError(f"storage '{self.id}' can't reassign '{volume}' to another guest")
 
-    # Snapshots, for the volumes that ``Capabilities.snapshots_of`` allows. Each call can be repeated after an
-    # interruption.
+    # Snapshots, for the volumes that ``Capabilities.snapshots_of`` allows. An interrupted rollback or removal
+    # can be repeated.
 
     async def snapshot(self, volume: VolumeId, name: str) -> None:
         """Create a snapshot of a volume. See ``SnapshotBy`` for a volume that is in use.
