@@ -4,12 +4,11 @@
      "path": "/nodes/n1/qemu/100/status/start", "parameters": {"timeout": "30", "password": null},
      "status": 200, "task": "UPID:…"}
 
-A line names the request's parameters, but shows their values only for the parameters in
-``LOGGED_PARAMETERS``, which are known to contain no secrets. So a new parameter can't reveal a secret by
-mistake.
+Only the values of ``LOGGED_PARAMETERS`` are logged, because these are known to contain no secrets. Any other
+parameter appears as ``null``, so a new parameter can't reveal a secret by mistake.
 
-To keep unauthenticated clients from filling the log, their failed calls are logged at most once a minute for
-each address. The field ``more`` says how many failures were skipped since that address's previous line.
+Unauthenticated clients must not fill the log. So their failed calls get at most one line a minute per IPv4
+address or IPv6 /64 network. The field ``more`` counts the failures that were skipped in between.
 """
 
 from __future__ import annotations
@@ -40,7 +39,7 @@ MAX_LINE_BYTES = 4096
 MAX_PARAMETERS = 64
 ANONYMOUS_LOG_INTERVAL_S = 60.0
 MAX_ANONYMOUS_NETWORKS = 1000
-"""The maximum number of client networks that each have a counter for failed, unauthenticated calls.
+"""Failed, unauthenticated calls are counted per client network, for up to this many networks.
 
 All further networks share one counter.
 """

@@ -158,10 +158,10 @@ class Authentication:
         self.keep_root_logout()
 
     def keep_root_logout(self) -> None:
-        """Copy the time of root's last logout into memory, so that root's older tickets can't be renewed.
+        """Remember when root last logged out, so that the tickets from before that logout stay invalid.
 
-        Joining or leaving a cluster replaces the store's database, which holds this time. Call this method
-        just before the database is replaced. An earlier call could miss a logout.
+        Call this just before a join or leave replaces the store's database, which records the logouts. An
+        earlier call could miss a logout.
         """
         self._former_logout = max(self._former_logout, self._keys.logout_times.get(_ROOT, 0))
 

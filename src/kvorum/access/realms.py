@@ -191,9 +191,9 @@ def _dummy_hash() -> str:
 
 
 class GeneratedPassword(Realm):
-    """A realm with one user and a generated password. ``kvorum serve`` uses it when not running as root.
+    """The realm that replaces PAM when ``kvorum serve`` runs without root privileges.
 
-    This realm replaces PAM, so the person who started the server logs in as ``root@pam``.
+    Its only user, ``root@pam``, logs in with a generated password.
     """
 
     def __init__(self, password: str, user: str = "root") -> None:

@@ -176,7 +176,7 @@ def matching_time_step(factor: TotpFactor, answer: str, now: float, last_step: i
 
 
 def read_uri(uri: str) -> pyotp.TOTP | None:
-    """Returns the generator for an ``otpauth://totp/…`` address, or ``None`` if it is not supported."""
+    """Returns the generator for an ``otpauth://totp/…`` URI, or ``None`` if the URI is not supported."""
     try:
         generator = pyotp.parse_uri(uri)
         if (

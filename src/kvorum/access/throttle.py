@@ -30,9 +30,9 @@ MAX_ENTRIES = 10_000
 MAX_WAITING = 8
 MAX_WAITING_TOTAL = 256
 USER_FAILURES_DIVISOR = 16
-"""How many of a user's failed logins from any address count as one failure from the client's address.
+"""A user's failed logins across all addresses are divided by this number, so they cause less delay.
 
-For example, 32 failures from other addresses cause the same delay as 2 failures from the client's address.
+For example, 32 failures from other addresses delay a client as much as 2 failures of its own.
 """
 
 

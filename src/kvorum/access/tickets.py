@@ -5,7 +5,7 @@
     PVEVNC:HEXTIME::SIGNATURE             a console of one object for one user, for 40 seconds
     pvespiceproxy:HEXTIME:VMID:NODE:SESSION:SIGNATURE   a guest's SPICE session, for 40 seconds
     node:FROM:TO:CALL:HEXTIME::SIGNATURE  one call from a node's root daemon, for a minute
-    parameters:NONCE::SIGNATURE           the parameters of that call, once
+    parameters:NONCE::SIGNATURE           that call's parameters, for a single use
 
 ``CHALLENGE`` is percent-encoded JSON. Some signatures also cover values that don't appear in the ticket's
 text. A challenge ticket's signature covers the user. A console ticket's signature covers the user and the ACL
@@ -18,8 +18,8 @@ also covers the ticket and a nonce. So the parameters can't be replaced or repla
 A SPICE client sends its ticket in place of a host name. Clients convert host names to lower case, and GLib
 limits them to 1,021 characters. The signature is therefore encoded in base32, which is case-insensitive.
 
-A SPICE ticket only lets the client pass the proxies on the way to the guest's node. That node then checks the
-session's password. It also knows which user the session belongs to.
+A SPICE ticket only lets the client pass the proxies on the way to the guest's node. That node knows the
+session's user and checks the password.
 
 To allow for clock skew, every ticket is accepted up to ``CLOCK_TOLERANCE_S`` seconds before its issue time.
 SPICE and node tickets are also accepted for the same number of seconds after they expire.

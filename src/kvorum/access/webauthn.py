@@ -4,10 +4,9 @@ The browser binds each key to a domain, which WebAuthn calls the relying party i
 datacenter.cfg sets this domain (``id=…``). To answer a challenge, a key signs the challenge together with the
 address of the web page. So an answer that was given to another site is useless here.
 
-Kvorum does not store pending challenges. Instead, the node signs each challenge that it issues, and the
-client returns the challenge with the answer. So any node can verify the answer. When a key is registered, the
-node signs with the secret for CSRF tokens. In a login, the challenge is inside the signed ticket for the
-login's second step.
+Kvorum does not store pending challenges. A node signs each challenge, and the client sends the challenge back
+with the answer. So any node can verify the answer. A registration challenge is signed with the CSRF secret. A
+login challenge is part of the signed ticket for the login's second step.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Defines the errors of backups.
+"""Defines the errors of backups. The tree shows each error with its HTTP status.
 
 KvorumError
 └── BackupError         500, a backup could not be made or restored

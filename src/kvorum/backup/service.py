@@ -37,7 +37,7 @@ from kvorum.tasks.scheduler import LocalJobStateStore, Scheduler
 
 @asynccontextmanager
 async def running(services: Services, store: Store, paths: Paths) -> AsyncIterator[None]:
-    """Register the backup and restore services, and run scheduled backup jobs while the context is open."""
+    """Register the backup and restore services. While the context is open, run the scheduled backup jobs."""
     manager, storages = services.get(GuestManager), services.get(Storages)
     unfinished = services.get(Unfinished)
     restores = Restores(manager, storages, unfinished, paths.state / "scratch")

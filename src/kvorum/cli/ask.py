@@ -20,11 +20,8 @@ class NotConfirmed(CommandFailure):
 def missing_answers(method: MethodEntry, supplied: Values, read: Read | None = None) -> dict[str, str]:
     """Prompt the user for missing parameters, such as a password, and return the answers by name.
 
-    Only parameters that declare a question (``Parameter.ask``) are prompted for. A parameter with
-    alternatives (``Parameter.unless``) is prompted for if the user gave none of the alternatives. A parameter
-    without alternatives is prompted for if it is required.
-
-    Raises ``UsageFailure`` if the input has ended, or if a password and its repetition differ.
+    Only a parameter with a question (``Parameter.ask``) gets a prompt. Raises ``UsageFailure`` if the input
+    has ended, or if the user types two different passwords.
     """
     missing = [
         p for p in method.parameters.values() if p.ask and p.name not in supplied and _is_needed(p, supplied)
@@ -64,7 +61,7 @@ def typed_password(option: str) -> str:
 
 
 def _is_needed(parameter: Parameter, supplied: Values) -> bool:
-    if parameter.unless:
+    if parameter.unless:  # the user must give either this parameter or one of these alternatives
         return not any(name in supplied for name in parameter.unless)
     return parameter.required
 

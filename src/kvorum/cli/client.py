@@ -1,8 +1,7 @@
-"""Calls pvedaemon over its unix socket with HTTP/1.1, using only the standard library's socket and json.
+"""Calls pvedaemon with HTTP/1.1 over its Unix socket. Uses no HTTP library.
 
-Connections are not reused, because a command only runs for milliseconds. Each request has the header
-``Connection: close`` (RFC 9112). The socket tells pvedaemon who is calling (SO_PEERCRED), so root needs no
-login ticket.
+Each request has its own connection (``Connection: close``, RFC 9112), because a command only runs for
+milliseconds. The kernel tells pvedaemon who is calling (SO_PEERCRED), so root needs no login ticket.
 """
 
 from __future__ import annotations
@@ -23,7 +22,7 @@ _PLAIN = frozenset(b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456
 
 
 def quote(text: str) -> str:
-    """Percent-encode all but unreserved characters (RFC 3986), for a path segment or a form value."""
+    """Percent-encode a path segment or a form value (RFC 3986)."""
     return "".join(chr(b) if b in _PLAIN else f"%{b:02X}" for b in text.encode())
 
 

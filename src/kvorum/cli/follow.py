@@ -55,10 +55,11 @@ def follow(
 ) -> int:
     """Print a task's log until the task ends, and return the exit status.
 
-    The log goes to the stream ``log_stream``, by default stdout. With ``quiet``, only errors are printed, to
-    stderr. The status is 0 if the task succeeded (with or without warnings), 255 if it failed, and 130 if the
-    user left it running. Raises ``DaemonSilent`` if the daemon is unreachable for longer than
-    ``DAEMON_RESTART_S``.
+    The exit status is 0 for success (even with warnings) and 255 for failure. It is 130 if the user stops
+    waiting with a second Ctrl-C.
+
+    ``quiet`` hides the log, except for its error lines, which go to stderr. Raises ``DaemonSilent`` if the
+    daemon is unreachable for longer than ``DAEMON_RESTART_S``.
     """
     follower = _TaskFollower(client, upid, sleep, log_stream or sys.stdout)
     with _bar() as bar:

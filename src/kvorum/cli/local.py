@@ -1,10 +1,9 @@
-"""Lists the commands that run a function in the CLI process, instead of making a single API call.
+"""Lists the local commands. A local command runs a function in the CLI process.
 
 Some of these commands, such as ``pvecm status``, must work without pvedaemon. A command's function is
 imported only when the command runs, and returns the whole output.
 
-The table in commands.json maps other commands to API methods such as ``GET /nodes``. It maps a local command
-to ``LOCAL module:function``.
+In commands.json, a local command has ``LOCAL module:function`` instead of an API method like ``GET /nodes``.
 """
 
 from __future__ import annotations
@@ -85,7 +84,7 @@ LOCAL: tuple[LocalCommand, ...] = (
 
 
 def text(source: str, parameters: Mapping[str, object]) -> str:
-    """Call the function ``source`` of a local command, and return its output. Its exceptions propagate."""
+    """Run a local command and return its output. ``source`` is ``module:function``. Catches no errors."""
     from importlib import import_module
 
     module, _, function = source.partition(":")

@@ -45,8 +45,8 @@ class Command:
 def pages(table: Table, version: str, kvorum: Sequence[Command]) -> dict[str, str]:
     """Returns the man page of each program, by the program's name.
 
-    ``kvorum`` contains the commands of the program ``kvorum``, which are not in the table. The caller gets
-    them from ``lab.manual``.
+    The table lacks the commands of the program ``kvorum``. Get them from ``lab.manual``, and pass them as the
+    last argument.
     """
     return {
         name: page(name, program, kvorum if name == "kvorum" else commands(table, name), version)

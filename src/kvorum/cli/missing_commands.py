@@ -1,4 +1,4 @@
-"""Lists documented Proxmox VE commands that Kvorum lacks. A message for each says what to use instead."""
+"""Tells users what to use instead of the Proxmox VE commands that Kvorum lacks."""
 
 from __future__ import annotations
 

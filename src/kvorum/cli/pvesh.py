@@ -47,10 +47,10 @@ def segments(path: str) -> list[str]:
 
 
 def resolve(table: Table, verb: str, path: str) -> tuple[MethodEntry, dict[str, str]] | None:
-    """Returns the method for ``verb path`` and the values of its placeholders, or ``None`` if there is none.
+    """Find the API method for an HTTP verb and a path.
 
-    If several methods match, a literal path segment wins over a placeholder. For example, in
-    ``/cluster/ha/status/current``, "current" is not taken as the name of a resource.
+    Returns (method, placeholder values), or ``None`` if no method matches. A literal path segment wins over a
+    placeholder. For example, "current" in ``/cluster/ha/status/current`` is not taken as a resource's name.
     """
     path_parts, best = segments(path), None
     for method_verb, template in table.templates():
@@ -112,10 +112,10 @@ def call(
 
 
 def listing(table: Table, client: Client, path: str) -> str:
-    """``pvesh ls``: one line for each child of the path, preceded by its flags.
+    """Returns the output of ``pvesh ls``, which lists the children of a path.
 
-    ``D`` marks a child that has children itself. ``r``, ``w``, ``c`` and ``d`` stand for GET, PUT, POST and
-    DELETE.
+    Each line shows a child's flags and name. ``D`` means that the child has children itself. ``r``, ``w``,
+    ``c`` and ``d`` stand for GET, PUT, POST and DELETE.
 
     Raises ``NoSuchHandler`` if the path does not exist.
     """
@@ -152,7 +152,10 @@ For example, ``pvesh ls`` finds the values of ``{volume}`` in the field ``volid`
 
 
 def _instances(client: Client, path: str, key: str) -> list[str]:
-    """Returns the existing values of a placeholder, such as the VM ids, from a GET of the parent path."""
+    """Ask the API for the items under ``path``, and return their ids.
+
+    ``key`` is the name of the placeholder that follows ``path``, such as ``vmid``.
+    """
     try:
         rows = client.call("GET", "".join(f"/{quote(part)}" for part in segments(path)))
     except CallRefused as refusal:

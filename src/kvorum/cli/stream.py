@@ -1,7 +1,6 @@
-"""Reads the events of a task from pvedaemon (``/api2/events?task=UPID``) over its unix socket.
+"""Reads a task's events (``/api2/events?task=UPID``) from pvedaemon's unix socket.
 
-Like ``client.py``, it only uses the standard library's socket and json, because importing an HTTP library
-would make every command slower.
+Like ``client.py``, this module uses no HTTP library, because the import would slow down every command.
 """
 
 from __future__ import annotations

@@ -78,8 +78,7 @@ class MethodEntry(NamedTuple):
     def parameter(self, name: str) -> Parameter | None:
         """Returns the parameter with this name. A name such as ``net3`` finds ``net[n]``.
 
-        For an unknown name, the result is ``None``. But if the method accepts unlisted parameters (``open``),
-        the result is a new string parameter.
+        An unknown name gives a new string parameter if ``self.open`` is set, and ``None`` otherwise.
         """
         if name in self.parameters:
             return self.parameters[name]

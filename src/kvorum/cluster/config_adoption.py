@@ -46,13 +46,13 @@ def config_to_adopt(
 
 
 def replacement_for_refused(running: Configuration, refused: Configuration) -> Configuration | None:
-    """Returns the configuration to use instead of ``refused``, which Corosync would not load.
+    """Returns a replacement for ``refused``, a configuration that Corosync would not load.
 
-    The replacement is the running configuration ``running`` with a higher version number. If ``refused``
-    removes nodes, the replacement removes them too, so that the cluster does not wait for their votes.
+    The replacement is a copy of ``running`` with a higher version number. Nodes that ``refused`` removes stay
+    removed, so that the cluster does not wait for their votes.
 
-    There is one exception. If removing nodes is the only change that ``refused`` makes to the node list,
-    ``refused`` stays in place and the result is ``None``.
+    Returns ``None`` if ``refused`` removes some nodes and leaves the rest of the node list unchanged. The
+    caller then keeps ``refused``.
     """
     dropped = [node.name for node in running.nodes if refused.node(node.name) is None]
     remaining = without(running, dropped).with_version(refused.config_version + 1)
@@ -70,7 +70,7 @@ def without(configuration: Configuration, names: Collection[str]) -> Configurati
 class AutoVersionRecord:
     """The record that a node publishes when it writes a version of corosync.conf automatically.
 
-    ``in_a_row`` counts the automatic versions since an admin last changed the file, including this one.
+    ``in_a_row`` is 1 for the first automatic version after an admin's change, 2 for the second, and so on.
     """
 
     version: int

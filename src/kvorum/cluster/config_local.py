@@ -36,10 +36,7 @@ class LocalConfiguration:
         self.trial = self._load_trial()
         """The new version of corosync.conf that is not confirmed yet, or ``None`` if there is none."""
         self.trial_started_at = time.monotonic()
-        """When the wait for the confirmation of a new corosync.conf began, in seconds of the monotonic clock.
-
-        The wait begins again when the daemon restarts.
-        """
+        """When the trial began, in seconds of the monotonic clock. A restart of the daemon resets it."""
 
     def on_disk(self) -> Configuration | None:
         """Returns the configuration on this node's disk."""
@@ -58,17 +55,16 @@ class LocalConfiguration:
         return running.find_matching([local, *(readable(text) for text in texts)])
 
     def reload_if_behind(self) -> bool:
-        """Reload Corosync if the file on disk is newer than the running version. Returns whether it reloaded.
+        """Make Corosync load the file on disk if that file is newer. Returns whether Corosync reloaded.
 
-        This also completes an interrupted reload. The file is only reloaded if it came from the store or from
-        a rollback. A file that an admin has edited is left alone: the admin restarts Corosync when all nodes
-        have the new text.
+        Only a file from the store or from a rollback is loaded. Call this again after an interrupted reload.
         """
         local, running = self.on_disk(), self._corosync.version()
         if local is None or running is None or running >= local.config_version:
             return False
         file = self._store.read(CONFIGURATION)
         on_trial = self.trial is not None and self.trial.version == local.config_version
+        # Leave a hand-edited file alone. The admin restarts Corosync after editing the file on every node.
         if not on_trial and (file is None or file.text != local.text):
             return False
         self._corosync.reload()

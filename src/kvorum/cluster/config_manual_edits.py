@@ -1,10 +1,10 @@
 """Handles a corosync.conf that an admin has edited on the nodes and activated by restarting Corosync.
 
-If Corosync uses the edited file on all online nodes, this module writes the file to the cluster's store. The
-module ``config_adoption`` decides what to write.
+If all online nodes run the edited file, this module writes the file to the cluster's store. The module
+``config_adoption`` decides what to write.
 
-An edit on this node alone is discarded if the edited file has the same version number as the store's file,
-and all other online nodes use the store's file. This node then loads the store's file too.
+If only this node runs the edited file, the node may have to switch to the store's file. See
+``ManualEdits._switch_to_stored``.
 """
 
 from __future__ import annotations
@@ -46,10 +46,7 @@ class ManualEdits:
         self._local, self._auto_versions, self._log = local, auto_versions, log
 
     async def adopt_running(self) -> None:
-        """Write the running corosync.conf to the store, if all online nodes run it and the store lacks it.
-
-        This happens after an admin has edited the file on each node and restarted Corosync.
-        """
+        """Write a manually edited corosync.conf to the store, once all online nodes run the edited file."""
         file, running = self._store.read(CONFIGURATION), await asyncio.to_thread(self._corosync.running)
         if (
             running is None

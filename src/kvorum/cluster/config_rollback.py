@@ -24,7 +24,7 @@ from kvorum.corosync import Configuration
 ROLLBACK_AFTER_S = 20.0
 """A node rolls a new corosync.conf back after it has waited this many seconds for quorum."""
 JOIN_S = 90.0
-"""This longer wait replaces ``ROLLBACK_AFTER_S`` if the new corosync.conf adds a node.
+"""Seconds to wait for quorum if the new corosync.conf adds a node. Replaces ``ROLLBACK_AFTER_S``.
 
 Within this time, the new node either starts its Corosync or withdraws its join.
 """
@@ -43,9 +43,9 @@ class Trial:
     version: int
     before: str
     taken_back: bool = False
-    """True if this node has rolled the version back. The store may not have the rollback yet.
+    """True if this node has restored the old text, even if the store does not have that text yet.
 
-    A rollback restores the text ``before`` with a new version number. ``version`` then holds that number.
+    ``version`` is then the new version number of the restored text.
     """
     patience_s: float = ROLLBACK_AFTER_S
     """How long to wait for quorum before this version is rolled back, in seconds."""

@@ -68,36 +68,35 @@ class Cluster:
     journal: Journal
     withdrawals: Withdrawals
     on_database_replaced: Callable[[], None] = lambda: None
-    """Called when a join or a leave replaces the store's database. ``store`` still has the old content."""
+    """Called just before a join or a leave replaces the store's database."""
     change_lock: asyncio.Lock = field(default_factory=asyncio.Lock)
-    """The lock that is held while this node runs or recovers a create, join, leave or rename."""
+    """Held while this node runs or recovers a cluster change.
+
+    The cluster changes are: creating, joining or leaving a cluster, and renaming this node.
+    """
     change_started: asyncio.Event = field(default_factory=asyncio.Event)
-    """Set when a create, join, leave or rename begins on this node."""
+    """Set when a cluster change begins on this node."""
     change_ended: asyncio.Event = field(default_factory=asyncio.Event)
-    """Set when a create, join, leave or rename has ended, successfully or not.
+    """Set when a cluster change has ended, successfully or not.
 
     The event wakes a background task, which finishes any remaining work (``service.finish``).
     """
 
     def set_database_aside(self, backup: str) -> None:
-        """Move the store's database to the directory ``backup``. The store's daemon must be stopped."""
+        """Move the store's database to the directory ``backup``. Stop the store's daemon first."""
         self.on_database_replaced()
         self.host.set_database_aside(backup)
 
 
 def cluster_on(store: Store, paths: Paths, host: Host | None = None) -> Cluster:
-    """Returns this node's ``Cluster``.
-
-    The object keeps two kinds of record in the state directory: the journal of the current change, and the
-    failed joins that this node still has to withdraw.
-    """
+    """Returns this node's ``Cluster``, which keeps its records in the state directory."""
     journal = Journal(paths.state / "cluster-change.json")
     withdrawals = Withdrawals(paths.state / "cluster-withdrawals.json")
     return Cluster(store, paths, host or Host(store, paths), journal, withdrawals)
 
 
 def check_no_cluster_change(cluster: Cluster) -> None:
-    """Raise ``Conflict`` if a create, join, leave or rename of this node is running or awaits recovery."""
+    """Raise ``Conflict`` if this node has an unfinished cluster change, such as a join."""
     unfinished = cluster.journal.load()
     if unfinished is not None:
         raise Conflict(
@@ -110,7 +109,7 @@ def check_no_cluster_change(cluster: Cluster) -> None:
 
 @asynccontextmanager
 async def changing(cluster: Cluster) -> AsyncIterator[None]:
-    """Hold the lock for a create, join, leave or rename. Raises ``Conflict`` if one is already running."""
+    """Hold the lock for a cluster change. Raises ``Conflict`` if another change is unfinished."""
     check_no_cluster_change(cluster)
     async with cluster.change_lock:
         cluster.change_started.set()
@@ -314,7 +313,7 @@ async def join(
 
 
 async def recover(cluster: Cluster, log: Log) -> None:
-    """Finish or undo a create or join that was interrupted when the daemon stopped, if there is one."""
+    """If the daemon was interrupted while creating or joining a cluster, finish or undo that change."""
     unfinished = cluster.journal.load()
     if unfinished is None:
         return

@@ -75,11 +75,13 @@ def clashes(imported: GuestImport, taken: Mapping[str, str], node: str) -> list[
 
 
 def with_storages(cluster_text: str, imported: GuestImport, node: str) -> tuple[str, list[str]]:
-    """Returns the cluster's storage.cfg with the joining node's storages added, and a list of refusals.
+    """Add the joining node's storages to the cluster's storage.cfg. Returns (new text, refusals).
 
-    The added storages are restricted to the joining node. If the node and the cluster both have a storage of
-    the same name, the cluster's definition is kept. If the node's guests have disks on that storage, both
-    definitions must have the same type and location, or the join is refused.
+    The added storages are restricted to the joining node. If a storage's name already exists in the cluster,
+    the cluster's definition wins.
+
+    The join is refused if a storage that the node's guests use would be missing, would be unavailable on the
+    node, or would change its type or location.
     """
     cluster_config, node_config = StorageConfig.parse(cluster_text), StorageConfig.parse(imported.storages)
     cluster_storages = {entry.id: entry for entry in cluster_config.entries}

@@ -60,10 +60,10 @@ class Host:
         )
 
     async def own_address(self) -> str:
-        """Returns this node's default address for link 0.
+        """Returns this node's default address for link 0: the local address that the node's name resolves to.
 
-        This is the local address that the node's name resolves to. If there is no such address but the node
-        has only one address, that one is returned. In any other case, the method raises ``KvorumError``.
+        A node with only one address always gets that address. Raises ``KvorumError`` if no address can be
+        chosen.
         """
         local = local_addresses()
         loop = asyncio.get_running_loop()
@@ -131,14 +131,14 @@ class Host:
         return str(self.backups / f"config-{int(time.time())}")
 
     def set_database_aside(self, backup: str) -> None:
-        """Move the store's database to ``backup`` and keep the last ten backups. The store must be stopped.
+        """Move the store's database to ``backup``, and keep the last ten backups.
 
-        An interrupted call can be repeated, because SQLite's main file is moved last. If ``backup`` already
-        contains the main file, an earlier call has completed the move. In that case, this call deletes any
-        database files that have appeared in the store's directory since.
+        Stop the store first. It is safe to repeat an interrupted call.
         """
         target = Path(backup)
         target.mkdir(parents=True, exist_ok=True)
+        # SQLite's main file is moved last. If the backup has that file, an earlier call completed the move.
+        # Any database files that remain were created later, and are deleted.
         already_moved = (target / self._paths.database.name).exists()
         files = self._paths.database.parent.glob(self._paths.database.name + "*")
         for file in sorted(files, reverse=True):
@@ -151,13 +151,14 @@ class Host:
                 shutil.rmtree(old)
 
     def bring_database_back(self, backup: str) -> None:
-        """Move the store's database back from ``backup``, replacing any database that was created since.
+        """Undo ``set_database_aside``: move the store's database back from ``backup``.
 
-        This undoes ``set_database_aside``, and does nothing if nothing was moved. An interrupted call can be
-        repeated, because SQLite's main file is always the last file to be deleted or moved.
+        The saved database replaces the current one. If the backup is empty, the current database stays. It is
+        safe to repeat an interrupted call.
         """
         database = self._paths.database
         backup_files = {file.name: file for file in Path(backup).glob(database.name + "*")}
+        # Both loops handle SQLite's main file last, so that a repeated call can tell what is left to do.
         if database.name in backup_files and database.exists():
             for file in sorted(database.parent.glob(database.name + "*"), reverse=True):
                 file.unlink()

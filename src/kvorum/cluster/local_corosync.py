@@ -44,10 +44,10 @@ class LocalCorosync:
         return CorosyncState(int(view.config_version), view.local.quorate, node_ids)
 
     def reload(self) -> None:
-        """Make Corosync reload its files, on all nodes at once.
+        """Make Corosync reload corosync.conf on all nodes of this partition.
 
-        Raises ``NotNow`` if Corosync is busy or not running, and ``KvorumError`` if Corosync refuses the
-        file.
+        Raises ``NotNow`` if Corosync is busy or not running. Raises ``KvorumError`` if this node's Corosync
+        rejects the file.
         """
         deadline = time.monotonic() + RELOAD_S
         while True:

@@ -1,4 +1,4 @@
-"""Keeps the web interface's certificate when a node joins, so that browsers still trust it.
+"""Keeps the web interface's certificate when a node joins a cluster, so that browsers show no new warning.
 
 If an admin has installed a certificate (``pveproxy-ssl``), the web interface continues to use it. Otherwise
 the node saves its old certificate as ``former-ssl``, and the web interface uses that file until
@@ -31,7 +31,7 @@ def active_certificate_name(store: Store, node: str) -> str:
 
 
 def page_certificate(store: Store) -> dict[str, str]:
-    """Returns the web interface's certificate and key, to be saved in the journal during a join."""
+    """Returns the web interface's certificate and key, as ``notes`` for ``keep_page_certificate``."""
     name = active_certificate_name(store, store.node)
     files = [store.read(f"nodes/{store.node}/{name}.{suffix}") for suffix in ("pem", "key")]
     if files[0] is None or files[1] is None:
@@ -59,7 +59,7 @@ async def keep_page_certificate(store: Store, notes: Mapping[str, str]) -> None:
 
 
 async def delete_former(store: Store, node: str, who: str) -> bool:
-    """Delete the certificate that a node kept from before its join (``former-ssl``).
+    """Delete ``former-ssl``, the certificate that a node used before it joined the cluster.
 
     The node's web interface then uses the certificate that the cluster's CA has signed. Returns whether there
     was a certificate to delete. Raises the errors of ``Store.transact``.

@@ -67,7 +67,7 @@ async def check_cluster(
 
 
 async def cluster_guests(remote: RemoteNode, node: str, secret: str | None) -> dict[str, str]:
-    """Returns the configuration path of each guest in the cluster by vmid, except for guests on ``node``."""
+    """Returns {vmid: configuration path} for the cluster's guests. Guests on ``node`` are left out."""
     if secret is None:
         rows = await remote.call("GET", "/cluster/resources?type=vm")
         guest_nodes = (

@@ -35,8 +35,8 @@ async def silent_links(
 def reach_refusals(addresses: Ring, nodes: Mapping[str, Ring], silent: Mapping[str, list[int]]) -> list[str]:
     """Returns a refusal for each link on which a node of the cluster did not answer. Does no I/O.
 
-    As long as at least one node answers, a node that is silent on all links is assumed to be powered off, and
-    is ignored.
+    A node that is silent on all links is ignored, because it is probably powered off. But if no node answers
+    at all, every link is reported.
     """
     powered_off = [
         name for name, ring in nodes.items() if set(silent.get(name, ())) >= set(ring) & set(addresses)

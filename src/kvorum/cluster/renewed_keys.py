@@ -1,10 +1,9 @@
-"""Renews the cluster's keys: the keys that sign login tickets, the CA's key, and the nodes' keys.
+"""Renews the keys that sign login tickets, the CA's key, and the nodes' keys, in one transaction.
 
-Every node has a copy of all these keys. Until they are renewed, anyone with a retired node or a stolen disk
-can forge login tickets for root.
+Every node has a copy of these keys. So a retired node or a stolen disk lets anyone forge login tickets for
+root, until the keys are renewed. The daemons use the new keys for every new connection.
 
-One transaction changes all keys, and the daemons use the new keys for every new connection. Corosync's own
-key is renewed by ``corosync_key``.
+The module ``corosync_key`` renews Corosync's key.
 """
 
 from __future__ import annotations

@@ -104,8 +104,7 @@ def _warn(line: str) -> None:
 async def finish(cluster: Cluster, renaming: Renaming | None = None) -> bool:
     """Finish or undo an interrupted create, join, leave or rename. Returns whether another attempt is needed.
 
-    After a failed join, the cluster may still list this node. So this function also asks the member that
-    admitted this node to remove it again.
+    Also withdraws failed joins, because the cluster may still list this node.
     """
     async with cluster.change_lock:
         try:
@@ -123,10 +122,10 @@ async def finish(cluster: Cluster, renaming: Renaming | None = None) -> bool:
 
 
 async def _send_pending_withdrawals(cluster: Cluster, log: Callable[[str], None]) -> bool:
-    """Tell the admitting nodes to undo this node's failed joins. Returns whether any is still pending.
+    """Withdraw this node's failed joins. Returns whether a withdrawal is still pending.
 
-    Sending stops as soon as this node begins a create, join, leave or rename, because the withdrawal of an
-    old join must not cancel a new one.
+    Stops as soon as this node begins a create, join, leave or rename. Otherwise, an old withdrawal could
+    cancel a new join.
     """
     cluster.change_started.clear()
     sending = asyncio.ensure_future(cluster.withdrawals.send_pending(_send_withdrawal, log))

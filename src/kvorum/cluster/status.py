@@ -236,7 +236,7 @@ def _ask_store(etc_pve: Path) -> list[tuple[bytes, bool, NodeVersions]]:
 
 
 def _recorded_versions(etc_pve: Path) -> NodeVersions:
-    """Returns the Kvorum version that each node last recorded in /etc/pve, including offline nodes."""
+    """Returns the Kvorum version of each node, online or offline, as last recorded in /etc/pve."""
     versions = []
     for node in sorted(path.name for path in etc_pve.glob("nodes/*")):
         try:

@@ -1,4 +1,4 @@
-"""Renumbers those guests of a joining node whose ids the cluster already uses (``pvecm add --renumber``).
+"""Renumbers a joining node's guests if the cluster already uses their ids (``pvecm add --renumber``).
 
 Renumbering is the first step of such a join, and is undone if the join fails. It changes a guest's
 configuration, including its snapshots, and renames the guest's volumes.

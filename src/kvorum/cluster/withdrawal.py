@@ -19,15 +19,15 @@ from kvorum.core.errors import AuthenticationError, KvorumError
 from kvorum.corosync import Configuration, DocumentError
 
 RETRY_FOR_S = 86_400.0
-"""After a failed join, this node asks the peer to undo the join for at most this many seconds.
+"""How many seconds this node keeps retrying a withdrawal.
 
-The peer is the cluster node that was asked to admit this node. It keeps the join's secret at least this long.
+The admitting node keeps the join's secret at least this long.
 """
 MAX_QUEUED_S = 150.0
-"""If the peer doesn't know the join, this node retries the withdrawal for this many seconds.
+"""How many seconds a join request may wait behind other joins on the admitting node.
 
-The peer is the cluster node that was asked to admit this node. The join request may still be queued there
-behind other joins. If the peer has already answered the join request, a rejection is final.
+The admitting node can't recognize a join that is still waiting, and rejects its withdrawal. So if the join
+request got no answer, this node retries a rejected withdrawal for this long.
 """
 
 
@@ -87,17 +87,16 @@ class Withdrawals:
         self._write([*(other for other in self.read() if other.host != withdrawal.host), withdrawal])
 
     def forget(self, cluster: str, hosts: Collection[str] = (), fingerprints: Collection[str] = ()) -> None:
-        """Drop the pending withdrawals from ``cluster``, because this node has now joined it.
+        """Drop the withdrawals that are obsolete because this node has now joined ``cluster``.
 
-        A withdrawal asks a member of the cluster to remove this node after a failed join. If that member
-        never answered, the withdrawal lacks the cluster's name. It is then recognized by the member's address
-        or fingerprint. So ``hosts`` and ``fingerprints`` must list the cluster's members. Pass the
-        fingerprints in upper case.
+        Pass the addresses of the cluster's members as ``hosts``, and their fingerprints in upper case as
+        ``fingerprints``.
         """
 
         def obsolete(withdrawal: Withdrawal) -> bool:
             if withdrawal.cluster:
                 return withdrawal.cluster == cluster
+            # The peer never answered the join request, so its cluster's name is unknown.
             return withdrawal.host in hosts or withdrawal.fingerprint.upper() in fingerprints
 
         self._write([withdrawal for withdrawal in self.read() if not obsolete(withdrawal)])

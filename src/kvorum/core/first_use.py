@@ -1,4 +1,4 @@
-"""Loads the public names of a package from its modules when they are first used.
+"""Imports each public name of a package on first use.
 
 Most commands and daemons need only a few of these names. Loading only those saves start-up time and memory.
 For type checkers and editors, the package also imports all names under ``if TYPE_CHECKING:``.
@@ -13,8 +13,8 @@ from importlib import import_module
 def lazy_getattr(package: str, names: Mapping[str, str]) -> Callable[[str], object]:
     """Returns a package's ``__getattr__`` function, which imports each public name on demand.
 
-    ``names`` maps each module to its public names, separated by spaces. An entry of the form ``alias=name``
-    exports the module's ``name`` as ``alias``.
+    ``names`` lists each module's exports. For example, ``{"files": "read save=write"}`` exports
+    ``files.read`` as ``read``, and ``files.write`` as ``save``.
     """
     sources = {
         public: (module, original or public)

@@ -11,10 +11,10 @@ Typical use, with ``Recovery`` for interrupted operations::
         await make_volume(name)
         await durable.in_thread(intent.remove)  # the volume is complete
 
-If the ``with`` block ends before it has called ``intent.remove``, the record stays on disk. ``Recovery``
-later passes the record to ``remove_copy``. That function must be idempotent, because it may be interrupted
-too. Later versions of Kvorum must be able to read old records, so change a record's type only by adding
-fields with defaults.
+If the ``with`` block ends early, the record stays on disk, and ``Recovery`` passes it to ``remove_copy``.
+Recovery can be interrupted too, so ``remove_copy`` must be idempotent.
+
+Change a record's type only by adding fields with defaults, so that old records stay readable.
 """
 
 from __future__ import annotations
@@ -103,8 +103,7 @@ def read_all(
 class IntentLog(Generic[T]):
     """The records of one kind of operation, in a directory of their own.
 
-    Only one daemon may use the directory, because the constructor removes half-written records. Removing them
-    is safe: an operation only begins after its record is complete.
+    Only one daemon may use the directory: a second daemon would delete records that are still being written.
     """
 
     def __init__(self, directory: Path, record_type: type[T]) -> None:
@@ -115,6 +114,7 @@ class IntentLog(Generic[T]):
         self._under_way: dict[Path, Intent[T]] = {}
         self._finish_lock = asyncio.Lock()
         self._reported: set[Path] = set()
+        # Half-written records are safe to delete: an operation begins only after its record is complete.
         for temp_file in directory.glob(f"*{durable.TEMP_SUFFIX}"):
             temp_file.unlink(missing_ok=True)
 
@@ -132,12 +132,11 @@ class IntentLog(Generic[T]):
     def end(self, intent: Intent[T]) -> None:
         """Mark the operation as no longer running.
 
-        If the operation still has a record, this method sets the event ``needs_recovery``. In that case, it
-        must be called from the event loop's thread.
+        If the operation still has a record, call this method only from the event loop's thread.
         """
         self._under_way.pop(intent.path, None)
         if intent.record is not None:
-            self.needs_recovery.set()
+            self.needs_recovery.set()  # not thread-safe
 
     @contextlib.contextmanager
     def operation(self, name: str = "") -> Iterator[Intent[T]]:
@@ -162,11 +161,9 @@ class IntentLog(Generic[T]):
         return read_all(self.directory, self._record_type, self._under_way)
 
     async def finish(self, finish: Finish[T], report_error: ReportError | None = None) -> None:
-        """Complete or undo each unfinished operation: pass its record to ``finish``, then remove the record.
+        """Call ``finish_one`` for each unfinished operation.
 
-        If the callback ``finish`` raises ``KvorumError``, ``OSError`` or ``ValueError``, the record stays,
-        and the event ``needs_recovery`` is set. ``report_error`` is then called with the error message.
-        Without ``report_error``, the message is logged once per record.
+        ``report_error`` receives the error messages. By default, errors are logged, once per record.
         """
         async with self._finish_lock:
             for intent, record in await asyncio.to_thread(self.unfinished):

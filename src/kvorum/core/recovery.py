@@ -53,9 +53,8 @@ class Recovery:
     ) -> None:
         """Register ``finish``, a function that completes or undoes interrupted operations.
 
-        ``needs_recovery`` is an event that signals unfinished work. ``run`` calls ``finish`` at startup, and
-        again whenever this event is set. So ``finish`` must set the event if it needs another attempt. It
-        should log the reason only once, not at every attempt.
+        ``run`` calls ``finish`` at startup, and whenever ``needs_recovery`` is set. To get another attempt,
+        ``finish`` sets that event. ``finish`` should log its reason only once, not at every attempt.
 
         By default, ``finish`` is only called while the node has quorum. If ``interval_without_quorum_s`` is
         given, ``finish`` is also called without quorum, with a pause of that many seconds between calls.
@@ -99,10 +98,7 @@ class _Finisher:
     """The last failure that was logged."""
 
     async def attempt(self) -> None:
-        """Call ``finish`` once. If it fails, log the error and request a retry.
-
-        It can fail because a disk is read-only, for example.
-        """
+        """Call ``finish`` once. If it fails (say, on a read-only disk), log the error and request a retry."""
         self.needs_recovery.clear()
         try:
             await self.finish()

@@ -288,7 +288,7 @@ def _is_blank_or_comment(line: str) -> bool:
 
 
 def _with_value(line: str, key: str, old: str, new: str) -> str:
-    """Returns an option's line with another value. Its indentation and the blanks after the key stay."""
+    """Replace the value in an option's line. An indented line keeps its spacing if it had a value."""
     if not old or not indented(line):
         return f"{_INDENT}{key} {new}".rstrip() + line_ending(line)
     start = line.index(old, line.index(key) + len(key))

@@ -81,7 +81,7 @@ class Configuration:
 
     @property
     def two_node(self) -> bool:
-        """Whether this is a two-node cluster in which a single node has quorum.
+        """Whether this is a two-node cluster in which one node is enough for quorum.
 
         This requires the option ``two_node`` (votequorum(5)), one vote for each node, and no quorum device.
         """

@@ -66,10 +66,9 @@ class RingId:
 Deliver = Callable[[int, int, bytes], None]
 """Called with (node id, process id, message) for each message, in the same order at every member."""
 GroupChange = Callable[[tuple[Address, ...], tuple[Departure, ...], tuple[Departure, ...]], None]
-"""A callback that gets (members, left, joined) when processes join or leave the group.
+"""Called with (current members, processes that left, processes that joined) when the group changes.
 
-Membership changes and messages share one total order. So all members see a change at the same point in the
-stream of messages.
+All members see the change at the same point in the stream of messages.
 """
 TotemChange = Callable[[RingId, tuple[int, ...]], None]
 """Called with (ring id, node ids) once after joining, and then whenever the nodes form a new ring.

@@ -185,8 +185,8 @@ def render(root: Section) -> str:
 def integer(section: Section, key: str, default: int | None = None) -> int:
     """Returns a key's value as a non-negative integer, or ``default`` if the key is missing.
 
-    Raises ``DocumentError`` with the line number if the value is invalid, or if the key is missing and has no
-    default.
+    Without a default, the key is required. Raises ``DocumentError`` for an invalid value or a missing
+    required key.
     """
     entry = section.entry(key)
     if entry is None:

@@ -10,9 +10,9 @@ The third condition matters if the network splits during the change. One partiti
 votes, while the other already counts the new ones. Without this condition, both partitions could have quorum.
 Adding or removing a single vote always meets the condition, so larger changes are made one vote at a time.
 
-A change that only adds or removes the QDevice is exempt from the third condition, because ``pvecm qdevice``
-does both in one step. If the QDevice has several votes, a split during that step can give both partitions
-quorum.
+Adding or removing only the QDevice is exempt from the third condition, because ``pvecm qdevice`` changes all
+of the QDevice's votes in one step. If the QDevice has several votes, a split during that step can give both
+partitions quorum.
 """
 
 from __future__ import annotations
@@ -51,18 +51,16 @@ def judge(
 ) -> Judgement:
     """Check whether ``new_text`` may replace the configuration ``old``, and return the errors.
 
-    The new text must be valid, have a higher ``config_version``, and keep the cluster's name. It must list
-    every online node with an unchanged node id, and the online nodes must still have a majority.
+    The new text must be valid and have a higher ``config_version``. It must keep the cluster's name, the node
+    ids, and every online node. The online nodes must still have a majority.
 
-    - ``online_ids`` contains the ids of the online nodes. If it is empty, the checks of online nodes and of
-      majorities are skipped.
-    - ``lagging`` names the online nodes that still run an older ``config_version`` than that of ``old``.
-      The new text is refused if there are any.
-    - ``forbid_removal`` forbids the removal of offline nodes, too.
-    - ``force`` accepts the new text even if the online nodes lose their majority or some nodes are
-      ``lagging``.
+    - ``online_ids`` contains the ids of the online nodes. If it is empty, majorities are not checked.
+    - ``lagging`` names the online nodes that have not confirmed that they run ``old``. Any such node blocks
+      the change.
+    - ``forbid_removal`` requires the new text to keep the offline nodes as well as the online ones.
+    - ``force`` ignores ``lagging``, and lets the online nodes lose their majority.
     - ``already_distributed`` means that the other nodes already use the new text, so this node has to
-      follow. The text may then also change settings that Corosync only reads when it starts.
+      follow. The text may then change settings that Corosync reads only at startup.
     """
     try:
         new = Configuration.read(new_text)

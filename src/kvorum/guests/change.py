@@ -129,9 +129,9 @@ class Changes:
     async def check_growth(
         self, vmid: int, key: str, size: str, *, digest: str = "", skiplock: bool = False
     ) -> tuple[GuestConfig, Growth]:
-        """Check whether a disk can grow. Returns the configuration and the sizes. Changes nothing.
+        """Check that a disk can grow to ``size``. Changes nothing.
 
-        Raises ``GuestError`` if the disk can't grow or would shrink.
+        Returns the guest's configuration and the planned growth. Raises ``KvorumError`` if the check fails.
         """
         self._manager.check_quorum()
         self._registry.check_digest(vmid, digest or None)
@@ -215,8 +215,8 @@ class Changes:
     async def catch_up(self, guest: RunningGuest) -> None:
         """Apply the pending changes that were waiting for the guest to release a device.
 
-        A guest may release a device long after it was asked to. If the configuration still contains the
-        device at that time, this method plugs the device in again. Raises ``KvorumError``.
+        A guest can take a long time to release a device. If the configuration now asks for that device, this
+        method plugs it back in. Raises ``KvorumError``.
         """
         if not _pending_or_unplugging(self._registry.config(guest.vmid), guest):
             return
@@ -318,8 +318,8 @@ def _check_protection(config: GuestConfig, options: ConfigChange) -> None:
 def _check_revert(config: GuestConfig, unplugging: Set[str]) -> None:
     """Raise ``ParameterError`` if it is too late to revert a pending change.
 
-    A request to unplug a device can't be withdrawn. ``unplugging`` contains the keys that the user wants to
-    revert and for which the guest has already received such a request.
+    Of the keys to revert, ``unplugging`` contains those with an open request to unplug a device. Such a
+    request can't be withdrawn.
     """
     errors = {
         key: "can't revert: the guest was asked to release the device, and may still do so until it reboots; "
@@ -391,11 +391,10 @@ def reverted(config: GuestConfig, keys: Set[str]) -> GuestConfig:
 
 
 def with_dropped_as_unused(before: GuestConfig, after: GuestConfig) -> GuestConfig:
-    """Returns the configuration ``after``, with an ``unused`` entry for each disk that would be forgotten.
+    """Returns the configuration ``after``, with an ``unused`` entry for each pending disk that was dropped.
 
-    These are the disks that are pending in ``before`` and no longer appear in ``after``. For example, a user
-    adds a disk to a running guest, and then reverts the pending change. Only the guest's own volumes get an
-    entry.
+    For example, a user adds a disk to a running guest, and then reverts that pending change. Only the guest's
+    own volumes get an entry.
     """
     old_pending = before.pending.changes
     used_files = {disk.file for disk in (*after.disks.values(), *after.unused.values())}

@@ -318,7 +318,7 @@ class _Connection:
             raise self._error_for(error) from error
 
     def finish_write(self) -> None:
-        """Wait for the answer to a write that is still in flight, if there is one. Raises ``NbdError``."""
+        """Wait for the answer to the pending write, if any. Raises ``NbdError`` if the write has failed."""
         if self.has_pending_write:
             self.has_pending_write = False
             self.receive()

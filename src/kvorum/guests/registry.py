@@ -107,14 +107,10 @@ class Registry:
         return self._parsed.of(vmid, self.file(vmid))
 
     async def read_all(self) -> None:
-        """Parse every configuration on this node, to fill the cache.
-
-        There may be thousands, so this yields to the event loop before each one. A broken configuration is
-        skipped. Its error is raised later, when somebody reads it.
-        """
+        """Parse every configuration on this node, to fill the cache. Skips broken configurations."""
         for vmid in self.vmids():
-            await asyncio.sleep(0)
-            with contextlib.suppress(KvorumError):
+            await asyncio.sleep(0)  # there may be thousands of guests, so let other tasks run
+            with contextlib.suppress(KvorumError):  # the next read of this configuration raises again
                 self.config(vmid)
 
     async def create(self, config: GuestConfig, who: str) -> None:
@@ -145,9 +141,8 @@ class Registry:
     async def replace(self, before: GuestConfig, after: GuestConfig, *, who: str, digest: str = "") -> None:
         """Replace the configuration ``before`` with ``after``.
 
-        ``before`` must be a configuration that this registry has returned, or the last one that it has
-        written for the guest. Raises ``Conflict`` if the file has changed since then, or if ``digest`` is
-        given and does not match the file.
+        ``before`` must be an object that this registry has read, or the last object written for the guest
+        through this registry. Raises ``Conflict`` if ``before`` or the optional ``digest`` is out of date.
         """
         file = self.file(before.vmid)
         written, version = self._written.get(before.vmid, (None, None))

@@ -1,4 +1,4 @@
-"""Predicts where a node's resources would go if the node failed, and whether they would fit there.
+"""Predicts where HA would move the guests of a failed node, and which guests would fit nowhere.
 
     for outlook in admission(status, facts):
         for sid, shortage in outlook.shortages.items():
@@ -35,7 +35,7 @@ class Cause(StrEnum):
     REPLICA = "replica"
     """No other node has a complete replica of the resource's disks."""
     APART = "apart"
-    """A rule keeps the resource apart from certain others, and every allowed node runs one of them."""
+    """Every allowed node runs a resource that must stay apart from this resource."""
     MEMORY = "memory"
 
 

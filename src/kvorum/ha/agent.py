@@ -30,7 +30,7 @@ class Policy(StrEnum):
     """What happens to the guests of a node that shuts down (``ha: shutdown_policy`` in datacenter.cfg)."""
 
     CONDITIONAL = "conditional"
-    """If the node powers off, HA restarts its guests elsewhere. During a reboot, they wait for the node."""
+    """Acts like ``FREEZE`` if the node reboots, and like ``FAILOVER`` if the node powers off."""
     FREEZE = "freeze"
     """The guests stay off until their node is back."""
     FAILOVER = "failover"
@@ -238,15 +238,12 @@ def _mode(agent: Agent, status: ManagerStatus) -> Mode:
 
 
 def _should_stop_waiting(agent: Agent, status: ManagerStatus) -> bool:
-    """Returns whether an exiting LRM in maintenance mode should stop waiting for its guests to move away.
+    """Returns whether an exiting LRM should give up and leave active guests on this node.
 
-    The LRM stops waiting in two cases:
+    In maintenance mode, the LRM normally waits until the guests have moved away. It gives up in two cases:
 
-    - The LRM restarts, but the node stays up.
-    - An administrator has put the node into maintenance, the node now reboots, and no other node can take the
-      remaining guests.
-
-    Returns ``False`` if no active guests remain.
+    - Only the LRM restarts, and the node stays up.
+    - The node reboots during maintenance that an administrator began, and all remaining guests are stuck.
     """
     remaining = [
         entry
@@ -259,12 +256,8 @@ def _should_stop_waiting(agent: Agent, status: ManagerStatus) -> bool:
 
 
 def _has_no_target(status: Status) -> bool:
-    """Returns whether a guest is stuck on a node in maintenance, because no other node can take it.
-
-    When the HA manager sets a guest's ``maintenance_node``, it also begins to move the guest if it finds a
-    target. So the guest is stuck if it is still ``started`` on its ``maintenance_node``, and no move has
-    failed.
-    """
+    """Returns whether a guest is stuck on a node in maintenance, because no other node can take it."""
+    # If a target exists, the HA manager begins the move as soon as it sets ``maintenance_node``.
     unmoved = status.state is State.STARTED and status.maintenance_node == status.node
     return unmoved and not status.failed_moves
 

@@ -26,7 +26,7 @@ def imbalance(loads: Collection[float]) -> float:
 
 
 def _imbalance(count: int, total: float, squares: float) -> float:
-    """Returns the same as ``imbalance`` for ``count`` loads, from their sum and the sum of their squares."""
+    """Returns the imbalance of ``count`` loads, given their sum and the sum of their squares."""
     if count < 2 or total <= 0:
         return 0.0
     mean = total / count
@@ -35,10 +35,10 @@ def _imbalance(count: int, total: float, squares: float) -> float:
 
 
 def rebalance(round: Round) -> None:
-    """Order one move if the load has been uneven for long enough.
+    """Move one resource to another node if the load has been uneven for long enough.
 
-    The move must reduce the imbalance by at least ``Scheduler.margin``. The search for a resource to move
-    begins on the most loaded node, and continues with the less loaded ones.
+    Resources on the busiest nodes are considered first. The move must reduce the imbalance by at least the
+    fraction ``Scheduler.margin``.
     """
     scheduler = round.facts.scheduler
     if not (scheduler.by_load and scheduler.auto_rebalance):
@@ -72,15 +72,16 @@ def _order(round: Round, best: _Candidate) -> None:
 
 
 def _bundle(round: Round, leader: str) -> list[str]:
-    """Returns the ids of ``leader`` and of the started resources that must move together with it.
+    """Returns the ids of ``leader`` and of the started resources that must move with it.
 
-    The list is empty if these resources are on different nodes. It is also empty if one of their ids sorts
-    before ``leader``, so that the caller considers each group only once.
+    The list is empty if these resources are on different nodes. It is also empty unless ``leader`` sorts
+    first.
     """
     together = round.facts.constraints.together.get(leader, frozenset((leader,)))
     members = sorted(sid for sid in together if sid in round.statuses)
     started = [sid for sid in members if round.statuses[sid].state is State.STARTED]
     nodes = {round.statuses[sid].node for sid in started}
+    # Only the smallest id leads a bundle, so the caller considers each bundle only once.
     return started if len(nodes) == 1 and started[0] == leader else []
 
 

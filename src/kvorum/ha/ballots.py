@@ -59,9 +59,9 @@ class Ballots:
             self.active = (*self.active, ballot)
 
     def mark_applied(self, node: str, version: int) -> None:
-        """Record that ``node`` has applied the distribution of votes from this version of corosync.conf.
+        """Record that ``node`` has applied the ballot with the given ``version``.
 
-        An older distribution is dropped once all nodes have applied a newer one.
+        A ballot is dropped once all nodes have applied a newer one.
         """
         if self._applied_versions.get(node, 0) >= version:
             return

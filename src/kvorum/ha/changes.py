@@ -121,10 +121,10 @@ def is_arm_pending(store: Store) -> bool:
 
 
 def require_armed(store: Store, action: str) -> None:
-    """Raise ``KvorumError`` if HA is disarmed, except if an order to arm it is already queued.
+    """Check that HA is armed or about to be armed. Raises ``KvorumError`` otherwise.
 
-    Call this before you queue an order, because a disarmed manager would drop the order. ``action`` names the
-    order for the error message, for example ``move vm:100``.
+    Call this before you queue an order, because a disarmed manager drops orders. ``action`` describes the
+    order in the error message, for example ``move vm:100``.
     """
     if read_status(store).disarm is not None and not is_arm_pending(store):
         raise KvorumError(f"Can't {action} while HA is disarmed; run 'ha-manager crm-command arm-ha' first.")

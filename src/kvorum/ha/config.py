@@ -4,8 +4,8 @@
     found = resources(file)                      # by id; found.problems has a sentence for each mistake
     text = file.changed("vm:100", {"state": "stopped"}).render()
 
-Reading never fails. An invalid value is replaced by its default, and an unusable section is skipped. The
-exception is an invalid ``state``, which is read as ``ignored`` so that HA leaves the guest alone.
+Reading never fails. An unusable section is skipped. An invalid ``state`` is read as ``ignored``, so that HA
+leaves the guest alone. Any other invalid value is replaced by its default.
 
 An edit touches only the affected lines, and refuses invalid values.
 """
@@ -89,9 +89,9 @@ class HaFile:
         return self._checked(self.file.replaced(old, new), new, settings)
 
     def removed(self, name: str) -> HaFile:
-        """Returns the file with all sections of this name removed.
+        """Returns the file without the sections called ``name``.
 
-        Raises ``KvorumError`` if there is none.
+        Raises ``KvorumError`` if no section has that name.
         """
         self.find(name)
         file = self.file

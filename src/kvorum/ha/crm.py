@@ -4,9 +4,9 @@
     decisions = decide(stored.status, Facts(nodes, ...))
     transaction = write(decisions, nodes, stored, judge)
 
-The transaction fails if the decisions rest on outdated data. It checks the versions of the manager's status,
-and of the affected fencing records and guest configurations. For example, when a lost node comes back, its
-fencing record is deleted. A transaction that would move the node's guests to other nodes then fails.
+The transaction fails if the decisions rest on outdated data: the manager's status, an affected fencing record
+or an affected guest configuration. For example, a lost node comes back, and its fencing record is deleted. A
+transaction that would take over the node's guests then fails.
 """
 
 from __future__ import annotations

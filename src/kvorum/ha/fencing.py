@@ -90,17 +90,14 @@ class Judge:
         return latest[1].incarnation.boot > max(echoing.values())
 
     def silent(self, node: str, members: Collection[str], now: float) -> bool:
-        """Returns whether ``node`` counts as lost.
+        """Returns whether ``node`` counts as lost. Call this only for a node outside the quorate partition.
 
-        The nodes in ``members`` report on the heartbeats of ``node``. The reports must come from a majority,
-        and each must say one of two things about the last ``timing.silence`` seconds:
+        The nodes in ``members`` report on the heartbeats of ``node``. The reports must come from a majority.
+        Each report must say one of two things about the last ``timing.silence`` seconds:
 
         - No heartbeat has arrived from ``node``.
-        - All heartbeats from ``node`` have said that it runs no HA guest.
-
-        Call this only for a node outside the quorate partition. In the second case, that node is still alive,
-        but its HA guests are stopped, and it can't start them without quorum. So its guests can safely be
-        assigned to other nodes.
+        - All heartbeats from ``node`` have said that it runs no HA guest. Such a node is alive, but it can't
+          start HA guests without quorum. So other nodes can safely take over its guests.
         """
         reports = self._reports(node, members, now)
         has_majority = self._ballots.majority(reports, device=True)
@@ -130,15 +127,13 @@ class Judge:
         *,
         vote_since: float | None = None,
     ) -> float | None:
-        """Returns how many seconds remain until a lost node has certainly been reset by its watchdog.
+        """Returns the seconds until a lost node is certain to have been reset by its watchdog.
 
-        A node's watchdog fires unless a majority keeps confirming the node's heartbeats. A fencing record in
-        the store tells the other nodes to stop confirming them. So the countdown begins when a majority has
-        seen version ``record_version`` of that record. Before that, the result is ``None``.
+        Returns ``None`` until a majority has seen version ``record_version`` of the fencing record. That
+        record tells the nodes to stop confirming the lost node's heartbeats, which makes its watchdog fire.
 
-        If that majority depends on the quorum device's vote, ``vote_since`` must be the time when this
-        partition got the vote. Until then, the lost node may have used the vote to keep its watchdog from
-        firing, so the countdown can't begin earlier.
+        ``vote_since`` is the time when this partition got the quorum device's vote. Without ``vote_since``,
+        the device does not count towards the majority.
         """
         reports = [
             pair for pair in self._reports(node, members, now).items() if pair[1].record == record_version
@@ -151,9 +146,8 @@ class Judge:
         if not self._ballots.majority(confirmed):
             if vote_since is None or not self._ballots.majority(confirmed, device=True):
                 return None
-            remaining = max(
-                remaining, vote_since + default_wait - now
-            )  # the lost node had the vote until vote_since
+            # Until vote_since, the lost node may have used the device's vote to renew its lease.
+            remaining = max(remaining, vote_since + default_wait - now)
         return remaining
 
     def _reports(self, node: str, members: Collection[str], now: float) -> dict[str, Report]:

@@ -45,7 +45,7 @@ class Report(NamedTuple):
     idle: float = 0.0
     """The seconds for which the peer has been announcing in its heartbeats that it runs no HA guest."""
     reset_in_s: float | None = None
-    """Seconds within which the peer is reset by its watchdog, if none of its later heartbeats is confirmed.
+    """The maximum seconds until the peer's watchdog resets it, if the peer gets no more confirmations.
 
     ``None`` if the reporting node runs an earlier version of Kvorum.
     """
@@ -91,8 +91,7 @@ class Echoes:
         """
         self._default_wait = default_wait
         self._reset_deadlines = dict.fromkeys(others, now + default_wait)
-        """The latest time at which each node will be reset, if none of its later heartbeats is confirmed.
-        """
+        """The time by which each peer will be reset, if that peer gets no more confirmations."""
         self.numbers: dict[str, tuple[Incarnation, int]] = {}
         self._latest: dict[str, tuple[Incarnation, int]] = {}
         self._received_at = dict.fromkeys(others, now)
@@ -140,19 +139,17 @@ class Echoes:
 
     @property
     def unconfirmed_deletions(self) -> dict[str, int]:
-        """The fencing records whose deletion from the store is not final yet, as {node: record version}.
+        """The fencing records that are deleted but still in effect, as {node: record version}.
 
-        The store could still roll these deletions back, so this node does not yet confirm the heartbeats of
-        those nodes. To make the deletions final, send an empty transaction and wait for its acknowledgement.
-        Then pass the records to ``confirm_deletions``.
+        The store could still roll these deletions back. To make them final, send an empty transaction and
+        wait for its acknowledgement. Then pass the records to ``confirm_deletions``.
         """
         return {node: version for node, version in self._records.items() if node not in self._stored_records}
 
     def confirm_deletions(self, records: Mapping[str, int]) -> None:
-        """Record that the deletion of these fencing records is final. ``records`` is {node: record version}.
+        """End the effect of fencing records whose deletion is final. ``records`` is {node: record version}.
 
-        This node then confirms those nodes' heartbeats again, except for a node that has a new fencing
-        record.
+        If a node has a newer fencing record by now, that record stays in effect.
         """
         for node, version in records.items():
             if node not in self._stored_records and self._records.get(node) == version:

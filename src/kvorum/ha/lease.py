@@ -71,7 +71,7 @@ class Lease:
     def send(self, now: float, timing: Timing | None = None) -> int:
         """Record that a heartbeat is about to be sent, and return its number.
 
-        The caller must send it right away. ``timing`` overrides the default timeouts for this heartbeat.
+        The caller must send the heartbeat at once. ``timing`` overrides the timeouts for this heartbeat.
         """
         timing = timing or self._timing
         self.number += 1

@@ -47,9 +47,9 @@ class Question(NamedTuple):
     The LRM must wait until the store can no longer roll this version back.
     """
     records: Mapping[str, int]
-    """The fencing records that were deleted, as a mapping from node to record version.
+    """The deleted fencing records, as a mapping from node to record version.
 
-    The store could still roll these deletions back. Its acknowledgement proves that they are final.
+    These deletions become final when the store acknowledges the empty transaction.
     """
     beat: int = 0
     """The number of a heartbeat that needs the quorum device's vote, or 0 if none does.
@@ -139,7 +139,7 @@ class Liveness:
         self.judge.receive_beat(beat, now)
 
     def _note_new_lease(self, had_lease: bool, now: float) -> None:
-        """If the node has just gained a lease, count the preceding time without a lease as one gap.
+        """Add one to the gap counter if the node has just gained a lease.
 
         ``had_lease`` is whether the node had a lease before the latest heartbeat was processed.
         """

@@ -104,9 +104,8 @@ class ManagedGuests(HighAvailability):
         These are the guests that appear both in ha/resources.cfg and in the HA manager's status. HA may be
         about to start them on another node.
 
-        The result is empty if no HA daemon runs in the cluster. This node learns that the daemons run from
-        the reports that they publish. After a boot, the reports take a while to arrive, so this method waits
-        up to ``TTL_S`` seconds for the first one.
+        The result is empty if no HA daemon runs in the cluster. To find out, this method waits up to
+        ``TTL_S`` seconds for a report from an HA daemon. After a boot, reports take a while to arrive.
         """
         try:
             statuses = read_status(self._store).resources

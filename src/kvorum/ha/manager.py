@@ -56,8 +56,7 @@ def decide(status: ManagerStatus, facts: Facts) -> Decisions:
 def survey(status: ManagerStatus, facts: Facts) -> tuple[Board, Mapping[str, Status]]:
     """Returns a ``Board`` and the status of each resource, without moving, starting or stopping anything.
 
-    The result is what ``decide`` starts from while HA is armed. The board tracks which resources are on which
-    nodes. It contains only the online nodes.
+    While HA is armed, ``decide`` begins with the same data. The board shows each online node's resources.
     """
     round = Round(status, facts)
     _update_nodes(round)
@@ -298,8 +297,8 @@ def _arm(round: Round) -> None:
 def _fence(round: Round) -> None:
     """Begin to fence each node that has a resource in the state ``fence``.
 
-    Once a node is fenced, its resources enter the state ``recovery``. But if a resource was not protected by
-    a watchdog, it waits until its node is known to be off.
+    Once a node is fenced, its resources enter the state ``recovery``. A resource that had no watchdog
+    protection stays in ``fence`` until the node is known to be off.
     """
     waiting: dict[str, list[str]] = {}
     for sid, status in round.statuses.items():

@@ -133,9 +133,9 @@ class Resource:
     usage: Usage | None = None
     """The guest's current usage, if it was measured."""
     copies: Mapping[str, float] | None = None
-    """Maps each node with a complete replica of the disks to the time of its newest restore point.
+    """The nodes that have a complete replica of the disks, or ``None`` if every node can access the disks.
 
-    The times are in Unix seconds. The value is ``None`` if every node can access the disks.
+    Each node maps to the time of its newest restore point, in Unix seconds.
     """
 
     @property
@@ -234,8 +234,8 @@ class Node:
     silent: bool = False
     """Whether the node counts as lost.
 
-    A node is lost if it is outside the quorate partition and has shown no sign of running HA guests for
-    ``Timing.silence`` seconds. Either its heartbeats are missing, or they say that it runs no HA guest.
+    A lost node is outside the quorate partition. For ``Timing.silence`` seconds, it has sent either no
+    heartbeats, or only heartbeats that report zero running HA guests.
     """
     fenced: bool = False
     """Whether all guests that HA protected on this node have certainly stopped (see ``fencing``)."""

@@ -30,17 +30,13 @@ class Affected:
 
 
 def affected_by_move(sid: str, target: str, rules: Constraints, record: ManagerStatus) -> Affected:
-    """Returns the resources that block moving the resource ``sid`` to ``target``, and those that move along.
-
-    A stopped resource on ``target`` does not block the move. If it is started later, HA then places the two
-    resources on different nodes.
-    """
+    """Returns the resources that block the move of ``sid`` to ``target``, and those that move along."""
     statuses = record.resources
     blocking = [
         other
         for other in sorted(rules.apart.get(sid, ()))
         if other in statuses
-        and statuses[other].state is not State.STOPPED
+        and statuses[other].state is not State.STOPPED  # HA applies the rule when ``other`` starts
         and target in (statuses[other].node, statuses[other].target)
     ]
     along = sorted(set(rules.together.get(sid, ())) & statuses.keys() - {sid})

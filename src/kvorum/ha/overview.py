@@ -45,7 +45,7 @@ class Facts:
     """The criterion by which nodes are compared (``crs: ha=…`` in datacenter.cfg)."""
     online: frozenset[str] = frozenset()
     shortages: Mapping[str, Shortage] = field(default_factory=dict)
-    """The resources that no other node could take if their node failed. Maps each id to the reason."""
+    """The resources that would have nowhere to go if their node failed. Maps each id to the reason."""
     failovers: Mapping[str, Failover] = field(default_factory=dict)
     """The resources that were restarted from a replica and have not been fully replicated again since."""
 

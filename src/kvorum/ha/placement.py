@@ -55,7 +55,7 @@ class Scheduler:
     hold: int = 3
     """The number of rounds for which the load must be uneven before a resource is moved."""
     margin: float = 0.1
-    """A resource is moved for balance only if this reduces the load's imbalance by at least this fraction."""
+    """A rebalancing move must reduce the imbalance by at least this fraction."""
 
     @classmethod
     def read(cls, options: Mapping[str, object]) -> Scheduler:
@@ -154,8 +154,8 @@ class Board:
     def demand(self, sid: str, *, running: bool) -> Usage:
         """Returns the CPUs and memory to count for a resource.
 
-        This is the measured usage if the guest runs and the scheduler uses measurements, and otherwise the
-        configured size.
+        The default is the configured size. If ``Scheduler.measured`` is set, the measured usage is counted
+        for running guests.
         """
         resource = self._resources.get(sid)
         if resource is None:
@@ -252,10 +252,10 @@ class Board:
         return all(self._locations.get(other, ("",))[-1:] != (node,) for other in staying)
 
     def recover(self, sid: str, status: Status) -> str | None:
-        """Returns the new node for a resource whose node is lost, or ``None`` if no node may run it.
+        """Choose a node for a resource after a node failure. Returns ``None`` if no node may run it.
 
-        If the resource's disks are local and the lost node has come back, that node is the first choice. The
-        next choice is the node with the newest restore point.
+        For a resource with local disks, the node with the newest data is preferred. That is the original node
+        if it is back online. Otherwise, it is the node with the newest restore point.
         """
         resource = self._resources.get(sid)
         if resource is None or resource.copies is None:

@@ -1,13 +1,13 @@
 """Decides which lost nodes the fence agents have to switch off, and which are certainly off.
 
     for node, version in power.due(stored.records, lost).items():
-        ...                                   # an empty transaction that expects the fencing record
+        ...                                   # confirm that the fencing record exists
         power.ended(node, version, switched_off=await run_the_fence_agents(node))
     observe_node(node, stored, ..., powered_off=power.off.get(node, 0))
 
-A *fencing record* is an entry in the cluster's store which says that a node is being fenced. Before the
-caller runs a fence agent, it confirms that this record exists. It does so with a transaction that changes
-nothing. Only the quorate partition can complete a transaction, so two nodes never switch each other off.
+A *fencing record* is an entry in the cluster's store which says that a node is being fenced. The caller
+must confirm the record with an empty transaction before running a fence agent. Only the quorate partition can
+complete a transaction, so two nodes never switch each other off.
 
 A power-off counts only for the fencing record that caused it. If the node comes back and is lost again, it
 gets a new record and must be switched off again.
@@ -30,7 +30,7 @@ class Power:
 
     def __init__(self) -> None:
         self.off: dict[str, int] = {}
-        """Maps each node that a fence agent has switched off to its fencing record's version at that time."""
+        """The switched-off nodes, each with the version of the fencing record that caused the power-off."""
         self._in_progress: dict[str, int] = {}
 
     def due(self, records: Mapping[str, Record], lost: Collection[str]) -> dict[str, int]:

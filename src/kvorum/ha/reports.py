@@ -52,9 +52,9 @@ class CrmReport(msgspec.Struct, frozen=True):
     lost: Mapping[str, Lost] = {}
     """The nodes that are being fenced."""
     waiting: Mapping[str, Wait] = {}
-    """What each waiting resource waits for, by resource id.
+    """What each waiting resource waits for, by resource id. Has at most ``MAX_WAITING`` entries.
 
-    Only the deciding CRM fills this in, with at most ``MAX_WAITING`` entries.
+    Empty unless this CRM is the one that makes the HA decisions.
     """
 
 

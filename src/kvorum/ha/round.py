@@ -35,7 +35,7 @@ class Facts:
     """The input of one round of the manager's decisions."""
 
     nodes: Mapping[str, Node]
-    """All nodes of the cluster, by name. A node that is missing here was removed, and counts as off."""
+    """The cluster's current nodes, by name. HA treats any other node as removed and switched off."""
     resources: Mapping[str, Resource]
     constraints: Constraints = field(default_factory=Constraints)
     scheduler: Scheduler = field(default_factory=Scheduler)
@@ -47,7 +47,7 @@ class Facts:
 
 
 class Lock(StrEnum):
-    """What HA does with a guest's configuration lock when it moves the guest away from a lost node."""
+    """What happens to a guest's configuration lock when HA moves the guest away from a lost node."""
 
     NONE = "none"
     REMOVE = "remove"
@@ -67,10 +67,10 @@ LOCKS = {
     "rollback": Lock.SETTLE,
     "suspending": Lock.SETTLE,
 }
-"""What HA does with each kind of lock when it moves a guest away from a lost node.
+"""What happens to each kind of lock when HA moves a guest away from a lost node.
 
-A lock that is not listed here is kept. If that lock is ``suspended``, the guest resumes on its new node. If
-the lock is unknown, the guest fails to start.
+All other locks stay. A guest with the lock ``suspended`` resumes on its new node. A guest with a lock that
+Kvorum does not know fails to start.
 """
 UNFINISHED = frozenset({"create", "clone"})
 """The locks of a guest that is still being created. HA does not take over a guest with such a lock."""

@@ -186,7 +186,7 @@ def _together_and_apart(
     apart: Collection[ResourceAffinity],
     conflict: _Conflict,
 ) -> None:
-    """Report a conflict where one rule keeps two resources together and another keeps them apart."""
+    """Report a conflict if one rule keeps two resources together and another keeps them apart."""
     number_of = {sid: number for number, (members, _) in enumerate(partners) for sid in members}
     opposing = defaultdict[int, list[ResourceAffinity]](list)
     for rule in apart:
@@ -208,7 +208,7 @@ def _nodes_of_partners(
     rule_of: Mapping[str, NodeAffinity],
     conflict: _Conflict,
 ) -> None:
-    """Report a conflict where node rules make it impossible to keep resources together or apart."""
+    """Report a conflict if node rules make it impossible to keep resources together or apart."""
     for members, rules in partners:
         node_rules = {rule_of[sid].id: rule_of[sid] for sid in members if sid in rule_of}
         if len(node_rules) > 1:

@@ -81,9 +81,9 @@ Boolean = Annotated[bool, BeforeValidator(_boolean)]
 
 @dataclass(frozen=True, slots=True)
 class ForRoot:
-    """Marks a parameter that only root or another node may set to a true (non-zero) value.
+    """Reserves a parameter for ``root@pam`` and for other nodes.
 
-    Root means the user ``root@pam``. Its API tokens are refused.
+    All other callers, including root's API tokens, may only pass a false value such as 0.
     """
 
 
@@ -102,7 +102,10 @@ class Where(enum.Enum):
 
 @dataclass(frozen=True, slots=True)
 class Identity:
-    """The caller: a user (``root@pam``), possibly with an API token, or another node (``node`` is set)."""
+    """The caller of a method: a user, a user's API token, or another node.
+
+    ``user`` has the form ``name@realm``. ``node`` is set only if the caller is a node.
+    """
 
     user: str
     token: str | None = None
@@ -112,7 +115,7 @@ class Identity:
 
     @property
     def is_local_root(self) -> bool:
-        """Whether the caller is root using a command on this node, rather than the API over the network."""
+        """Whether the caller is root and has run a command on this node. False for network requests."""
         return self.user == "root@pam" and (self.token, self.node, self.address) == (None, None, LOCAL)
 
     @property
@@ -240,7 +243,7 @@ class TaskLog(Protocol):
         ...
 
     def warn(self, text: str) -> None:
-        """Append a line and count a warning. The task then ends with ``WARNINGS: n`` instead of ``OK``."""
+        """Append a warning to the log. The task then ends with ``WARNINGS: n`` instead of ``OK``."""
         ...
 
     def progress(self, fraction: float, text: str = "") -> None:
@@ -269,12 +272,13 @@ class Work:
 
 @dataclass(frozen=True, slots=True)
 class Command:
-    """Exposes a method as a command: ``Command("qm start", "vmid")`` gives ``qm start <vmid> [--options]``.
+    """Declares a command for an API method. ``Command("qm start", "vmid")`` declares ``qm start <vmid>``.
 
-    ``arguments`` are the positional parameters, in order. The last one takes all remaining words if its name
-    ends in ``...``. ``output`` names the function in the package ``cli`` that prints the result. By default,
-    the result is printed as a table or as ``key: value`` lines. The path parameter ``node`` defaults to the
-    local node.
+    ``arguments`` names the positional parameters, in order. A final ``name...`` takes all remaining words.
+    If the method's path contains ``{node}``, that parameter defaults to the local node.
+
+    ``output`` names the function in the package ``cli`` that prints the result. The default output is a table
+    or ``key: value`` lines.
     """
 
     name: str

@@ -109,14 +109,13 @@ class Decoder:
     def decode(self, path_values: Mapping[str, str], pairs: Pairs = ()) -> Parameters:
         """Build the parameter model from the values in the URL's path and the query or body (``pairs``).
 
-        An empty value for an optional parameter is handled by the first rule that applies:
+        If an optional parameter is empty, the first matching rule applies:
 
-        - For ``vmid`` and ``vms`` (``_SELECTIONS``), the empty value is validated like any other.
-        - If the method has a ``delete`` parameter, the empty value is validated too. If it is invalid, the
-          error message tells the caller to use ``delete``.
-        - If the parameter can't be empty, such as a number, it counts as omitted.
-        - If the parameter defaults to ``None``, it also counts as omitted, except in a PUT method
-          (``clears``).
+        - ``vmid`` and ``vms`` (``_SELECTIONS``) are validated as usual.
+        - A method with a ``delete`` parameter also validates as usual. If the empty value is refused, the
+          error suggests ``delete``.
+        - A parameter that can't be empty, such as a number, counts as omitted.
+        - A parameter with the default ``None`` counts as omitted, except in a PUT method (``clears``).
 
         Raises ``ParameterError`` with a message for each parameter that is unknown, missing, wrong, or given
         twice with different values.

@@ -320,7 +320,10 @@ def _security(method: Method) -> list[dict[str, list[str]]]:
 
 
 def _path_descriptions(directory: str, paths: Mapping[str, Schema]) -> dict[str, str]:
-    """Maps each parameter in a directory's path to its most common description in the methods below."""
+    """Returns a description for each parameter in the path ``directory``.
+
+    Picks the description that is most common among the methods inside that directory, at any depth.
+    """
     counts: dict[str, Counter[str]] = {name: Counter() for name in _IN_PATH.findall(directory)}
     for path in sorted(path for path in paths if path.startswith(f"{directory}/")):
         for operation in paths[path].values():

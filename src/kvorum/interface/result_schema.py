@@ -135,8 +135,7 @@ def _typed_dict(kind: Any) -> Schema:
 def _object(hints: Mapping[str, Any], required_names: frozenset[str]) -> Schema:
     """Returns the schema of an object.
 
-    A field that may be ``None`` becomes an optional property, because it is left out instead of sent as
-    ``null``.
+    The API omits fields whose value is ``None``. So a field that allows ``None`` is optional in the schema.
     """
     required, properties = [], {}
     for name, hint in hints.items():

@@ -32,9 +32,10 @@ class LabError(KvorumError):
 
 
 class Lab:
-    """A lab, identified by its directories. Its methods raise ``LabError`` when they fail.
+    """Controls one lab. The methods raise ``LabError`` when they fail.
 
-    ``directory`` defaults to ``KVORUM_LAB_DIR``. If that is not set either, the host's default lab is used.
+    ``directory`` selects the lab, and defaults to ``$KVORUM_LAB_DIR``. Without either, the host's default lab
+    is used.
     """
 
     def __init__(self, directory: Path | None = None) -> None:
@@ -47,9 +48,8 @@ class Lab:
     def up(self, lab: plan.Plan, roots: Mapping[str, Path], page_port: int | None = 8006) -> None:
         """Create and boot the machines that are defined in ``lab``, and wait until all are up.
 
-        ``roots`` maps each kind of machine ("node" and "plain") to its root file system. ``page_port`` is a
-        port on the host's 127.0.0.1, which is forwarded to the web page of the first node (port 8006). If it
-        is None, nothing is forwarded.
+        ``roots`` maps each kind of machine ("node" and "plain") to its root file system. The host serves the
+        first node's web page at ``127.0.0.1:page_port``. Pass ``page_port=None`` to turn that off.
         """
         if obstacle := needs.missing(needs.inspect_host()):
             raise LabError(obstacle)
@@ -241,8 +241,8 @@ class Lab:
     ) -> subprocess.Popen[bytes]:
         """Start ``argv`` as root in a machine.
 
-        The special name ``switch`` is not a real machine. It runs the command with the host's files, in the
-        lab's network namespace.
+        If ``machine`` is ``switch``, the command runs in the lab's network namespace and sees the host's
+        files.
         """
         with self._open_init(machine) as (init, group):
             return _start_in_machine(machine, init, group, argv, (stdin, stdout, stderr))

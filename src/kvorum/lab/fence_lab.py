@@ -4,7 +4,7 @@
 It reads ``key=value`` lines from standard input:
 
 - ``action`` is off, on, reboot, status, monitor or metadata.
-- ``plug`` is the machine's name. ``monitor`` needs none, and then only checks that the power switch answers.
+- ``plug`` is the machine's name. Without ``plug``, ``monitor`` only checks that the power switch answers.
 - ``ip`` is the path of the socket of the lab's power switch.
 - ``password`` is accepted and ignored.
 """

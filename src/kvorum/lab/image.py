@@ -70,9 +70,8 @@ class ImageFailed(Exception):
 def build(output: Path | None = None, *, refresh: bool = False, log: Log = lambda text: None) -> Path:
     """Returns the path of the disk image for test guests, and builds the image if needed.
 
-    If ``output`` is given, this function copies the image there and returns ``output``. It checks for newer
-    Debian packages only if ``refresh`` is set or there is no image yet. Several processes may call it at the
-    same time. Raises ``ImageFailed``.
+    With ``output``, the result is a copy at that path. ``refresh`` checks for newer Debian packages even if
+    an image is cached. Several processes may call this function at once. Raises ``ImageFailed``.
     """
     try:
         images = _images_dir()
@@ -111,7 +110,7 @@ def _source_key() -> str:
 
 
 def _make_current(log: Log) -> Path:
-    """Returns an image with the latest packages from the Debian archive, and builds it if it isn't cached."""
+    """Returns an image with the latest Debian packages, either from the cache or newly built."""
     images = _images_dir()
     apt = Apt(images / f"apt-{SUITE}", suite=SUITE)
     log("asking the Debian archive for packages")

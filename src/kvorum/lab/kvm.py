@@ -1,9 +1,8 @@
-"""Decides whether a test cluster's nodes get /dev/kvm. They do unless KVM is known to fail on this host.
+"""Remembers whether KVM works on this host. If KVM is known to fail, the lab's nodes get no /dev/kvm.
 
-Each node tests KVM when it boots (``guests/qemu/accelerator.py``). On some hosts, /dev/kvm can be opened but
-guests hang, and the test then takes three seconds. To spare the other nodes this delay, the first node's
-result is cached until the host reboots. The result holds for all nodes, because they all run on the host's
-kernel.
+On some hosts, /dev/kvm can be opened but guests hang. Each node tests for this fault when it boots
+(``guests/qemu/accelerator.py``), and a failing test takes three seconds. All nodes share the host's kernel,
+so the lab caches the first node's result until the host reboots.
 """
 
 from __future__ import annotations

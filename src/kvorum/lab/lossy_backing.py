@@ -1,4 +1,4 @@
-"""Stores the data of a ``LossyDisk`` that would survive a power cut, in a directory on the host.
+"""Stores a ``LossyDisk``'s synced data in a directory on the host. This data survives a power cut.
 
 The file ``names`` holds all inodes and directory entries. The content of each regular file is stored
 separately, under its inode number.

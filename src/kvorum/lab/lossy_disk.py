@@ -1,13 +1,11 @@
-"""Models an in-memory file system in which a power cut destroys all unsynced data. Does no I/O.
+"""Models the file system of ``kvorum lab up --lossy``: a power cut destroys all unsynced data. Does no I/O.
 
-``kvorum lab up --lossy`` uses it. The model follows ext4 with its defaults (data=ordered, delayed allocation;
-ext4(5)):
+The model follows the defaults in ext4(5), which are data=ordered and delayed allocation:
 
 - A file keeps the content and length that it had at its last ``sync``. Later writes and truncations are lost,
   even if the file's name survives. A file that was never synced loses all its content.
-- All metadata changes go through one journal, in order. These changes create, rename, link and remove files
-  and directories, or set modes and owners. A ``sync`` of any file or directory makes all earlier metadata
-  changes durable.
+- All metadata changes go through one journal, in order. Metadata means directory entries, modes and owners.
+  A ``sync`` of any file or directory makes all earlier metadata changes durable.
 - Nothing becomes durable without a ``sync``, because no write-back timer runs. A test therefore notices every
   missing sync.
 
@@ -91,10 +89,7 @@ class Change:
 
 
 class LossyDisk:
-    """The file system as programs see it, including unsynced changes.
-
-    ``sync`` returns what must be made durable. The methods raise ``OSError``.
-    """
+    """The file system as programs see it, including unsynced changes. Its methods raise ``OSError``."""
 
     def __init__(
         self, inodes: Mapping[int, Inode], contents: Mapping[int, bytes], capacity: int = CAPACITY_BYTES
@@ -241,9 +236,9 @@ class LossyDisk:
             content.dirty.append((old_length, length))
 
     def sync(self, ino: int) -> Change:
-        """Returns what a sync of ``ino`` must make durable.
+        """Mark an inode as synced, and return the data to make durable.
 
-        The caller must save this change before reporting that the sync has succeeded.
+        The caller must save this data before reporting success.
         """
         self.inode(ino)
         inodes = dict(self._inodes) if self._metadata_dirty else None

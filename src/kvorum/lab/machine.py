@@ -46,8 +46,7 @@ class MachineRuntime:
     ) -> None:
         """Set up a machine that is off.
 
-        ``reset`` is called when the machine's watchdog expires. It must cut the power and boot the machine
-        again.
+        The machine's watchdog calls ``reset`` on expiry. ``reset`` must cut the power and boot the machine.
         """
         self.machine = machine
         self.leader: int | None = None

@@ -158,7 +158,7 @@ def with_root_password(shadow: str, password_hash: str) -> str:
 
 
 def clock_drop_in(seconds: float) -> str:
-    """Returns a systemd drop-in that shifts a daemon's wall clock by ``seconds``, but not monotonic time."""
+    """Returns a systemd drop-in that shifts a daemon's wall clock. The monotonic clock is unaffected."""
     return (
         "[Service]\n"
         "Environment=LD_PRELOAD=/usr/lib/x86_64-linux-gnu/faketime/libfaketimeMT.so.1\n"

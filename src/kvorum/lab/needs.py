@@ -136,10 +136,7 @@ def fatal_obstacle(host: Host) -> str | None:
 
 
 def main() -> int:
-    """Check whether this host can run a lab, apart from missing packages.
-
-    If it can't, print the reason and return 1. Otherwise return 0.
-    """
+    """Print this host's ``fatal_obstacle`` and return 1, or return 0 if there is none."""
     if obstacle := fatal_obstacle(inspect_host()):
         print(obstacle, file=sys.stderr)
         return 1

@@ -134,7 +134,7 @@ class Places:
 
     @classmethod
     def under(cls, directory: Path) -> Places:
-        """Returns a lab's directories below ``directory``, so that a second lab can run on the same host."""
+        """Place a lab's two directories inside ``directory``. This lets a second lab run on the host."""
         return cls(directory / "run", directory / "machines")
 
     @property
@@ -178,7 +178,7 @@ class Places:
 class MachinePlaces:
     """The directories and files of a machine.
 
-    All of them survive a power cut, except for the unsynced writes in ``lossy_mount``.
+    A power cut loses only the unsynced writes in ``lossy_mount``.
     """
 
     base: Path
@@ -257,15 +257,15 @@ def hosts(machines: tuple[Machine, ...]) -> str:
 
 
 def switch_setup() -> list[str]:
-    """Returns lines of ``ip -batch`` that create three bridges, which act as the lab's network switch.
+    """Returns ``ip -batch`` commands that create the lab's network switch.
 
-    The bridges are in the lab's network namespace, and get fixed MAC addresses. By default, a bridge may
-    change its MAC address when a port is removed. The machines would then keep using the old address for a
-    while, so their packets to the host would be lost.
+    The switch consists of three bridges in the lab's network namespace.
     """
     lines = ["link set lo up"]
     for network in NETWORKS:
         bridge = f"sw{network}"
+        # Without a fixed MAC address, a bridge may change its address when a port is removed. The machines
+        # would keep using the old address for a while, so their packets to the host would be lost.
         lines += [
             f"link add {bridge} address {mac(network, LAB_HOST)} "
             "type bridge forward_delay 0 stp_state 0 mcast_snooping 0",
@@ -276,7 +276,7 @@ def switch_setup() -> list[str]:
 
 
 def plug_in(machine: Machine) -> list[str]:
-    """Returns lines of ``ip -batch`` that connect a machine's new network namespace to the switch."""
+    """Returns ``ip -batch`` commands that connect a machine's new network namespace to the switch."""
     lines = []
     for network in machine.networks:
         port = machine.port(network)
@@ -289,7 +289,7 @@ def plug_in(machine: Machine) -> list[str]:
 
 
 def interfaces_setup(machine: Machine) -> list[str]:
-    """Returns lines of ``ip -batch`` that set up the interfaces inside a machine's network namespace."""
+    """Returns ``ip -batch`` commands that set up the interfaces inside a machine's network namespace."""
     lines = ["link set lo up"]
     for network in LINKS:
         lines += [f"addr add {machine.address(network)}/24 dev eth{network}", f"link set eth{network} up"]

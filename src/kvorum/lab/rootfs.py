@@ -77,15 +77,15 @@ def cached_root(
     cache: Path | None = None,
     on_progress: Callable[[str], None] | None = None,
 ) -> Path:
-    """Returns a read-only Debian 13 root file system with ``packages`` and ``deb``. Builds it if needed.
+    """Returns a read-only Debian 13 root file system in which ``packages`` and ``deb`` are installed.
 
-    ``packages`` and ``deb`` are installed. The packages in ``offered`` are only stored, with their
-    dependencies, in a repository inside the root (``REPOSITORY``). So a lab machine can install them with apt
-    later, although it can't reach a Debian mirror.
+    The root is built if needed, and stays in the cache at least until this process ends. A build removes the
+    least recently used roots (see ``_remove_old``).
 
-    ``variant`` names the kind of root (``node``, ``plain``, ``build``). The returned root stays in the cache
-    at least until this process ends. For each variant, the cache keeps the ``MAX_CACHED`` most recently used
-    roots and all that are in use.
+    ``variant`` names the kind of root: ``node``, ``plain`` or ``build``.
+
+    ``offered`` lists packages that a lab machine can install later, without a Debian mirror. They and their
+    dependencies are stored in ``REPOSITORY``.
 
     ``on_progress`` gets a line of text for each step of a build. By default, the lines go to stderr.
 

@@ -152,11 +152,7 @@ def _add_zfs(apt: Apt, root: Path, modules_tree: Path, log: Log) -> None:
 
 
 def _index_modules(root: Path, version: str) -> None:
-    """Index the kernel modules with depmod.
-
-    The host may lack depmod. So this runs the depmod in ``root``, with the loader and libraries from
-    ``root``.
-    """
+    """Index the kernel modules. Uses the image's own depmod and libraries, since the host may lack depmod."""
     loader, libraries = root / "usr/lib64/ld-linux-x86-64.so.2", root / "usr/lib/x86_64-linux-gnu"
     loader_command = [str(loader), "--argv0", "depmod", "--library-path", str(libraries)]
     run([*loader_command, str(root / "usr/bin/kmod"), "--basedir", str(root), version], _TIMEOUT_S)

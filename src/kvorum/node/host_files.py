@@ -1,8 +1,9 @@
 """Reads and writes the small system files that the API manages.
 
 These are resolv.conf, hosts, the time zone and /etc/network/interfaces. A file is always replaced as a whole.
-Kvorum refuses to write a file that is a symbolic link, for example into /run, because another program manages
-such a file. The error names the link's target.
+
+If a file is a symbolic link, another program manages it. Kvorum then refuses to write the file, with an error
+that names the link's target.
 """
 
 from __future__ import annotations

@@ -147,7 +147,7 @@ class Interfaces:
         return self._without_auto(name)._drop(self.stanzas(name))
 
     def with_automatic(self, name: str, automatic: bool) -> Interfaces:
-        """Returns a copy in which ``automatic`` determines whether the interface is started at boot."""
+        """Returns a copy with the interface's autostart at boot turned on or off."""
         if automatic == self.automatic(name):
             return self
         if not automatic:
@@ -344,9 +344,10 @@ def _changed_stanza(
     delete: Iterable[str],
     comments: str | None,
 ) -> Block:
-    """Returns a copy of a stanza with the options in ``settings`` set, and those in ``delete`` removed.
+    """Returns an edited copy of a stanza.
 
-    ``settings`` maps each normalized option name to a pair: the name as it should be written, and the value.
+    ``settings`` holds the options to add or change. It maps each normalized name to (name to write, value).
+    ``delete`` names the options to remove.
     """
     newline = line_ending(block.lines[0])
     remaining, deleted_keys, seen_keys = dict(settings), set(delete) - settings.keys(), set[str]()

@@ -1,7 +1,6 @@
 """Reads this node's bridges and other network interfaces from the kernel, for ``/nodes/{node}/network``.
 
-This module uses netlink (rtnetlink(7)) and never changes an interface. The function ``rows`` is pure, and
-leaves out the guests' tap devices.
+This module uses netlink (rtnetlink(7)) and never changes an interface.
 """
 
 from __future__ import annotations

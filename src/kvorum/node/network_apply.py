@@ -1,11 +1,10 @@
 """Applies a pending /etc/network/interfaces with ifreload(8), and rolls back if the node is cut off.
 
-Before anything is changed, the old file is backed up as /etc/network/interfaces.before. The new configuration
-becomes final when this backup is removed. Until then, an error, a stopped task, the daemon's exit or a power
-failure can interrupt the change. In each case, the old file is restored and the change remains pending.
+The old file is first backed up as /etc/network/interfaces.before. Removing this backup makes the change
+final. If the change fails or is interrupted, the old file is restored and the change remains pending.
 
-After a crash, the daemon makes one attempt to restore the old file when it starts again. This module does not
-use ``core.recovery``, which would retry every minute and overwrite an administrator's manual repairs.
+After a crash or a power failure, the restarted daemon tries the rollback once. This module does not use
+``core.recovery``, which would retry every minute and overwrite an administrator's manual repairs.
 """
 
 from __future__ import annotations
@@ -223,13 +222,9 @@ def _find_program(command: str) -> str | None:
 
 
 async def _run(command: str, log: TaskLog, names: Collection[str] = ()) -> None:
-    """Run ifreload to apply the interfaces file.
+    """Run ifreload to apply the interfaces file. Waits up to about a minute if ifupdown2 is busy.
 
-    If another instance of ifupdown2 is running, for example at boot, this retries for about a minute.
-
-    Raises ``KvorumError`` if ifreload fails and reports an error for one of the interfaces in ``names``. Any
-    other failing exit status is only logged as a warning, because ifupdown2 can fail even though all
-    interfaces are fine. For example, it fails on Debian 13 because /etc/iproute2/rt_tables.d is missing.
+    Raises ``KvorumError`` on a timeout, or if ifreload can't set up one of the interfaces in ``names``.
     """
     await asyncio.to_thread(_create_lock_dir)
     for _ in range(LOCKED_TRIES):
@@ -244,6 +239,8 @@ async def _run(command: str, log: TaskLog, names: Collection[str] = ()) -> None:
     for line in lines:
         if (match := _ERROR.match(line)) and match["name"] in names:
             raise KvorumError(f"ifreload could not set up '{match['name']}': {match['reason']}")
+    # ifreload can fail even though all interfaces are fine. For example, it fails on Debian 13 because
+    # /etc/iproute2/rt_tables.d is missing.
     log.warn(f"ifreload ended with status {status}, but reported no error for a configured interface")
 
 
@@ -277,10 +274,7 @@ async def _run_once(command: str, log: TaskLog) -> tuple[int | None, list[str]]:
 
 
 class _DaemonLog:
-    """Stands in for a task's log, and writes the lines to the daemon's log.
-
-    The recovery at the daemon's start needs it, because the recovery does not run as a task.
-    """
+    """A ``TaskLog`` that writes to the daemon's log, because ``recover`` runs outside any task."""
 
     def line(self, text: str) -> None:
         _log.info("ifreload: %s", text)

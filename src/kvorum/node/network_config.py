@@ -151,10 +151,10 @@ def _normalize_cidr(text: str) -> str:
 
 
 def _requested_address(params: Mapping[str, object], suffix: str, version: int) -> str:
-    """Returns the address in the API's parameters as ``ADDRESS/LENGTH``, or "" if there is none.
+    """Returns the address that the client requests, as ``ADDRESS/LENGTH``, or "" if there is none.
 
-    The client may give either ``cidr``, or ``address`` together with ``netmask``. For IPv6, ``version`` is 6,
-    and these parameter names end with the ``suffix`` "6", as in ``cidr6``.
+    The client gives either ``cidr``, or ``address`` with ``netmask``. ``suffix`` is appended to these three
+    names, as in ``cidr6``. ``version`` is the IP version, 4 or 6.
     """
     cidr, address, mask = (params.get(f"{key}{suffix}") for key in ("cidr", "address", "netmask"))
     if cidr is None and address is None:

@@ -1,11 +1,9 @@
 """Decides from reachability checks whether to keep a new network configuration or roll it back. Does no I/O.
 
-The new configuration is kept if all of these checks pass:
+The new configuration is kept if this node regains what it had before the change: quorum, an answer from each
+reachable node, and an answer from a default gateway.
 
-- Every node that answered before the change answers again.
-- The node has quorum, if it had quorum before.
-- A default gateway answers, if one answered before.
-- The client has sent another request, if it requested the change over the network.
+If a remote client requested the change, that client must also send another request.
 """
 
 from __future__ import annotations

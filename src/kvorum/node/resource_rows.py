@@ -128,8 +128,8 @@ class ResourceRows:
     def _guest_row_cache_for(self, node: str) -> Memo[tuple[bytes, _Notes], dict[int, tuple[str, bytes]]]:
         """Returns the cache for the rows of the guests on ``node``.
 
-        The cached dict maps each VM id to the guest's name and JSON row. It is built from the records that
-        the node has published, and is empty if those are invalid.
+        The cache maps each VM id to the guest's name and JSON row. If the node has published invalid records,
+        the cache is empty.
         """
 
         def make(inputs: tuple[bytes, _Notes]) -> dict[int, tuple[str, bytes]]:

@@ -30,12 +30,9 @@ UNITS = {
     "systemd-journald": "systemd-journald.service",
     "systemd-timesyncd": "systemd-timesyncd.service",
 }
-"""Maps the API's service names to Debian's units. The API lists only those that are installed."""
+"""Maps the API's service names to Debian's units. The API lists only installed services."""
 ESSENTIAL = frozenset({"pve-cluster", "pvedaemon", "pveproxy"})
-"""The services that the API refuses to stop.
-
-Without them the API would not work, so nobody could use it to start them again.
-"""
+"""The API needs these services. It refuses to stop them, because it could not start them again."""
 STATE_DEADLINE_S = 5.0
 
 

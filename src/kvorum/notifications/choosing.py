@@ -1,8 +1,8 @@
-"""Chooses the targets of a notification. Users' regular expressions are evaluated in a child process.
+"""Chooses the targets of a notification.
 
-Some expressions, such as ``(a+)+!``, take hours for a short text, and can't be interrupted within a process.
-So the child process is killed after a deadline. The targets are then chosen without evaluating any
-expression. Where an expression would have decided whether a target gets the notification, the target gets it.
+A user's regular expression, such as ``(a+)+!``, can run for hours and can't be interrupted. So expressions
+run in a child process, which is killed at a deadline. After such a timeout, each expression is assumed to
+let the notification through.
 """
 
 from __future__ import annotations

@@ -4,7 +4,7 @@ A condition is registered with a name and two functions:
 
     conditions.add("backup-overdue", find_affected, make_event)
 
-``find_affected`` returns the objects that the condition applies to now, such as the ids of VMs.
+``find_affected`` returns the currently affected objects, such as the ids of VMs.
 ``make_event`` builds one event from the objects that have not been reported yet.
 
 No object is reported twice, even if another node takes over the checks. A file in the store lists the
@@ -37,7 +37,7 @@ INTERVAL_S = 30.0
 Reported = Mapping[str, tuple[str, ...]]
 """Maps the name of each condition to the objects that have already been reported for it."""
 FindAffected = Callable[[Collection[str], float], Awaitable[Collection[str]]]
-"""A function that returns the objects that a condition applies to now.
+"""A function that returns the objects currently affected by a condition.
 
 Its arguments are the objects that were already reported, and the time in Unix seconds.
 """

@@ -15,7 +15,10 @@ class DeliveryError(KvorumError):
 
 
 class Refused(DeliveryError):
-    """The server refuses this notification. If it refused only some recipients, ``mailto`` lists them."""
+    """The server refuses this notification.
+
+    If the mail reached only some recipients, ``mailto`` lists the refused ones.
+    """
 
     def __init__(self, message: str, mailto: tuple[str, ...] = ()) -> None:
         super().__init__(message)

@@ -34,8 +34,7 @@ def targets_of(
 def matches(matcher: Entry, notification: Notification, moment: datetime.datetime) -> bool:
     """Returns whether a matcher applies to a notification.
 
-    An invalid rule counts as true, so that it can't suppress a notification. In a matcher with
-    ``invert-match``, it counts as false for the same reason.
+    An invalid rule never suppresses a notification, even with ``invert-match``.
     """
     results, inverted = [], matcher.flag("invert-match")
     for key, parse_rule in RULES.items():
@@ -49,7 +48,7 @@ def matches(matcher: Entry, notification: Notification, moment: datetime.datetim
 
 
 def problems(text: str) -> Iterable[str]:
-    """Yields a message with the line number for each invalid rule in the text of notifications.cfg."""
+    """Checks the rules in notifications.cfg. Yields ``line N: ERROR`` for each invalid rule."""
     for section in Configuration.parse(text).file.sections:
         for key, parse_rule in RULES.items() if section.type == MATCHER else ():
             for value in section.values(key):

@@ -64,7 +64,10 @@ class Notifier:
             raise KvorumError(f"the test of target '{name}' failed: {error}") from None
 
     async def send(self, waiting: Waiting) -> None:
-        """Deliver a queued notification with the current settings of its target. Raises ``KvorumError``."""
+        """Deliver a queued notification with the current settings of its target.
+
+        Raises ``KvorumError`` if the delivery fails.
+        """
         if not waiting.target:
             await self._senders.mail_to(waiting.mailto, waiting.notification, waiting.id)
             return

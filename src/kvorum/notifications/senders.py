@@ -43,10 +43,10 @@ class Senders:
     async def send(
         self, target: Entry, notification: Notification, id: str, mailto: Sequence[str] = ()
     ) -> None:
-        """Deliver a notification. If ``mailto`` is given, only these recipients of the target get it.
+        """Deliver a notification to ``target``. Raises ``KvorumError``.
 
-        ``id`` becomes part of a mail's Message-ID, and must be the same for each attempt. Raises
-        ``KvorumError``.
+        ``mailto`` overrides the target's mail recipients. ``id`` becomes part of a mail's Message-ID, and
+        must be the same for each attempt.
         """
         try:
             async with asyncio.timeout(DEADLINE_S):

@@ -63,11 +63,10 @@ async def _watch_quorum(store: Store, notifier: Notifier) -> None:
 
 
 async def _watch_returns(store: Store, lost: cluster_state.LostNodes) -> None:
-    """Whenever a node comes back online, make ``lost`` forget how long that node was offline.
+    """Reset a node's offline timer in ``lost`` when the node comes back online.
 
-    Every node runs this function, because the periodic checks can miss a return. Only the online node with
-    the lowest id runs those checks. For example, node 2 runs them while node 1 is offline. When node 1
-    returns, node 2 stops checking, and so would miss the return.
+    The periodic checks can't be relied on for this, because only the online node with the lowest id runs
+    them. For example, node 2 stops checking as soon as node 1 is back, and so never sees node 1 online.
     """
     async for membership in store.watch_membership():
         lost.forget_online(membership)

@@ -26,10 +26,7 @@ class Waiting(msgspec.Struct, frozen=True):
 
     id: str
     target: str
-    """The target's name.
-
-    An empty name means that the node's sendmail mails the notification to ``mailto``.
-    """
+    """The target's name. If empty, the notification goes to ``mailto`` through the node's sendmail."""
     notification: Notification
     since: float
     """The time of the event, in Unix seconds."""
@@ -67,7 +64,7 @@ def next_due(
 def delivered(waiting: Mapping[str, Waiting], done: Waiting) -> dict[str, Waiting]:
     """Returns the queue without the delivered notification ``done``.
 
-    The target's other notifications become due at once, except for those that its server has refused.
+    Other notifications for the same target become due at once, unless the server has refused them.
     """
     return {
         id: replace(queued, due=0.0) if queued.target == done.target and not queued.refused else queued

@@ -1,8 +1,8 @@
 """Tests whether the replicas of guests can boot.
 
-A test starts a VM without a network from the replica's newest restore point, and removes the VM afterwards.
-The replication job's option ``boot-test`` says when the tests run. They run on the job's target node. A node
-runs one test at a time, and only if it has enough free memory.
+A test boots a temporary VM from the replica's newest restore point. This VM has no network. The tests run on
+the replication job's target node, at the times given by the job's option ``boot-test``. A node runs one test
+at a time, and only if it has enough free memory.
 """
 
 from __future__ import annotations
@@ -47,10 +47,9 @@ class Result(msgspec.Struct, frozen=True, kw_only=True):
 
     job: str
     since: float
-    """The Unix time from which the next test is scheduled.
+    """The end of the last test, in Unix seconds. The next test is due at the first scheduled time after it.
 
-    This is the end of the last test. Before the first test, it is the time when this node first saw the job's
-    ``boot-test`` schedule.
+    Before the first test, the field holds the time when this node first saw the job's ``boot-test`` schedule.
     """
     at: float = 0.0
     """When the last test ended, in Unix seconds; 0 if no test has run yet."""

@@ -1,7 +1,6 @@
 """Makes a new guest from a restore point, on the replication target. Replication continues meanwhile.
 
-The guest gets copies of the restore point's disks. So it does not depend on the replica, and can be removed
-like any other guest. It has no network.
+The new guest has no network. Its disks are independent copies, so it can be removed like any other guest.
 """
 
 from __future__ import annotations
@@ -37,10 +36,10 @@ async def clone(
     who: str,
     log: TaskLog,
 ) -> None:
-    """Create the guest ``newid`` from the restore point ``id``, without starting it.
+    """Create the guest ``newid`` from the restore point ``id``. The guest is not started.
 
-    An empty ``id`` selects the newest restore point. On failure, removes everything that it has created and
-    raises ``KvorumError``.
+    An empty ``id`` selects the newest restore point. A failed call undoes its work and raises
+    ``KvorumError``.
     """
     manager.check_quorum()
     manager.check_unused(newid)

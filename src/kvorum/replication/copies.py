@@ -131,10 +131,10 @@ class ReplicaCopies(Copies):
         await self._receiver.adopt(copy.job, config.vmid, identity(config), uuid_of(config), volumes)
 
     async def arrived(self, job: Job) -> None:
-        """Clean up after the guest has moved to this node and taken over its replica's volumes.
+        """Remove a replica's restore points and its record, once the guest has moved to this node.
 
-        Removes the snapshots of the restore points from the guest's disks, then removes the replica's record.
-        Raises ``KvorumError``, and can be repeated.
+        The replica's volumes stay, because they are now the guest's disks. After a ``KvorumError``, the call
+        can safely be repeated.
         """
         replica, vmid = self._receiver.replicas.read(job.id), job.vmid
         if replica is not None:

@@ -1,9 +1,9 @@
 """Finds the nodes that can run a guest from a replica, and defines the record of a failover.
 
-Each node tells the cluster the newest restore point of each replica that it holds. This information is kept
-only in memory. When a guest's node is lost, one transaction moves the guest to a node that has its replica,
-and adds a ``Failover`` record. The new node switches the guest to the replica's disks (``failover_disks``),
-and then starts the guest.
+Each node publishes the newest restore point of each of its replicas. The store keeps these in memory only.
+
+When a guest's node is lost, one transaction adds a ``Failover`` record and moves the guest to a node with a
+replica. That node switches the guest to the replica's disks (``failover_disks``), and then starts the guest.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ KEY = "replicas"
 TTL_S = 30.0
 FOLDER = "ha/failover"
 LOCK = "rollback"
-"""The lock that a failover sets on the guest. It stays until the guest uses the replica's disks."""
+"""The lock that a guest has from its failover until it uses the replica's disks."""
 
 
 class Copy(msgspec.Struct, frozen=True, kw_only=True):

@@ -1,4 +1,4 @@
-"""Completes a guest's failover to this node, by making the guest use the disks of its local replica.
+"""Completes a failover: switches the guest to the replicated disks on this node.
 
 The module also tells the other nodes which replicas this node has.
 """
@@ -37,7 +37,7 @@ log = logging.getLogger(__name__)
 
 PUBLISH_INTERVAL_S = 10.0
 MIN_PUBLISH_INTERVAL_S = 1.0
-"""This node publishes its list of replicas at most this often, because every node must process the list."""
+"""The minimum time between two broadcasts of the replica list. Each broadcast makes work for every node."""
 RETRY_S = 5.0
 
 
@@ -87,7 +87,7 @@ class Failovers:
     async def _publish(self) -> None:
         """Tell the other nodes which replicas this node has.
 
-        An unchanged list is sent again only after ``PUBLISH_INTERVAL_S``, and only if it is not empty.
+        An unchanged list is repeated every ``PUBLISH_INTERVAL_S`` seconds. An empty list is not repeated.
         """
         replicas = await asyncio.to_thread(self._receiver.replicas.all)
         self._copies.keep_only({replica.job for replica in replicas})

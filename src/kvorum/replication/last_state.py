@@ -50,7 +50,7 @@ class LastState(msgspec.Struct, frozen=True, kw_only=True):
     job: str
     snapshot: str
     volumes: Mapping[str, str] = {}
-    """Maps each disk's key to a volume id. Each of these volumes has a snapshot named ``snapshot``."""
+    """Maps each disk's key to the id of the volume that holds the disk's snapshot."""
 
 
 class LastStates(Keeper):

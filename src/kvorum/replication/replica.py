@@ -1,14 +1,14 @@
 """Defines what a replication target keeps: a volume for each disk, with a snapshot for each restore point.
 
+The target has one record (``Replica``) per job. A restore point exists only if this record lists it. The
+target takes all snapshots of a restore point first, and then writes the record. Unused snapshots and volumes
+are removed.
+
+An interrupted run needs no rollback, because the next run writes the same ranges again. These ranges stay
+marked in the source's dirty bitmap until a restore point is complete. Without a bitmap, the next run finds
+them by comparing hashes.
+
 This module does no I/O.
-
-The target stores a record (``Replica``) for each replication job, and this record is authoritative. A restore
-point exists only if the record lists it. The record is written after all snapshots of the restore point have
-been taken. Snapshots and volumes that no restore point needs are removed.
-
-An interrupted run leaves partly written volumes. They need not be rolled back, because the next run writes
-the same ranges again. The source's dirty bitmap still marks these ranges, since it tracks all writes after
-the newest restore point. If there is no bitmap, the next run finds the ranges by comparing hashes.
 """
 
 from __future__ import annotations
@@ -152,9 +152,8 @@ def find_point(replica: Replica, id: str) -> Point | None:
 def space(replica: Replica) -> dict[str, int]:
     """Estimate how many bytes the removal of each restore point would free. Returns the sizes by point id.
 
-    Each run of the replication job overwrites some data, and the previous restore point keeps the old data.
-    So the estimate for a point is the number of bytes that the job sent in its next run. The estimate for the
-    newest point is 0, because it shares all data with the volumes.
+    A point takes up space for the data that the following point has overwritten. So the estimate is the
+    following point's ``sent_bytes``. The newest point shares all data with the volumes, so its estimate is 0.
     """
     next_sent = [point.sent_bytes for point in replica.points[1:]]
     return {point.id: size for point, size in zip(replica.points, [*next_sent, 0], strict=False)}

@@ -73,7 +73,7 @@ class Volumes(ABC):
 class OpenVolumes(ABC):
     """Takes and deletes snapshots of volumes that another process has open for writing.
 
-    Only the process that has a volume open may change its snapshots, so the operations go through it.
+    That process does the work, because it alone is allowed to change the snapshots.
     """
 
     keys: frozenset[str]
@@ -141,10 +141,9 @@ class Replicas:
         return [replica for _, replica in read_all(self._folder, Replica) if isinstance(replica, Replica)]
 
     async def is_ready(self, blank: Replica, disks: Mapping[str, Disk]) -> bool:
-        """Returns whether a replica already has one volume of the right size for each of ``disks``.
+        """Returns whether a replica is ready. If so, its volumes can stay open: ``begin`` won't change them.
 
-        The volumes of a ready replica may stay open during ``begin``, because ``begin`` won't change them.
-        The result is ``False`` if the replica may have leftover volumes or snapshots.
+        A ready replica has one volume of the right size for each disk, and no clean-up is pending.
 
         ``blank`` is an empty replica record, which only identifies the job and its guest.
         """

@@ -1,4 +1,4 @@
-"""Serves a replica's volumes to the source node by NBD with TLS, and snapshots them while they are open."""
+"""Serves a replica's volumes to the source node by NBD, and takes snapshots of the open volumes."""
 
 from __future__ import annotations
 

@@ -36,10 +36,7 @@ COMPARED_BYTES = 256 << 20
 """The size of the disk range whose block digests are fetched from the target in one request."""
 CALL_S = 120.0
 STALE_CONNECTION_S = 10.0
-"""The time limit for detecting that a reused connection is stale, in seconds.
-
-If a transfer over a reused connection fails this soon after its start, it is repeated on a new connection.
-"""
+"""If a reused connection fails within this many seconds, the transfer is retried on a new connection."""
 MIB = 1 << 20
 
 
@@ -76,9 +73,8 @@ class Sender:
     async def run(self, job: Job, log: TaskLog, *, keep_point: str = "") -> Sent:
         """Copy the guest's disks to the job's target, and make a restore point there.
 
-        ``keep_point`` is set only by a rollback. It names the restore point that the rollback needs, which
-        must not expire in this run. If the guest is locked for a rollback, a run without ``keep_point``
-        raises ``GuestLocked``.
+        A rollback passes ``keep_point`` to protect that restore point from expiring in this run. While the
+        guest is locked for a rollback, all other runs raise ``GuestLocked``.
 
         Raises ``KvorumError`` if the run fails. A failure does not stop the guest.
         """

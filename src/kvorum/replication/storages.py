@@ -78,9 +78,9 @@ class StorageVolumes(Volumes):
         await self._storage_of(volume).delete_snapshot(VolumeId.parse(volume), name)
 
     async def _forget_snapshots(self, volume: str, config: str) -> None:
-        """Remove the replication snapshots from a replica's volume that has become a guest's disk.
+        """Remove the replication snapshots from a former replica, which is now a guest's disk.
 
-        Snapshots listed in the guest's configuration are kept. If the volume is in use, nothing is removed.
+        Keeps the snapshots that ``config`` lists. Removes nothing if the volume is in use.
         """
         with contextlib.suppress(StorageError):
             for name in await self.snapshots(volume):

@@ -40,7 +40,7 @@ KEEP_OPEN_S = 20.0
 If the next run begins within this time, it reuses the processes that serve the volumes.
 """
 BUSY_CHECKS = 600
-"""How many times a run checks, 0.1 s apart, whether another operation still uses the guest on this node."""
+"""Limits how long a run waits for another operation to release the guest. Checks are 0.1 s apart."""
 DIGEST_BYTES = 16
 """Source and target compare disk blocks by their SHA-256 digests, shortened to this many bytes."""
 
@@ -100,7 +100,10 @@ class Receiver:
         the replica.
         """
         self.on_renamed: Callable[[str, str], None] = lambda old, new: None
-        """Called with the old and new name of a disk that has become a replica's volume. It may block."""
+        """Called with the old and the new volume id when a disk becomes part of a replica.
+
+        The callback is allowed to block.
+        """
 
     async def begin(self, request: Request) -> Ready:
         """Prepare the replica's volumes for a new run. Raises ``KvorumError``.
@@ -146,7 +149,7 @@ class Receiver:
         return base64.b64encode(await asyncio.to_thread(read)).decode()
 
     async def open(self, job: str) -> Endpoint:
-        """Serve the replica's volumes to the source for writing. Raises ``KvorumError``.
+        """Let the source node write to the replica's volumes. Raises ``KvorumError`` on failure.
 
         The volumes stay open for ``KEEP_OPEN_S`` after the run, because the next run may follow soon.
         """
@@ -172,13 +175,8 @@ class Receiver:
     async def serve_point(self, job: str, point: str) -> Endpoint:
         """Export a restore point for reading, until ``end`` is called or the next replication run begins.
 
-        The guest must be off, because this method may roll the replica's volumes back to the restore point.
-        The rollback changes blocks of the replica. The dirty bitmap on the source node doesn't list these
-        changes, because it records only the guest's writes. For a running guest, the next run would send only
-        the blocks in that bitmap, so the other rolled-back blocks would stay outdated. A stopped guest has no
-        bitmap, so the next run compares all blocks and brings the volumes up to date again.
-
-        Raises ``KvorumError``.
+        The guest must be off, because this method may roll back the replica's volumes. Raises
+        ``KvorumError`` on failure.
         """
         async with self.exclusive(job):
             await self._check_replica(job)
@@ -192,6 +190,8 @@ class Receiver:
                 reading = self._storages.of(volume).reading(volume, restore_point.snapshot)
                 source = await stack.enter_async_context(reading)
                 if source.snapshot:  # the NBD server can't export an internal snapshot, so roll back to it
+                    # The next run must undo this rollback by comparing all blocks. It does so for a stopped
+                    # guest, which has no dirty bitmap. A running guest's bitmap would miss these changes.
                     await self.replicas.roll_back_volume(replica, name, restore_point)
                 nodes[key] = storage_daemon.node(source)
             await serve_locally(stack, self._folder / f"{job}.nbd", nodes)

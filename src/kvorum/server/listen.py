@@ -27,7 +27,7 @@ This covers idle connections and clients that send the header very slowly (slowl
 CLOSING_S = 1.5
 """Seconds after which a stopping daemon aborts unfinished responses, such as streams.
 
-Keep this short: it delays every restart of the daemon, and all clients have to wait for that.
+Keep this short, because all clients have to wait while the daemon restarts.
 """
 BACKLOG = 1024
 GROUP = "www-data"

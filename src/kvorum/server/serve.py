@@ -143,7 +143,10 @@ def _run(options: argparse.Namespace, directory: Path) -> None:
 
 
 def login_instructions(host: str, port: int, password_hint: str) -> str:
-    """Returns the login instructions printed at startup. ``password_hint`` says what root's password is."""
+    """Returns the login instructions that are printed at startup.
+
+    ``password_hint`` is a phrase such as "with the system's password".
+    """
     return (
         f"Open https://{f'[{host}]' if ':' in host else host}:{port} in a browser, and accept the "
         f"certificate.\nThen log in as root {password_hint}.\nTo end the node, press Ctrl-C."

@@ -51,7 +51,7 @@ def protocols(request: web.BaseRequest) -> tuple[str, ...]:
 
 
 def websocket_response(request: web.BaseRequest) -> web.WebSocketResponse:
-    """Returns the websocket response for a request. Calling its ``prepare`` completes the handshake."""
+    """Returns a new websocket response. The caller completes the handshake with ``prepare``."""
     return web.WebSocketResponse(
         protocols=protocols(request), heartbeat=HEARTBEAT_S, max_msg_size=MAX_MESSAGE_BYTES, compress=False
     )

@@ -19,9 +19,9 @@ CHUNK_BYTES = 64 << 10
 FIELD_BYTES = 64 << 10
 MAX_FIELDS = 32
 FILE = "filename"
-"""The name of the multipart part that holds the file.
+"""The API parameter for the uploaded file's name.
 
-The uploaded file's name becomes the parameter ``filename``, unless the client has sent a field of that name.
+The client can send the parameter as a form field. By default, the name comes from the file part's header.
 """
 
 _INVALID_BODY_ERRORS = (

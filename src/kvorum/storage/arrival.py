@@ -134,8 +134,8 @@ class IncomingFile:
     async def commit(self, checksum: str = "", replace: bool = False) -> None:
         """Verify the checksum, and give the file its final name. On any error, the partial file is removed.
 
-        Raises ``StorageError`` if the checksum is wrong. Also raises it if the final name is in use, unless
-        ``replace`` is set.
+        ``replace`` allows overwriting an existing file. Raises ``StorageError`` for a wrong checksum or a
+        name conflict.
         """
         try:
             if self._hash is not None and (digest := self._hash.hexdigest()) != checksum.strip().lower():

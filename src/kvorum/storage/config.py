@@ -67,7 +67,7 @@ _FOREIGN_KEYS = frozenset({
     "saferemove-stepsize", "saferemove_throughput", "skip-cert-verification", "tagged_only", "target",
     "thinpool", "vgname", "zfs-base-path",
 })  # fmt: skip
-"""The settings that other products write to storage.cfg. Kvorum's storage types don't use them."""
+"""The settings in storage.cfg that only other products use."""
 _KEYS = _FOREIGN_KEYS.union(_COMMON_KEYS, *(kind.keys for kind in KINDS.values()))
 """The names of all known storage settings, including those of unsupported storage types.
 

@@ -15,13 +15,10 @@ _BLOCK_BYTES = 4096
 
 
 def supports_direct_io(path: Path, format: str) -> bool:
-    """Returns whether QEMU can use a file with O_DIRECT. This call blocks.
-
-    The result is ``False`` if the file does not exist. It is also ``False`` for a raw file whose size is not
-    a multiple of 4096 bytes. Some file systems allow direct I/O only in whole blocks, and QEMU refuses such a
-    file on them.
-    """
+    """Returns whether QEMU can use a file with O_DIRECT (``False`` for a missing file). This call blocks."""
     try:
+        # Some file systems allow direct I/O only in whole blocks. There, QEMU refuses a raw file that ends
+        # with a partial block.
         if format == "raw" and path.is_file() and path.stat().st_size % _BLOCK_BYTES:
             return False
         os.close(os.open(path, os.O_RDONLY | os.O_DIRECT | os.O_CLOEXEC))

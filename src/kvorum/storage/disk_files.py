@@ -1,8 +1,7 @@
-"""Creates folders for disk image files, and measures, renames and removes the files. All functions block.
+"""Manages disk image files and their folders. All functions block.
 
-A rename or a removal is flushed to disk (fsync) before the function returns, because the caller then deletes
-its crash-recovery record. If a power failure undid the operation after that, nothing would repeat the
-operation.
+Renames and removals are synced to disk before the function returns. They must survive a power failure,
+because the caller deletes its crash-recovery record next.
 """
 
 from __future__ import annotations

@@ -26,7 +26,7 @@ class DiskName:
     folder: int
     """The name of the file's folder, which is a guest id."""
     vmid: int
-    """The guest id in the file name. In a name that a user chose, it may differ from the folder's id."""
+    """The guest id in the file name. It may differ from ``folder`` if a user named the file."""
     rest: str
     """The part of the name after the guest id: ``disk-0``, ``state-NAME``, or a text chosen by a user."""
     format: str

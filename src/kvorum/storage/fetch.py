@@ -23,8 +23,8 @@ CHUNK_BYTES = 64 << 10
 AddressFilter = Callable[[str], bool]
 """A function that returns whether a download may connect to an IP address.
 
-The function is called for each connection, including those after a redirect. A proxy's own address is not
-checked. With a proxy, this node resolves the URL's host name itself, and checks the resulting addresses.
+The function checks each connection, even after a redirect. If a proxy is used, this node still resolves the
+URL's host name. The function then checks the host's addresses instead of the proxy's.
 """
 
 

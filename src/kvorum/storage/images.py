@@ -105,9 +105,9 @@ async def convert(
     "/path")``. The copy has no deadline, and cancelling the call kills qemu-img. Raises ``StorageError`` if
     the copy fails, or if the file system of the source or the target stops answering.
 
-    ``snapshot`` selects an internal snapshot to copy. QEMU may write to the image meanwhile, since it never
-    overwrites the data of a snapshot (QEMU's qcow2.txt). A copy from raw to raw is made as a reflink if the
-    file system supports that.
+    ``snapshot`` selects an internal snapshot to copy. This is safe even while a guest writes to the image.
+
+    A copy from raw to raw uses a reflink if possible.
     """
     if (
         isinstance(source, Path)
@@ -129,6 +129,7 @@ async def convert(
     else:
         arguments += ["-f", source_format]
     if snapshot:
+        # -U is safe, because QEMU never overwrites the data of a snapshot (QEMU's qcow2.txt).
         arguments += ["-U", "-l", f"snapshot.name={snapshot}"]
     for text in objects:
         arguments += ["--object", text]

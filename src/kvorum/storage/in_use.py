@@ -18,7 +18,7 @@ _PROGRAM = "qemu-system"
 def check_not_in_use(name: str, path: Path, proc: Path = Path("/proc")) -> None:
     """Raise ``StorageError`` if a QEMU has ``path`` open. ``name`` is the volume's name for the message.
 
-    Blocks. Only the processes that the current user may inspect are checked; for root, that is all of them.
+    This call blocks. It sees only the processes that the current user may inspect. Root may inspect them all.
     """
     try:
         file_identity = _identity(path.stat())

@@ -43,11 +43,10 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 OnReserve: TypeAlias = Callable[[VolumeId | None], None]
-"""A callback that receives a volume's id just before the volume is created, so that the caller can record it.
+"""A callback that lets an operation record a volume's id just before the volume is created.
 
-If another operation takes that name first, the callback is called again with ``None``. The caller must then
-drop its record, because the volume belongs to the other operation. The callback runs in a thread and may
-block.
+If another operation takes the id first, a second call passes ``None``. The callback must then drop the
+record, because the volume belongs to the other operation. The callback runs in a thread and may block.
 """
 
 
@@ -60,22 +59,22 @@ class NodeResources:
     """The things that this node provides to its storages when it opens them."""
 
     password: Callable[[str, str], str]
-    """Returns a stored secret, or "" if it is not set. The arguments are the storage's id and the setting."""
+    """``password(storage_id, setting_name)`` returns a stored secret, or "" if the secret is not set."""
     state_dir: Path
     """The local directory in which this node keeps its own state."""
     mounts: Mounts
     cache: dict[str, Hashable] = field(default_factory=dict)
-    """Maps a storage's id to an object that its kind reuses between calls, such as a connection.
+    """Maps a storage's id to a reusable object, such as a connection.
 
-    When a kind replaces this object, the node forgets the storage's last known status.
+    Replacing an object makes the node forget that storage's last known status.
     """
 
 
 class StorageKind(ABC):
     """The base class for each kind of storage, such as ``dir`` or ``nfs``.
 
-    An instance is one storage on this node. The class attributes and class methods describe the kind itself,
-    for example which settings it has. So no other module has to check for a kind by name.
+    An instance is one storage on this node. Class attributes and class methods describe the kind itself.
+    Other modules should rely on this description instead of the kind's name.
     """
 
     type: ClassVar[str]
@@ -128,9 +127,9 @@ class StorageKind(ABC):
     async def try_secrets(
         cls, entry: StorageEntry, resources: NodeResources, secrets: Mapping[str, str], *, is_new: bool
     ) -> None:
-        """Check that new secrets open the storage, before they are saved. Raises ``StorageError``.
+        """Test new secrets before they are saved. Raises ``StorageError`` if the storage rejects them.
 
-        ``is_new`` means that the storage is being added. By default, nothing is checked.
+        ``is_new`` means that the storage is being added.
         """
         return
 
@@ -163,18 +162,17 @@ class StorageKind(ABC):
         """
 
     async def run_with_watchdog(self, work: Coroutine[Any, Any, T]) -> T:
-        """Await ``work`` while watching the storage, and return the result of ``work``.
+        """Await ``work`` and return its result. Use this when an external program accesses the storage.
 
-        If the storage's server stops answering, this cancels the work and raises ``StorageError``. Use it for
-        work in which an external program accesses the storage's files and could hang.
+        If the storage's server stops answering, this method cancels the work and raises ``StorageError``.
         """
         return await work
 
     async def access(self, function: Callable[..., T], *arguments: object) -> T:
-        """Run a blocking function that accesses this storage's files, and return its result.
+        """Call a blocking function that accesses this storage's files, and pass on the result or exception.
 
-        The function may run in another process, so it must be defined at module level. Its exceptions are
-        passed on to the caller. Raises ``StorageError`` if the storage does not answer.
+        Define the function at module level, because it may run in another process. Raises ``StorageError`` if
+        the storage does not answer.
         """
         return await asyncio.to_thread(function, *arguments)
 
@@ -217,10 +215,9 @@ class StorageKind(ABC):
 
     @abstractmethod
     async def free(self, volume: VolumeId) -> bool:
-        """Remove a volume with its snapshots; returns whether it existed.
+        """Remove a volume and its snapshots. Returns whether the volume existed.
 
-        Raises ``StorageError`` for a base with linked clones, and for a disk that a QEMU on this node has
-        open.
+        Raises ``StorageError`` if linked clones depend on the volume, or if a local QEMU is using the volume.
         """
 
     async def reclaim(self, log: Callable[[str], None]) -> None:  # noqa: B027  # most kinds need only free()
@@ -232,16 +229,16 @@ class StorageKind(ABC):
     def reassigned_name(self, volume: VolumeId, vmid: int, rest: str = "") -> VolumeId:
         """Returns the id that a volume gets when it is reassigned to guest ``vmid``.
 
-        If ``rest`` is given, such as ``disk-3``, it replaces the part of the name after the guest id. Raises
-        ``StorageError`` for a template's disk, which can't be renamed because linked clones may depend on it.
+        A non-empty ``rest`` replaces the end of the name, such as ``disk-3`` in ``vm-100-disk-3``. Raises
+        ``StorageError`` for a template's disk, because a new name could break linked clones.
         """
         raise StorageError(f"storage '{self.id}' can't reassign '{volume}' to another guest")
 
     async def hand_over(self, volume: VolumeId, vmid: int, rest: str = "") -> VolumeId:
-        """Reassign a volume to another guest, and return its new id (see ``reassigned_name``).
+        """Reassign a volume to another guest, and return the volume's new id (see ``reassigned_name``).
 
-        An interrupted call can be repeated. Raises ``StorageError`` if the new name is in use, or if the
-        volume exists under neither its old nor its new name.
+        An interrupted call can be repeated, even if the volume already has its new id. Raises
+        ``StorageError`` if the volume is missing, or if another volume has the new id.
         """
         raise StorageError(f"storage '{self.id}' can't reassign '{volume}' to another guest")
 
@@ -249,9 +246,9 @@ class StorageKind(ABC):
     # can be repeated.
 
     async def snapshot(self, volume: VolumeId, name: str) -> None:
-        """Create a snapshot of a volume. See ``SnapshotBy`` for a volume that is in use.
+        """Create a snapshot of a volume. If a guest is using the volume, follow the rules in ``SnapshotBy``.
 
-        Raises ``StorageError`` on failure, or if the name is in use.
+        Raises ``StorageError`` on failure, or if the snapshot already exists.
         """
         raise self._no_snapshots(volume)
 
@@ -268,7 +265,10 @@ class StorageKind(ABC):
         raise self._no_snapshots(volume)
 
     async def delete_snapshot(self, volume: VolumeId, name: str) -> bool:
-        """Delete a snapshot; returns whether it existed. See ``SnapshotBy`` for a volume that is in use."""
+        """Delete a snapshot, and return whether it existed.
+
+        If a guest is using the volume, follow the rules in ``SnapshotBy``.
+        """
         raise self._no_snapshots(volume)
 
     async def snapshots(self, volume: VolumeId) -> frozenset[str]:
@@ -320,9 +320,8 @@ class StorageKind(ABC):
     def reading(self, volume: VolumeId, snapshot: str | None = None) -> AbstractAsyncContextManager[Source]:
         """Yields the ``Source`` from which to copy a volume or its snapshot.
 
-        An image can refer to other files, such as a backing file. This method first checks that the image has
-        only the expected references. If no snapshot is given, nothing may write to the volume during the
-        copy. Raises ``StorageError``.
+        To copy the volume itself, the caller must prevent writes until the copy ends. Raises
+        ``StorageError``, for example if the image refers to an unexpected backing file or data file.
         """
         raise StorageError(f"storage '{self.id}' can't copy '{volume}'")
 

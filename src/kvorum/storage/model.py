@@ -45,7 +45,7 @@ class Capabilities:
     Only small volumes are copied, such as the state of a TPM.
     """
     clones: frozenset[str] = frozenset()
-    """The formats that a template's disk may have if the storage is to make linked clones of it."""
+    """The disk formats for which the storage supports linked clones."""
     snapshot_clones: bool = False
     """Whether linked clones can be made from snapshots, as well as from templates' disks."""
     thin: bool = False

@@ -1,8 +1,7 @@
 """Reads the XML of an OVF descriptor, which comes from an untrusted source. Does no I/O.
 
-A document with a DOCTYPE is refused, so it can't define entities. The document's size and nesting depth are
-limited. These checks make the standard parser expat safe to use, and the package defusedxml would add
-nothing.
+The reader limits a document's size and nesting depth. It also refuses a DOCTYPE, which could define entities.
+With these checks, Python's expat parser is safe without defusedxml.
 """
 
 from __future__ import annotations
@@ -78,9 +77,9 @@ def read_xml(data: bytes) -> Element:
 
 
 def _undeclared_encoding(data: bytes) -> str | None:
-    """Returns the encoding to assume for a document, or ``None`` to let expat detect it.
+    """Returns ``None`` if expat can detect the document's encoding. Otherwise, guesses ``windows-1252``.
 
-    ``windows-1252`` is assumed if the document declares no encoding and is neither UTF-8 nor UTF-16.
+    Expat detects UTF-8, UTF-16 and any declared encoding.
     """
     if b"encoding=" in data[:200] or data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
         return None

@@ -9,6 +9,7 @@ from __future__ import annotations
 from kvorum.store import Delete, Operation, Store, Write
 
 _FILES = {
+    # The .cred file is an older location, which is read as a fallback. It may also have a line username=….
     "password": ("priv/storage/{}.pw", "priv/{}.cred"),
     "server-password": ("priv/storage/{}.login",),
 }
@@ -17,13 +18,10 @@ SECRETS = tuple(_FILES)
 
 
 def password_of(store: Store, storage: str, setting: str = "password") -> str:
-    """Returns the storage's password named ``setting``, or "" if that password is not set.
+    """Returns a storage's password, or "" if none is set. ``setting`` selects one of the ``SECRETS``.
 
-    The password is read from its file in priv/storage. For the setting ``password``, the older file
-    priv/NAME.cred serves as a fallback.
-
-    In either file, the password is taken from the line ``password=…``. Other lines, such as ``username=…``,
-    are ignored. If there is no line ``password=…``, the whole first line is the password.
+    The password comes from the line ``password=…`` of its file. In a file without such a line, the whole
+    first line is the password.
     """
     for path in _paths(storage, setting):
         if (file := store.read(path)) is not None:

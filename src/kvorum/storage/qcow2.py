@@ -15,7 +15,7 @@ _MAX_NAME_BYTES = 1023
 def virtual_size(path: Path) -> int | None:
     """Returns the virtual size of a qcow2 image in bytes, or ``None`` if the file is not qcow2.
 
-    This function blocks, and raises ``OSError``.
+    This call blocks. Raises ``OSError`` if the file can't be read.
     """
     with path.open("rb") as file:
         header = file.read(32)

@@ -36,10 +36,10 @@ qemu-img allocates the first block of every new raw image, so that QEMU can dete
 
 
 def try_clone(source: Path, target: Path) -> bool:
-    """Make ``target`` a reflink copy of ``source``. Returns whether that was possible.
+    """Make ``target`` a reflink copy of ``source``, and return whether that worked. This call blocks.
 
-    ``target`` must be missing or contain no data. A sparse target keeps its size even if ``source`` is
-    smaller. A preallocated target is left unchanged, and the result is ``False``. This call blocks. Raises
+    Creates ``target`` if necessary, and never shrinks it. Returns ``False`` if the kernel refuses the
+    reflink, or if ``target`` already occupies space, as a preallocated image does. Any other failure raises
     ``OSError``.
     """
     with _opened(source, os.O_RDONLY) as source_fd, _opened(target, os.O_RDWR | os.O_CREAT) as target_fd:

@@ -25,8 +25,8 @@ log = logging.getLogger(__name__)
 async def running(services: Services, store: Store, paths: Paths) -> AsyncIterator[None]:
     """Register the services ``Storages`` and ``IncompleteVolumes``, and keep publishing the storages' state.
 
-    A restart of the daemon may leave incomplete volumes and files behind. This function does not remove them.
-    The package ``guests`` removes them, once it has ended the processes that survived the restart.
+    After a restart of the daemon, the package ``guests`` does the clean-up. That package first ends leftover
+    processes, and then removes incomplete volumes and files.
     """
     storages = Storages(store, paths)
     services.add(Storages, storages)

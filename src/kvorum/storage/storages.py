@@ -79,7 +79,7 @@ class Storages:
         return self.open(self.config().get(storage))
 
     def open(self, entry: StorageEntry) -> StorageKind:
-        """Returns the ``StorageKind`` for an entry. Raises ``StorageError`` if this node can't use it."""
+        """Returns an entry's storage. Raises ``StorageError`` if this node can't use that storage."""
         node = self._store.node
         if entry.error:
             raise StorageConfigError(entry.error)

@@ -401,7 +401,7 @@ class ZfsPoolStorage(DiskStorage):
     def _volume_name(self, dataset: str, origin: str) -> str:
         """Returns the volume name for a dataset. For a linked clone, this is ``BASE_DISK/CLONE``.
 
-        The dataset need not be a guest's disk. To find out whether it is, match the result against ``_DISK``.
+        Any dataset is accepted. Match the result against ``_DISK`` to recognize a guest's disk.
         """
         name = dataset.removeprefix(f"{self.pool}/")
         base, at, snapshot = origin.removeprefix(f"{self.pool}/").partition("@")
@@ -418,7 +418,7 @@ class ZfsPoolStorage(DiskStorage):
 
 
 def _is_disk(name: str) -> bool:
-    """Returns whether ``name``, a dataset's name without its pool, is the name of a guest's disk."""
+    """Returns whether a dataset is named like a guest's disk. Pass ``name`` without the pool."""
     return _DISK.fullmatch(name) is not None
 
 

@@ -40,16 +40,13 @@ class File(msgspec.Struct, frozen=True):
 
     @property
     def text(self) -> str:
-        """The content as text. ``Write.of`` converts it back to the same bytes, even if they are not UTF-8.
+        """The content as text. ``Write.of`` converts the text back to the same bytes.
 
-        The text may begin with a byte-order mark, and invalid UTF-8 bytes appear in it as surrogates (see
-        ``core.plain_text``).
-
-        The text of corosync.conf is an exception, because daemons compare it with Corosync's own copy. Its
-        invalid bytes become U+FFFD. It also never begins with a byte-order mark, because Corosync would not
-        skip the mark.
+        A byte-order mark is kept, and invalid UTF-8 bytes become surrogates (see ``core.plain_text``).
+        The exception is corosync.conf: its byte-order mark is dropped, and its invalid bytes become U+FFFD.
         """
         if self.path == "corosync.conf":
+            # Daemons compare this text with Corosync's own copy. Corosync would not skip a byte-order mark.
             return self.data.decode("utf-8", "replace").removeprefix(plain_text.BYTE_ORDER_MARK)
         return plain_text.decode(self.data)
 
@@ -255,9 +252,9 @@ class Store(ABC):
 
     @abstractmethod
     async def publish(self, key: str, value: bytes, ttl: float = 30.0) -> None:
-        """Send a value to all nodes under this node's name.
+        """Send a value to all nodes. They keep it in memory only, for ``ttl`` seconds.
 
-        The value is kept in memory only, for ``ttl`` seconds.
+        Readers find the value in ``published(key)``, under this node's name.
         """
 
     @abstractmethod
@@ -276,9 +273,9 @@ class Store(ABC):
 
     @abstractmethod
     async def revision(self, path: str, number: int) -> Revision:
-        """Returns revision ``number`` of ``path``, including the file's content before that change.
+        """Returns one recorded change of ``path``, with the content that the file had before the change.
 
-        Raises ``KvorumError`` if this node has no such revision.
+        Raises ``KvorumError`` if this node has no revision with this ``number``.
         """
 
     @abstractmethod

@@ -3,9 +3,8 @@
 Each node publishes its newest entries to the other nodes, which keep them in memory. The entries have the
 format of ``/etc/pve/.clusterlog`` and ``GET /cluster/log``.
 
-The store daemon (pve-cluster) loses the published entries when it restarts, for example during an upgrade. So
-the daemon that writes the log also saves this node's entries to a file when it stops (``save``). The file has
-the format of ``/etc/pve/.clusterlog``. That daemon reads the file at its next start.
+Published entries are lost when the store restarts, for example during an upgrade. So pvedaemon saves this
+node's entries to a file at exit, and loads them at startup. The file has the format of ``.clusterlog`` too.
 """
 
 from __future__ import annotations

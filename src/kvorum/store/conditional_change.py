@@ -22,10 +22,11 @@ async def transact_with_retry(
     who: str,
     attempts: int = ATTEMPTS,
 ) -> T:
-    """Apply the operations that ``plan`` derives from the current files, and return the result of ``plan``.
+    """Call ``plan`` and apply the operations that it returns. After a conflict, start over.
 
-    ``plan`` returns the operations, their preconditions and a result. It is called again after a conflict. If
-    it returns no operations, nothing is written. Errors of ``plan`` and ``Store.transact`` propagate.
+    ``plan`` reads the current files and returns three things: the operations, their preconditions, and a
+    value to return to the caller. An empty list of operations writes nothing. Errors from ``plan`` and
+    ``Store.transact`` propagate.
     """
     for attempts_left in reversed(range(attempts)):
         operations, expect, result = plan()

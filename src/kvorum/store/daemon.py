@@ -1,8 +1,8 @@
 """Runs the store as the daemon pve-cluster (``python -m kvorum.store.daemon``), or inside ``kvorum serve``.
 
 Without corosync.conf, the store works alone and always has quorum. With corosync.conf, it connects to the
-stores of the other nodes through Corosync. The daemon reports READY to systemd when the socket answers and
-/etc/pve is mounted (unless ``--no-fuse`` is given).
+stores of the other nodes through Corosync. The daemon opens its socket, mounts /etc/pve, and then reports
+READY to systemd. ``--no-fuse`` skips the mount.
 """
 
 from __future__ import annotations
@@ -147,7 +147,7 @@ async def _cancel_and_wait(task: asyncio.Task[None]) -> None:
 def _lock(database: Path) -> int:
     """Lock the database and return the lock's file descriptor.
 
-    The lock prevents a second store on this node, which would act under the same node name.
+    The lock keeps two stores from running under the same node name.
     """
     database.parent.mkdir(parents=True, exist_ok=True)
     path = database.with_name(database.name + ".lock")

@@ -5,13 +5,12 @@ is not renewed for ``LOCK_SECONDS``, and anyone may then remove (*break*) it. Re
 same order and are kept in memory only, so holding a lock causes no writes to disk.
 
 Each node measures a lock's age on its own clock, from the moment when it learns of the lock or its renewal. A
-node can miss renewals while it is stopped, read-only or disconnected from the other nodes. Afterwards it
-resets the age of all locks to zero, so it never breaks a lock early.
+node can miss renewals while it is stopped, read-only or disconnected from the other nodes. The node then
+resets the age of all locks to zero, so that no lock is broken early.
 
-Two nodes may try to break the same lock at once. The slower node must not delete the new lock that the faster
-node has taken since. Directories have no version numbers, so the two locks look the same. Each removal of an
-expired lock therefore also rewrites the empty file ``_MARKER``. The slower node's transaction requires that
-this file is unchanged, and so it fails.
+Two nodes may try to break the same lock at once. The slower node could then delete the faster node's new
+lock, because directories have no version numbers. The empty file ``_MARKER`` prevents this. Breaking a lock
+rewrites the file, and fails if another node has rewritten the file first.
 """
 
 from __future__ import annotations
@@ -82,10 +81,9 @@ class Locks:
         return [Delete(path)]
 
     def break_precondition(self) -> Expect:
-        """Returns the precondition for a transaction that removes (breaks) an expired lock.
+        """Returns the precondition for breaking an expired lock: ``_MARKER`` must be unchanged.
 
-        The precondition fails if any node breaks a lock between this call and the transaction. If two nodes
-        try to break the same lock, the slower node therefore can't delete the faster node's new lock.
+        This protects a new lock that a faster node has taken meanwhile (see the module's docstring).
         """
         return Expect.as_read(_MARKER, self._driver.tree.read(_MARKER))
 

@@ -184,15 +184,15 @@ class ReplicaDriver:
     async def run(self) -> None:
         """Keep this node in the store's process group until the task is cancelled.
 
-        On cancellation, the node leaves the group, writes the queued records and closes the database. The
-        store's clients are not told that the node has left. So they keep the last status that they received,
-        and their writes wait for the store to restart instead of failing.
+        On cancellation, the node leaves the group, writes the queued records and closes the database.
         """
         ticking = self._loop.create_task(self._tick())
         try:
             await self._group.run(self.feed)
         finally:
             ticking.cancel()
+            # Don't tell the clients that this node leaves the group. They keep their last status, so their
+            # writes don't fail but wait until the store has restarted.
             self._stopping = True
             self.feed(Left("the store is stopping"))
             for future in self._waiting.values():
@@ -250,10 +250,7 @@ class ReplicaDriver:
         await self._disk.settle()
 
     async def claim(self, name: str, owner: str, seconds: float) -> float:
-        """Acquire or renew a lease like ``Store.hold``.
-
-        If ``seconds`` is 0, release it (``Store.release_lease``).
-        """
+        """Acquire or renew a lease (see ``Store.hold``). If ``seconds`` is 0, release the lease."""
         asked_at = time.clock_gettime(time.CLOCK_BOOTTIME)
         self._last_request_id += 1
         request_id = self._last_request_id
@@ -298,7 +295,8 @@ class ReplicaDriver:
     def _step(self, event: Event) -> None:
         """Pass an event to the replica, and carry out the effects that the replica returns.
 
-        Datagrams and disk writes start first, as ``Replica`` allows. The other effects follow in order.
+        Datagrams and disk writes start first. The other effects follow in order. ``Replica`` permits this
+        reordering.
         """
         old_members = self._replica.status.members
         effects = self._replica.step(event)

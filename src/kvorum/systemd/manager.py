@@ -56,8 +56,8 @@ class Unit:
 class Systemd:
     """A connection to systemd. Use it as an async context manager, or call ``connect`` and ``close``.
 
-    If the connection is lost, the running calls raise ``ConnectionLost``, and the next call connects again.
-    No call is repeated, because it may already have taken effect.
+    If the connection is lost, the running calls raise ``ConnectionLost``. They may already have taken effect,
+    so they are not retried. The next call reconnects.
     """
 
     def __init__(self) -> None:

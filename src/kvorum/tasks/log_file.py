@@ -1,7 +1,7 @@
 """Writes the log of a running task.
 
-If the log file can't be written, the task continues. New lines are then kept in memory, where readers can see
-them, and are copied to the system journal. They are appended to the file as soon as it is writable again.
+If a write fails, the task continues. The unsaved lines go to the system journal, and also stay readable in
+memory. The next successful write adds them to the file.
 """
 
 from __future__ import annotations

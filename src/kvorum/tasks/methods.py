@@ -139,7 +139,7 @@ async def cluster_tasks(ctx: Context, p: NoParameters) -> list[TaskRow]:
 
 @method("GET", "/cluster/log", permission=LoggedIn())
 async def cluster_log(ctx: Context, p: LogParameters) -> list[LogEntry]:
-    """Get the newest entries of the cluster log. Without Sys.Syslog on /, you see only your own."""
+    """Get the newest entries of the cluster log. Without Sys.Syslog on /, you see only your own entries."""
     sees_all = ctx.allowed("/", "Sys.Syslog")
     entries = log_entries(ctx.store, 10_000)
     visible = [entry for entry in entries if sees_all or entry.user == ctx.identity.name]

@@ -1,9 +1,10 @@
 """Decides which jobs in jobs.cfg are due. Does no I/O.
 
 A run is missed if no node starts it in time, for example because the node was down. To detect missed runs,
-each job's state records the time up to which its schedule has been handled. A missed run is normally skipped.
-It is started late instead if the job has the option ``repeat-missed``, or if the caller passes
-``repeat_missed=True``, which applies to all jobs.
+each job's state records the time up to which its schedule has been handled.
+
+A missed run is normally skipped. A job with the option ``repeat-missed`` runs late instead. The argument
+``repeat_missed=True`` turns this option on for all jobs.
 """
 
 from __future__ import annotations

@@ -151,7 +151,7 @@ def _decoded(data: bytes) -> dict[str, JobState]:
 class Scheduler:
     """Runs the jobs of one type on schedule.
 
-    ``start`` is the function that starts a job. It raises ``KvorumError`` if that fails.
+    The function ``start`` must start a job or raise ``KvorumError``.
     """
 
     def __init__(

@@ -1,4 +1,4 @@
-"""Syncs the users and groups from LDAP or Active Directory into user.cfg. Does no I/O.
+"""Syncs the users and groups from LDAP or Active Directory into a draft of user.cfg. Does no I/O.
 
 A synced group is named ``NAME-REALM``, to keep it apart from groups that were created by hand.
 """

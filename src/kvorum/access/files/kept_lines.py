@@ -22,11 +22,7 @@ class KeptLine(Generic[K]):
 
     raw: str
     records: Mapping[K, str] = field(default_factory=dict)
-    """The records in this line, by key.
-
-    Each record is converted to text when the file is read. ``merged`` compares that text with the record's
-    current text to detect a change.
-    """
+    """Maps the key of each record in this line to the record's value when the file was read."""
 
 
 def merged(
@@ -37,9 +33,11 @@ def merged(
 ) -> str:
     """Returns the text of a file that contains ``records``, reusing the unchanged lines in ``source``.
 
-    ``records`` maps each record's key to its current text, which is used to detect changes. ``render_lines``
-    takes the keys of the new or changed records, and returns their lines. ``kind_of`` takes a key
-    and returns the record's kind, such as "user". A new record is added after the last line of the same kind.
+    A new record is added after the last line of the same kind.
+
+    - ``records`` maps each record's key to its current value. The value serves only to detect a change.
+    - ``render_lines(keys)`` returns the lines to write for these records.
+    - ``kind_of(key)`` returns a record's kind, such as "user".
     """
     groups: list[list[str]] = []
     last_group: dict[str, int] = {}

@@ -232,8 +232,7 @@ class _InvalidLine(ValueError):
 class _DuplicateLine(_InvalidLine):
     """Raised for a duplicate line, such as a second line for the same user.
 
-    The parser ignores the second line. However, editing or removing the user or other record later affects
-    both lines.
+    The parser ignores the duplicate. But changing or removing the record affects both lines.
     """
 
     def __init__(self, cause: str, keys: Iterable[_Key]) -> None:

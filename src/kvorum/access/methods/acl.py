@@ -130,12 +130,10 @@ def _require_no_more_than_own(
 ) -> None:
     """Raise ``PermissionDenied`` if the caller may not grant or revoke ``roles`` on ``path``.
 
-    A caller with Permissions.Modify on the path may grant and revoke any role. For all other callers, three
-    rules apply:
+    Permissions.Modify on the path allows any role. Other callers must hold all of a role's privileges on the
+    path. If the grant propagates, the caller's own privileges must propagate too.
 
-    - The caller must have each of the roles' privileges on the path.
-    - To grant a role with propagation, the caller's own privileges must propagate too.
-    - A role that contains no privileges, such as ``NoAccess``, can't be granted or revoked.
+    An empty role, such as ``NoAccess``, always requires Permissions.Modify.
     """
     if ctx.allowed(path, "Permissions.Modify"):
         return

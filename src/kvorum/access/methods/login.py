@@ -170,7 +170,7 @@ class PermissionsOf(Parameters):
 
 @method("GET", "/access/ticket", permission=Anyone())
 async def login_form(ctx: Context, p: NoParameters) -> None:
-    """Get an empty answer. This method exists for clients that request the path before they log in."""
+    """Get an empty answer. Some clients make this call before they log in."""
 
 
 @method(
@@ -182,7 +182,7 @@ async def login_form(ctx: Context, p: NoParameters) -> None:
     commands=(Command("pveum ticket", "username"),),
 )
 async def login(ctx: Context, p: Login) -> Ticket:
-    """Log in with a password, or renew a ticket, and get a ticket and a CSRF token.
+    """Log in with a password, or renew a ticket. The answer contains a new ticket and a CSRF token.
     If 'NeedTFA' is set in the answer, repeat the call with 'tfa-challenge' and the second factor.
     """
     user = p.username

@@ -128,10 +128,10 @@ class UserRow(TypedDict):
 
 
 def require_root_for_root(ctx: Context, user: str) -> None:
-    """Raise ``PermissionDenied`` if anyone but root tries to change root's account.
+    """Raise ``PermissionDenied`` if another user or any API token tries to change root's account.
 
-    ``user`` is the account to be changed. Root's own API tokens are refused too. Call this before changing a
-    user's account or credentials. Without this check, everyone who manages users could become root.
+    Call this before changing the account or credentials of ``user``. Without this check, everyone who manages
+    users could become root.
     """
     if user == ROOT and (ctx.identity.user != ROOT or ctx.identity.token is not None):
         raise PermissionDenied(

@@ -1,4 +1,4 @@
-"""Maps a provider's claims to a user, and updates that user's groups in user.cfg. Does no I/O."""
+"""Maps a provider's claims to a user, and updates the user's groups in a draft of user.cfg. Does no I/O."""
 
 from __future__ import annotations
 

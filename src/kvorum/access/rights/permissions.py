@@ -1,4 +1,4 @@
-"""Computes from user.cfg which privileges a user or token has on a path. Pure; results are cached.
+"""Computes and caches a user's or token's privileges on a path, based on user.cfg. Does no I/O.
 
 The rules follow the admin guide's chapter on user management:
 

@@ -63,10 +63,7 @@ class ExtentWriter:
         return self.finish() if len(self._entries) == MAX_CLUSTERS else None
 
     def finish(self) -> bytes | None:
-        """Encode the clusters that were added since the last extent, and return them as a new extent.
-
-        Returns ``None`` if there are no such clusters.
-        """
+        """Encode and return the current extent, or ``None`` if it is empty. Then start a new extent."""
         if not self._entries:
             return None
         head = bytearray(HEAD_BYTES)
@@ -79,7 +76,7 @@ class ExtentWriter:
         return extent
 
     def _add_blocks(self, data: bytes) -> int:
-        """Add a cluster's non-zero blocks to the extent, and return a bit mask of their positions.
+        """Add the non-zero blocks of ``data`` to the extent, and return a bit mask of their positions.
 
         A short last block is padded with zeros.
         """
@@ -101,7 +98,7 @@ class ExtentHead:
 
     blocks: int
     entries: Sequence[tuple[int, int, int]] = field(default_factory=tuple)
-    """One tuple per cluster: (bit mask of its non-zero blocks, device number, index on the device)."""
+    """One tuple per disk cluster: (bit mask of non-zero blocks, device number, index on the device)."""
 
     @classmethod
     def parse(cls, head: bytes | memoryview, uuid: bytes) -> ExtentHead:

@@ -50,9 +50,9 @@ class _Window(NamedTuple):
 
 
 def has_random_access(path: Path) -> bool:
-    """Returns whether an archive seems to allow random access with ``ArchiveWindows``.
+    """Returns whether an archive seems to allow random access.
 
-    Only the beginning of the archive is read, so opening it may still fail.
+    This checks only the beginning of the file, so ``ArchiveWindows`` may still refuse the archive.
     """
     with path.open("rb") as file:
         return _is_plain(file) or zstd.begins_with_short_frame(file)

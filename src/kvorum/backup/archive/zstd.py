@@ -27,7 +27,7 @@ _BLOCK_BYTES = 128 << 10
 _MAX_BLOCKS = 32
 """A long frame is decompressed in steps of this many blocks.
 
-A frame counts as long unless its header declares a decompressed size of at most ``_MAX_BYTES``.
+A frame is long if its decompressed size is unknown or exceeds ``_MAX_BYTES``.
 """
 _MAX_BYTES = _MAX_BLOCKS * _BLOCK_BYTES
 _SKIPPABLE = b"\x2a\x4d\x18"

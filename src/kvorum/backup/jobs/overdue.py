@@ -4,9 +4,9 @@ For example, a job runs daily at 21:00, and a guest's last good backup started o
 run is due on Tuesday at 21:00. After a grace period of 12 hours, on Wednesday at 09:00, the backup is
 overdue.
 
-The cluster-wide file ``backup-state.json`` stores two times for each guest: the start of its last good
-backup, and the time at which a job began to cover the guest. The later of the two is the *reference time*. A
-backup is overdue if both of these conditions hold:
+The cluster-wide file ``backup-state.json`` records when a guest's last good backup started, and when a job
+began to cover the guest. The later timestamp is the *reference time*. A backup is overdue if both of these
+conditions hold:
 
 - The job's first run after the reference time was due more than a grace period ago.
 - Since the reference time, more time has passed than the shortest interval between the job's runs.

@@ -126,8 +126,8 @@ async def find_archive(ctx: Context, archive: str) -> Archive:
 def _check_vm(ctx: Context, options: RestoreOptions) -> None:
     """Check that the caller may create or overwrite the VM.
 
-    VM.Backup is enough to restore over an existing VM. Changing its settings or starting it needs the usual
-    privileges as well.
+    VM.Backup is enough to overwrite a VM. Choosing a pool, changing settings or starting the VM needs further
+    privileges.
     """
     registry, path = ctx.service(GuestManager).registry, f"/vms/{options.vmid}"
     exists = registry.exists(options.vmid)

@@ -21,10 +21,7 @@ VERSION = 1
 PIECE_BYTES = 4 << 20
 PIECES_PER_FOLDER = 1000
 EMPTY = 0
-"""The value in ``Disk.generations`` for a piece of a disk that contains only zeros.
-
-Such a piece is not stored as a file.
-"""
+"""The value in ``Disk.generations`` for an all-zero piece. Such a piece is not stored as a file."""
 SCRUB_CYCLE = 32
 """The number of backups after which every unchanged piece has been verified once.
 

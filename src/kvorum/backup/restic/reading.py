@@ -1,6 +1,6 @@
-"""Provides random access to a backup in a repository, through ``restic mount``. The functions block.
+"""Provides random access to a backup in a repository, through ``restic mount``.
 
-restic checks the hash of all data that it returns.
+This module uses blocking I/O. restic checks the hash of all data that it returns.
 """
 
 from __future__ import annotations

@@ -94,14 +94,7 @@ class _Source:
     A piece is a part of a disk that restic sees as one file.
 
     During a backup, QEMU saves a block's old data to a scratch file before the guest overwrites the block. To
-    avoid needless copies, this class *releases* each piece that the backup no longer needs, by calling
-    ``NbdClient.forget``:
-
-    - The constructor releases all empty pieces.
-    - ``fetch`` releases any other piece after reading it.
-
-    A piece is not released early just because it is unchanged since the last backup. If the repository has
-    lost the piece's data, restic must read the piece again.
+    avoid needless copies, this class tells QEMU which pieces the backup no longer needs.
     """
 
     def __init__(self, manifest: Manifest, clients: Mapping[str, NbdClient], pace: Pace) -> None:
@@ -113,6 +106,7 @@ class _Source:
             self._checksums[device], start = array.array("q", [_UNREAD]) * len(disk.generations), 0
             for is_empty, run in itertools.groupby(disk.generations, lambda generation: generation == EMPTY):
                 end = min(start + sum(PIECE_BYTES for _ in run), disk.size)
+                # Keep unchanged pieces readable. restic needs them if the repository has lost their data.
                 if is_empty:
                     clients[device].forget(start, end - start)
                 start = end

@@ -99,9 +99,8 @@ class Restores:
     ) -> None:
         """Restore the guest, and start it if requested. A guest under HA is started by a request to ``ha``.
 
-        If an error occurs before the new configuration is written, everything stays as it was. The last three
-        steps restore the firewall rules, add the guest to its pool, and start the guest. If one of these
-        steps fails, the guest stays restored. Raises ``KvorumError``.
+        Raises ``KvorumError``. If the error occurs before the new configuration is written, everything stays
+        as it was. An error in the final steps (firewall rules, pool, start) does not undo the restore.
         """
         options, vmid = prepared.options, prepared.options.vmid
         for warning in prepared.plan.warnings:

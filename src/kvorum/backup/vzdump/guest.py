@@ -46,7 +46,10 @@ class GuestBackups:
         self._holds = holds
 
     def hook_environment(self, options: BackupOptions) -> dict[str, str]:
-        """Returns ``STOREID`` and ``DUMPDIR`` for the hook script's environment. Raises ``KvorumError``."""
+        """Returns ``STOREID`` and ``DUMPDIR`` for the hook script's environment.
+
+        Raises ``KvorumError`` if the backup's storage can't be used.
+        """
         return {"STOREID": options.storage, "DUMPDIR": directory_of(self._storages, options)}
 
     async def target(self, vmid: int, options: BackupOptions) -> Target:

@@ -10,9 +10,9 @@ from kvorum.notifications import Event
 from kvorum.notifications.handlebars import HELPERS
 
 MAX_LINES = 4000
-"""The maximum number of log lines in a notification. Each of the job's guests gets an equal share.
+"""The budget of log lines for a notification. The job's guests share it equally.
 
-A guest's share is never less than 20 lines, so a very large job can exceed the maximum.
+Each guest may use at least 20 lines, so a very large job can exceed the budget.
 """
 DeliveryMethod = Literal["mail", "matchers", "nowhere"]
 
@@ -52,8 +52,8 @@ class Recipients:
     def delivery_method(self, failed: bool) -> DeliveryMethod:
         """Returns how to send the notification: by mail to ``mailto``, through the matchers, or not at all.
 
-        Matchers are the cluster's rules that choose where a notification goes. With ``mailnotification:
-        failure``, a successful job sends no mail to ``mailto``. That option does not affect the matchers.
+        Matchers are the cluster's rules that choose where a notification goes. ``only_failures`` applies only
+        to mail that is sent to ``mailto``.
         """
         if self.mode == "none":
             return "nowhere"

@@ -90,7 +90,7 @@ async def _run(job: Job, result_type: type[R], on_report: OnReport) -> R:
 async def _send_job(
     process: asyncio.subprocess.Process, job: Job, result_type: type[R], on_report: OnReport
 ) -> R:
-    """Send a job to a worker, and return its first report of type ``result_type``. Raises ``BackupError``."""
+    """Send a job to a worker, and wait for a report of type ``result_type``. Raises ``BackupError``."""
     assert process.stdin is not None and process.stdout is not None
     process.stdin.write(msgspec.json.encode(job) + b"\n")
     while line := await process.stdout.readline():

@@ -20,10 +20,9 @@ _SCHED_SETATTR = {"x86_64": 314, "aarch64": 274}
 
 
 def yield_to_guests(ionice: int) -> None:
-    """Lower this process's CPU and I/O priority. Settings that the system does not support are skipped.
+    """Lower this process's CPU and I/O priority, as far as the system allows. New threads inherit both.
 
-    ``ionice`` is the best-effort I/O priority from 0 to 7, or 8 to use the disk only when it is idle. Threads
-    that are started later have the same priority.
+    ``ionice`` is a best-effort I/O priority from 0 to 7, or 8 for the idle class.
     """
     with contextlib.suppress(psutil.Error, OSError):
         os.nice(NICE)

@@ -90,11 +90,9 @@ def known(output: str) -> bool:
 
 
 def result_warnings(entry: Entry, answer: object) -> list[str]:
-    """Returns the warnings to print after a command's result.
+    """Returns warnings about guests, HA rules and failover, to print after a command's result.
 
-    The warnings report problems with guests and HA rules. After ``ha-manager add``, they say in which
-    situations HA could not recover the guest. They belong on stderr, because scripts expect stdout to contain
-    only the result, such as ``status: running``.
+    Print them on stderr. Scripts expect stdout to contain only the result, such as ``status: running``.
     """
     if (entry.program, entry.name) == ("ha-manager", "add") and isinstance(answer, dict):
         return [f"WARN: {warning}" for warning in answer.get("warnings", ())]

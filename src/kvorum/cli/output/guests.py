@@ -39,7 +39,7 @@ def status(value: object, presentation: Presentation) -> str:
 
 
 def config(value: object, presentation: Presentation) -> str:
-    """``qm config``: ``key: value``, sorted, without the digest.
+    """``qm config``: one ``key: value`` line per setting, sorted by key. The digest is left out.
 
     The description is percent-encoded, so that it stays on one line.
     """

@@ -29,7 +29,7 @@ def generic(value: object, presentation: Presentation) -> str:
 
 
 def certificates(value: object, presentation: Presentation) -> str:
-    """Returns one ``key: value`` block per certificate, without the PEM text, for comparing fingerprints."""
+    """Lists certificates so that the user can compare fingerprints. Leaves out the PEM text."""
     rows = [row for row in value if isinstance(row, dict)] if isinstance(value, list) else []
     return "\n".join(key_value({k: v for k, v in row.items() if k != "pem"}, presentation) for row in rows)
 

@@ -28,7 +28,7 @@ class Names:
 
 
 def cleaned(path: str, text: str, names: Names) -> tuple[str, Notes]:
-    """Remove the references to the node from a file's text. Returns the new text and messages for admins."""
+    """Remove all references to ``names.node`` from ``text``. Returns the new text and notes for admins."""
     cleaner = _CLEANERS.get(path)
     return cleaner(text, names) if cleaner else (text, [])
 
@@ -96,9 +96,9 @@ def _fencing(text: str, names: Names) -> tuple[str, Notes]:
 
 
 def _jobs(text: str, names: Names) -> tuple[str, Notes]:
-    """Disable the jobs that are restricted to the node, and remove their option ``node``.
+    """Disable each job that runs only on ``names.node``, and remove the job's ``node`` option.
 
-    If such a job stayed enabled without the option, it would run on every node.
+    Without that option, an enabled job would run on every node.
     """
     output, notes = [], Notes()
     for id, lines in _split(text):
@@ -161,7 +161,7 @@ def _joined(output: list[str], text: str) -> str:
 
 
 def _split(text: str) -> list[tuple[str, list[str]]]:
-    """Split a text into pairs of a section's id and its lines. Lines before any section get an empty id."""
+    """Returns an (id, lines) pair for each section. The lines above the first section get an empty id."""
     blocks: list[tuple[str, list[str]]] = [("", [])]
     for line in plain_text.lines(text):
         match = None if indented(line) else _HEADER.fullmatch(stripped(line))

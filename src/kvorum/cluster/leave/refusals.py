@@ -58,13 +58,13 @@ def leave_refusals(
     """Returns the reasons why a node can't leave its cluster. An empty list means that it may leave.
 
     ``online`` names the online nodes, including this one. ``removed`` means that the cluster has already
-    removed the node. Such a node may always leave. It may still list guests, but they don't count, because
-    its copy of the cluster's configuration is outdated.
+    removed the node. Such a node may always leave.
     """
     node = leaver.node
     if configuration is None or (configuration.node(node) is None and not removed):
         return ["this node is not in a cluster, so it can't leave one"]
     if removed:
+        # Ignore any guests that the node still lists: its copy of the cluster's configuration is outdated.
         return []
     refusals = []
     if leaver.guests:

@@ -181,13 +181,10 @@ def _record_removal(store: Store, node: str, who: str, now: float, expect: list[
 def _drop_tokens(store: Store, node: str, expect: list[Expect]) -> list[Operation]:
     """Returns the operations that delete the node's join tokens.
 
-    A token also lets its holder withdraw the node's join. If the old tokens were kept, their holder could
-    withdraw the join of a later node with the same name.
-
-    There is one exception. If the node never finished its join, the result is empty, so that the node can try
-    again with its token.
+    An old token could otherwise be used to withdraw the join of a later node with the same name.
     """
     file = store.read(join_token.FILE)
+    # A node without a certificate never finished joining. It keeps its token, so that it can try again.
     if file is None or not own_fingerprint(store, node):
         return []
     before = Tokens.read(file.text)

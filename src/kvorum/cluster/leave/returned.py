@@ -1,7 +1,7 @@
-"""Detects that the cluster removed this node while it was offline, and then stops its Corosync.
+"""Stops Corosync if this node was removed from the cluster while offline.
 
-While this node has no quorum, it asks the other nodes whether it was removed. It asks after each change of
-the membership, and every ``RETRY_S`` seconds.
+A node without quorum asks the other nodes whether it was removed. The question is repeated after each
+membership change, and every ``RETRY_S`` seconds.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Takes this node out of its cluster, step by step, and resumes the steps after an interruption.
 
-First, while the node is still a member, it sends a transaction that removes it from corosync.conf. If the
-node gets no answer, it asks the other nodes whether the transaction took effect. Once the transaction has
-taken effect, there is no way back: the node retries each remaining step until the step succeeds.
+First, while still a member, the node removes itself from corosync.conf with a transaction. If no answer
+comes, the node asks the other nodes whether the transaction took effect. The removal can't be undone, so each
+later step is retried until it succeeds.
 """
 
 from __future__ import annotations

@@ -66,8 +66,8 @@ class Change:
     def next_version(self, config: Configuration) -> Configuration | None:
         """Returns the next version of corosync.conf, or ``None`` if the change is complete.
 
-        Raises ``ValueError`` if nodes have joined or left since the change was planned, so that the link
-        can't be added with the planned addresses.
+        To add the link, ``after`` must name exactly the current nodes. Raises ``ValueError`` otherwise, which
+        happens when a node joins or leaves during the change.
         """
         if self.is_applied(config):
             return None

@@ -1,8 +1,7 @@
 """Carries out a change of a Corosync link, and undoes the change if it fails.
 
-A change takes one or two new versions of corosync.conf. The module checks the change, writes these versions,
-and waits until the link connects the nodes. Together with the first version, it writes a record of the
-pending change to the store.
+After checking a change, the module writes one or two new versions of corosync.conf. Then it waits until the
+link connects the nodes. The transaction that writes the first version also records the change as pending.
 
 The node that began a change finishes it, if necessary after a restart of its daemon. If that node is offline,
 another node finishes the change.
@@ -98,10 +97,9 @@ class Relinker:
             raise Conflict("\n".join(reasons))
 
     async def _probe_new_address(self, change: Readdress) -> set[str]:
-        """Check whether the node whose address changes already answers at its new address.
+        """Probe a node's new address. Returns ``{node name}`` if the node answers there, else an empty set.
 
-        Returns a set with that node's name if it answers, else an empty set. A node that answers at its new
-        address fetches the new corosync.conf from the other nodes by itself.
+        A node that answers there will fetch the new corosync.conf from the other nodes by itself.
         """
         source = change.after.get(self._store.node)
         if source is None or change.removed_node == self._store.node:
@@ -114,11 +112,9 @@ class Relinker:
     async def _connection_errors(
         self, change: Change, online: set[str], already_moved: set[str]
     ) -> list[str]:
-        """Test all connections from and to the new addresses, and return the errors.
+        """Ask each online node to test the connections from and to the new addresses. Returns the errors.
 
-        Each online node is asked over the API to test its own connections. These requests go to the nodes'
-        old addresses, which may be gone. ``already_moved`` contains the nodes that already answer at their
-        new address. If a request to one of them fails, that is not an error.
+        ``already_moved`` contains the nodes that already answer at their new address.
         """
 
         async def ask(node: str) -> list[str]:
@@ -134,6 +130,7 @@ class Relinker:
                     node, "POST", CHECK.format(node=node), {"address": change.after[node], "others": pairs}
                 )
             except KvorumError as error:
+                # The request went to the old address, which may be gone if the node has moved.
                 return [] if node in already_moved else [f"can't ask node '{node}': {error}"]
             return [str(line) for line in answer] if isinstance(answer, list) else []
 
@@ -264,13 +261,12 @@ class Relinker:
     async def _apply_versions(
         self, change: Change, who: str, log: Log, *, is_first: bool = False, recovering: bool = False
     ) -> None:
-        """Write each new version of corosync.conf that the change needs, and wait for the nodes to apply it.
+        """Write the change to corosync.conf, version by version. Wait for the nodes to apply each version.
 
-        If ``is_first`` is set, the change is marked as pending in the store when the first version is
-        written.
+        With ``is_first``, the first write also records the change as pending.
 
-        Raises ``KvorumError`` if an online node does not apply a version in time. During an undo or a
-        recovery (``recovering``), such a delay is only logged.
+        Raises ``KvorumError`` if an online node does not apply a version in time. With ``recovering``, the
+        method logs the delay and continues.
         """
         for _ in range(_ATTEMPTS):
             file, config = self._read_config()
@@ -371,14 +367,14 @@ class Relinker:
         return dict(await asyncio.gather(*(ask(node) for node in sorted(online))))
 
     async def _regain_quorum(self, change: Change, config: Configuration) -> None:
-        """Regain quorum in a two-node cluster if the other node stays offline after getting a new address.
+        """Regain quorum if a node got a new address and did not come back. Two-node clusters need this.
 
-        This node subtracts the missing node's votes from the expected votes, as ``methods.withdrawing`` does.
-        This is safe, because the missing node can't have quorum on its own. The function ``judge`` has
-        checked that no version of corosync.conf gives that node a majority.
+        The method subtracts that node's votes from the expected votes, as ``methods.withdrawing`` does.
         """
         if self._store.membership.quorate or not change.removed_node or change.removed_node in self._online():
             return
+        # This is safe: ``judge`` has checked that no version of corosync.conf gives the missing node a
+        # majority of its own.
         entry = config.node(change.removed_node)
         await asyncio.to_thread(
             self._expect_votes, config.total_votes - (entry.votes if entry is not None else 0)

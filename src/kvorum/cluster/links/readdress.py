@@ -1,6 +1,6 @@
-"""Plans the change of a node's address on link 0, the address by which Corosync identifies the node.
+"""Plans the change of a node's address on link 0. Does no I/O.
 
-To change the address of node A, Kvorum writes two versions of corosync.conf:
+Corosync identifies a node by this address. To change it for node A, Kvorum writes corosync.conf twice:
 
 1. The first version removes A. As soon as A's store has this version, A stops its Corosync.
 2. The second version adds A again with the new address, and with the same id, votes and addresses on other
@@ -11,11 +11,8 @@ For the few seconds in between, /etc/pve on A is read-only, but the guests on A 
 Two invariants hold:
 
 - A and all nodes that are connected to A use the same link 0 address for A.
-- While A is separated from the other nodes, at most one side has quorum. A alone has no majority under the
-  old corosync.conf, and the two new versions only remove and restore A's votes. The function ``judge`` checks
-  each version.
-
-Does no I/O.
+- While A is separated from the other nodes, at most one side has quorum. A's own votes are never a majority,
+  and the other nodes' votes don't change. The function ``judge`` checks each version.
 """
 
 from __future__ import annotations
@@ -83,10 +80,9 @@ class Readdress(Change):
 
 
 def refusals(config: Configuration, change: Readdress, local_node: str, online_ids: Set[int]) -> list[str]:
-    """Check whether a node can be taken out of corosync.conf temporarily to change its address.
+    """Check whether the node can be taken out of corosync.conf temporarily. Returns a list of objections.
 
-    Returns the reasons against it, or an empty list. ``change.refusals`` makes further checks. ``local_node``
-    is the name of the node that runs the checks, and ``online_ids`` contains the ids of the online nodes.
+    The caller must also run the general checks in ``links.change.refusals``.
     """
     node, other_ids = change.listed, online_ids - {change.listed.nodeid}
     others = [other.name for other in config.nodes if other.name != node.name and other.nodeid in online_ids]
@@ -125,9 +121,9 @@ def is_temporarily_removed(change: Change, node: str, config: Configuration) -> 
 def counted_present(change: Change, new: Configuration, online: Mapping[str, int]) -> frozenset[int]:
     """Returns the ids of the nodes that ``judge`` should count as online when it checks ``new``.
 
-    ``new`` is the next version of corosync.conf. The node whose address changes counts as online only if
-    ``new`` lists it. Its real state is ignored, because it is expected to come back online.
+    ``new`` is the next version of corosync.conf.
     """
     ids = {nodeid for name, nodeid in online.items() if name != change.removed_node}
+    # Once the removed node is listed again, it counts as online, because it is expected to return.
     entry = new.node(change.removed_node) if change.removed_node else None
     return frozenset(ids | ({entry.nodeid} if entry is not None else set()))

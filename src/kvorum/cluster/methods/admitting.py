@@ -55,9 +55,7 @@ async def add_node(ctx: Context, p: AddNode) -> Added:
 async def admit_node(ctx: Context, request: Admission, who: str, secret: str | None = None) -> Added:
     """Add the node to corosync.conf, wait for the reload, and return Corosync's key and configuration.
 
-    ``secret`` is the secret of the node's join token, which is marked as used by that node. If the node joins
-    with a password, ``secret`` is ``None``. A token is then created and marked as used, because the node
-    needs a token to withdraw a failed join.
+    ``secret`` comes from the node's join token, and is ``None`` if the node joins with a password.
 
     Raises ``Conflict`` with all reasons for a refusal. Also raises ``NoQuorum`` and the errors of
     ``Store.transact``.
@@ -158,6 +156,7 @@ def _bind_token(text: str, request: Admission, who: str, secret: str | None) -> 
     tokens, now, node = Tokens.read(text), time.time(), request.node
     if secret is not None:
         return tokens.bind_to_node(tokens.check(secret, now, node), node, now), secret
+    # The node joins with a password, but needs a token to withdraw a failed join.
     tokens, record, new_secret = tokens.with_new_token(who, WITHDRAW_MINUTES, now, request.withdrawal)
     return tokens.without_node(node).bind_to_node(record, node, now), new_secret
 

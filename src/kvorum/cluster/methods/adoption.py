@@ -51,11 +51,10 @@ class Adopt(Parameters):
 
 @method("GET", "/kvorum/cluster/adopt", permission=RootOnly(), protected=True)
 async def waiting_for(ctx: Context, p: NoParameters) -> str:
-    """Get the offline nodes that this node waits for because they may have newer changes.
+    """Get a sentence that says which offline nodes this node is waiting for.
 
-    While this node waits, it stays read-only, even with a majority. The answer is a sentence that names the
-    offline nodes and the time of the last contact. If there has never been any contact, the sentence has no
-    names and no time.
+    Those nodes may have newer changes, so this node stays read-only even with a majority. The sentence also
+    gives the time of the last contact. If there was never any contact, the names and the time are left out.
 
     The call fails if /etc/pve is writable, or is read-only for another reason.
     """
@@ -65,9 +64,9 @@ async def waiting_for(ctx: Context, p: NoParameters) -> str:
 @method("POST", "/kvorum/cluster/adopt", permission=RootOnly(), protected=True, task=True,
         commands=(Command("pvecm adopt"),))  # fmt: skip
 async def adopt(ctx: Context, p: Adopt) -> Work:
-    """Stop waiting for offline nodes, and make /etc/pve writable again. If offline nodes may have newer
-    changes, /etc/pve stays read-only even though a majority of the nodes is online. This call gives up those
-    changes. They are lost even if the offline nodes come back.
+    """Stop waiting for offline nodes, and make /etc/pve writable again. Use this if a majority of the nodes
+    is online, but /etc/pve is read-only because the offline nodes may have newer changes. Those changes are
+    lost, even if the offline nodes come back.
     """
     reason, who, store = _read_only_reason(ctx.store.membership), ctx.identity.name, ctx.store
     if not p.yes:

@@ -109,9 +109,9 @@ class Compared(TypedDict):
 @method("GET", _BASE, permission=Privilege("/", "Sys.Audit"), where=Where.NODE, protected=True,
         commands=(Command("pvecm config history", "path", output="config_history"),))  # fmt: skip
 async def history(ctx: Context, p: HistoryOf) -> list[RevisionRow]:
-    """List the earlier versions of a file in /etc/pve that this node has kept.
+    """List this node's history of a file in /etc/pve.
 
-    Each entry says who changed the file, when, and on which node.
+    Each entry is an earlier version, and says who changed the file, when, and on which node.
     """
     path = store_path(p.path, ctx.store.node)
     if is_private(path) and not _is_root(ctx):

@@ -81,8 +81,8 @@ async def create_cluster(ctx: Context, p: Create) -> Work:
 )
 async def join_cluster(ctx: Context, p: Join) -> Work:
     """Join this node to an existing cluster. Give this node's address for each link of the cluster. If the
-    cluster has only link 0, you may omit the address. The node then uses the local address that its name
-    resolves to. Failing that, a node with only one address uses that address.
+    cluster has only link 0, the address is optional. The default is the local address that the node's name
+    resolves to, or else the node's only address.
     """
     cluster = ctx.service(Cluster)
     check_no_cluster_change(cluster)

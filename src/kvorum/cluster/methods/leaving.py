@@ -1,4 +1,4 @@
-"""API methods that remove a node, make this node leave, and tell a returning node that it was removed."""
+"""API methods for removing a node, leaving the cluster, and looking up past removals."""
 
 from __future__ import annotations
 
@@ -113,10 +113,10 @@ async def delnode(ctx: Context, p: Removal) -> None:
     commands=(Command("pvecm leave"),),
 )
 async def leave_cluster(ctx: Context, p: NoParameters) -> Work:
-    """Make this node leave its cluster. It then works alone, and can join a cluster again.
+    """Make this node leave its cluster. The node then works alone, and can join a cluster again.
 
-    If this is the cluster's last node, the node keeps its configuration. If a node was removed from the
-    cluster while it was offline, run this command on that node to make it standalone.
+    The last node of a cluster keeps its configuration. A node that was removed while offline also needs this
+    command to become standalone.
     """
     cluster, store = ctx.service(Cluster), ctx.store
     check_no_cluster_change(cluster)
@@ -152,8 +152,8 @@ async def leave_cluster(ctx: Context, p: NoParameters) -> Work:
 
 @method("GET", "/kvorum/cluster/removed", permission=Anyone())
 async def was_removed(ctx: Context, p: Known) -> RemovedRow | None:
-    """Get when and by whom the node with a given certificate was removed from the cluster. The answer is null
-    if there is no such record, or if this node has no quorum.
+    """Look up a removed node by its certificate. The answer says who removed the node, and when. The answer
+    is null if there is no record, or if the answering node has no quorum.
     """
     file = ctx.store.read(removed.FILE)
     record = removed.find(file.text, p.fingerprint) if file is not None and _is_member(ctx.store) else None

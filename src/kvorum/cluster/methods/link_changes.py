@@ -117,9 +117,8 @@ async def add_link(ctx: Context, p: Addition) -> Work:
 async def set_link(ctx: Context, p: Move) -> Work:
     """Change a node's addresses on existing links. The links are changed and tested one after another.
 
-    A new address on link 0 takes the node out of the cluster for some seconds. During that time, the node's
-    /etc/pve is read-only, but its guests keep running. To change a node's address on link 0, run this command
-    on another node.
+    For link 0, run this command on another node. The node that gets the new address drops out of the cluster
+    for a few seconds. Meanwhile, its /etc/pve is read-only, but its guests keep running.
     """
     relinker = _relinker(ctx)
     links = p.links()
@@ -217,8 +216,7 @@ def _relinker(ctx: Context) -> Relinker:
 def _move(config: Configuration, entry: ConfiguredNode, number: int, link: Link) -> Change:
     """Returns the change that gives the node ``entry`` a new address on link ``number``.
 
-    Raises ``ParameterError`` if ``link`` would change the priority of link 0, which is fixed while the
-    cluster runs.
+    Raises ``ParameterError`` for a new priority on link 0. That priority can't change while the cluster runs.
     """
     if number != LINK:
         return moved(config, number, entry.name, link.address, link.priority)

@@ -19,8 +19,8 @@ _API_NAMES = {OWN: "custom", FORMER: "former", NODE: "cluster"}
 class PageCertificate(TypedDict):
     """Describes the certificate that a node's web interface uses.
 
-    ``cluster_fingerprint`` belongs to the certificate that the cluster's CA has issued to the node. If the
-    web interface still uses its certificate from before the join, ``pvecm takecert`` switches it to the CA's.
+    ``cluster_fingerprint`` identifies the node's certificate from the cluster's CA. After a join,
+    ``pvecm takecert`` switches the web interface to that certificate.
     """
 
     shows: str

@@ -137,8 +137,8 @@ async def change_votes(store: Store, p: Votes, who: str, log: TaskLog) -> None:
     commands=(Command("pvecm expected", "expected"),),
 )
 async def expected(ctx: Context, p: Expected) -> None:
-    """Set the number of votes that Corosync expects, until it reloads its configuration. A lower number can
-    restore quorum.
+    """Set the number of votes that Corosync expects. A lower number can restore quorum. The setting lasts
+    until Corosync reloads its configuration.
     """
     await asyncio.to_thread(expect_votes, p.expected)
 

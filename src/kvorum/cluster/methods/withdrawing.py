@@ -14,7 +14,7 @@ from kvorum.store import Store
 
 
 async def remove_failed_join(store: Store, node: str, who: str) -> None:
-    """Remove a node from the cluster after its join has failed. The node's Corosync must be stopped.
+    """Remove a node whose join has failed. Call this after the node's Corosync has stopped.
 
     If the cluster has no quorum, the node's votes are first subtracted from the expected votes. Raises
     ``Conflict`` if the node is online. Also raises the errors of ``Store.transact``.

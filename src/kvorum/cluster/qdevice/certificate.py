@@ -118,9 +118,9 @@ def authority_in(text: bytes) -> bytes:
 
 
 def parse_signed(line: str) -> Signed:
-    """Returns the two certificates in ``line``, which is the output of the commands for a manual setup.
+    """Returns the two certificates in ``line``. Raises ``KvorumError`` if the line is incomplete.
 
-    Raises ``KvorumError`` if the line is incomplete.
+    In a manual setup, the admin copies this line from QNetd's host (see ``qnetd.commands_by_hand``).
     """
     certificate, dot, authority = "".join(line.split()).partition(".")
     try:

@@ -1,4 +1,4 @@
-"""Holds what the setup and the removal of the QDevice share. Allows only one of them at a time."""
+"""Provides the shared code for setting up and removing the QDevice. Allows only one change at a time."""
 
 from __future__ import annotations
 
@@ -47,10 +47,7 @@ class Changer:
     change_lock: asyncio.Lock = field(default_factory=asyncio.Lock)
     """Held while a setup or removal is carried out, finished or undone."""
     change_ended: asyncio.Event = field(default_factory=asyncio.Event)
-    """Set when a setup or removal has ended, successfully or not.
-
-    The event triggers ``recovery.recover``, because a failure may have left steps to finish or undo.
-    """
+    """Triggers ``recovery.recover`` after each change of the QDevice, in case the change is incomplete."""
 
     @asynccontextmanager
     async def exclusive(self) -> AsyncIterator[None]:

@@ -24,10 +24,10 @@ This value also sets how soon QNetd detects a dead node. With 2,500 ms, each nod
 (80 % of the timeout), and QNetd drops a node after 3 s of silence (1.5 heartbeat intervals).
 """
 SYNC_TIMEOUT_MS = 5000
-"""Milliseconds for which Corosync delays a membership change until the QDevice has voted again.
+"""How long Corosync waits for the QDevice's vote during a membership change, in milliseconds.
 
-This has to be longer than QNetd needs to detect a dead node (3 s). Otherwise, the remaining nodes would lose
-quorum for a moment.
+QNetd needs 3 s to detect a dead node. If Corosync stopped waiting earlier, the remaining nodes would briefly
+lose quorum.
 """
 
 
@@ -51,13 +51,12 @@ def choose_algorithm_and_votes(
 ) -> tuple[Algorithm, int]:
     """Returns the QDevice's algorithm and its number of votes.
 
-    If ``algorithm`` is ``None``, an even number of nodes gets ffsplit, and an odd number gets lms. With
-    ffsplit, the QDevice has one vote. With lms, the QDevice has one vote less than all nodes together, so
-    that the last remaining node still has quorum (corosync-qdevice(8)). For example, with 3 nodes the QDevice
-    has 2 votes, so one node and the QDevice have 3 of the 5 votes.
+    The default algorithm is ``ffsplit`` for an even number of nodes, and ``lms`` for an odd number.
     """
     chosen: Algorithm = algorithm or ("lms" if len(configuration.nodes) % 2 else "ffsplit")
     votes = sum(node.votes for node in configuration.nodes)
+    # With lms, a single node and the QDevice must reach quorum (corosync-qdevice(8)). For example, with 3
+    # nodes the QDevice has 2 votes, so one node and the QDevice have 3 of the 5 votes.
     return chosen, 1 if chosen == "ffsplit" else max(1, votes - 1)
 
 

@@ -4,9 +4,9 @@ Each node imports the certificates and starts corosync-qdevice by itself, even i
 setup or joins later. To undo a failed setup, it is enough to remove its settings and certificates from the
 store. Each node then removes its own copies.
 
-If an admin has set up a QDevice with other tools, the store has no certificates for it, and this module
-leaves it alone. The admin can replace that QDevice with ``pvecm qdevice setup --force``. If that setup fails,
-each node restores its former certificate database and restarts corosync-qdevice.
+A QDevice that was set up with other tools has no certificates in the store. This module leaves such a QDevice
+alone. An admin can replace it with ``pvecm qdevice setup --force``. If that command fails, each node restores
+its former certificate database and restarts corosync-qdevice.
 """
 
 from __future__ import annotations

@@ -18,9 +18,9 @@ S = TypeVar("S", SetupSteps, RemovalSteps)
 
 
 async def recover(changer: Changer, log: Log) -> None:
-    """Finish or undo an interrupted setup or removal, if there is one.
+    """Finish or undo an incomplete change of the QDevice, if there is one.
 
-    The cause of the interruption may be a failed step or a stop of pvedaemon.
+    A change can remain incomplete when a step fails or pvedaemon exits.
     """
     async with changer.change_lock:
         unfinished = changer.journal.load()

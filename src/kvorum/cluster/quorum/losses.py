@@ -1,8 +1,7 @@
-"""Finds the smallest sets of voters whose failure ends quorum, or whose return restores it. Does no I/O.
+"""Finds which voters must fail to end quorum, and which must return to restore quorum. Does no I/O.
 
-Interchangeable voters, such as nodes with the same number of votes, are grouped. So "any 16 of 32" is one
-result instead of 600 million. Supersets of a result are skipped: if the failure of two voters ends quorum, so
-does the failure of these two and a third.
+Only the smallest sets of voters are listed. Interchangeable voters, such as nodes with equal votes, form a
+group. For example, the single result "any 16 of 32" stands for 600 million sets.
 """
 
 from __future__ import annotations

@@ -112,9 +112,8 @@ def votes(shape: Shape, nodes: Set[str], *, device: bool) -> int:
 def has_quorum(shape: Shape, nodes: Set[str], *, device: bool) -> bool:
     """Returns whether a partition of these nodes has quorum, once its membership is stable.
 
-    ``device`` says whether the nodes reach the QDevice. Rules that depend on the cluster's history are
-    ignored. One such rule is wait_for_all, which denies quorum after a start until all nodes have been
-    online.
+    ``device`` says whether the nodes reach the QDevice. The result ignores rules that depend on the cluster's
+    history, such as wait_for_all.
     """
     if not nodes:
         return False

@@ -1,4 +1,7 @@
-"""Renames a node, its folder, its certificate and all references in the store, in one transaction."""
+"""Renames a node in the store, in one transaction.
+
+The transaction moves the node's folder, replaces the certificate, and updates all references to the node.
+"""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""Detects easily missed faults in Corosync's links (state, latency, loss) and in the nodes' clocks."""
+"""Watches Corosync's links (state, latency, loss) and the nodes' clocks, where faults are easy to miss."""

@@ -16,11 +16,11 @@ from typing import TypeAlias
 WINDOW_S = 60.0
 """Seconds over which loss is counted."""
 LOSS_PERCENT, LOSS_CLEAR_PERCENT = 5.0, 2.0
-"""The thresholds for the warning about lost pings: it starts at 5 %, and ends below 2 % (hysteresis)."""
+"""The warning about lost pings appears at 5 %, and disappears below 2 %."""
 SLOW_US, SLOW_CLEAR_US = 10_000, 6_000
-"""The thresholds for the warning about latency, in microseconds: it starts at 10 ms, and ends below 6 ms.
+"""The warning about latency appears at 10 ms, and disappears below 6 ms. The values are in microseconds.
 
-A slow link delays every change of the store, because each change passes through all nodes. It also delays
+One slow link delays every write to the store, because writes pass through all nodes. The link also delays
 Corosync's token, which times out after 1 s.
 """
 _MIN_PINGS = 30

@@ -1,6 +1,6 @@
 """Defines the report that each node publishes, and combines the warnings from all reports.
 
-A report describes the node's network links to the other nodes, and how far their clocks differ from its own.
+A node reports the state of its network links, and the clock offset of each other node.
 """
 
 from __future__ import annotations

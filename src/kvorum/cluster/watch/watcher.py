@@ -136,9 +136,8 @@ class Watcher:
     def _log_changes(self, report: Report) -> None:
         """Log the beginning and the end of each fault once.
 
-        Every node that sees a fault writes it to the node's local log. Only one node also writes it to the
-        cluster's log. For a wrong clock, that is the node with the wrong clock. For a fault between two
-        nodes, such as a broken link, it is the node whose name sorts first.
+        Every node that sees a fault logs it locally. Only an affected node writes to the cluster's log. If
+        the fault affects two nodes, the first in name order does so.
         """
         current = {
             (warning.kind, warning.nodes, warning.link): warning.message for warning in report.warnings

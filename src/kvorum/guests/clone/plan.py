@@ -100,7 +100,7 @@ def drives(config: GuestConfig, snapshot: str) -> dict[str, Disk]:
 
 
 def cloudinit_drives(config: GuestConfig, snapshot: str) -> dict[str, Disk]:
-    """Returns the original's cloud-init drives by key. The clone gets new ones, filled at its first start."""
+    """Returns the original's cloud-init drives by key. The clone gets empty drives in their place."""
     return {key: disk for key, disk in parse_drives(original(config, snapshot)).items() if is_cloudinit(disk)}
 
 

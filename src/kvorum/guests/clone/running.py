@@ -26,11 +26,12 @@ async def copy_running(
     rate_kib_s: int,
     log: TaskLog,
 ) -> None:
-    """Copy a running guest's drives to files, all as of the same instant. The guest keeps running.
+    """Copy a running guest's drives to files. All copies show the same instant.
 
-    ``targets`` maps each drive's key to a tuple: the copy's path, the copy's format, and the drive's size in
-    bytes. If possible, the guest agent freezes the file systems while the copies are completed. Raises
-    ``GuestError``.
+    At the end, the guest is paused briefly. If possible, the guest agent freezes the file systems for that
+    pause. Raises ``GuestError`` if the copying fails.
+
+    ``targets`` maps each drive's key to (the copy's path, the copy's format, the drive's size in bytes).
     """
     nodes = {key: _node(*target) for key, target in targets.items()}
     if not nodes:
@@ -53,7 +54,7 @@ async def copy_running(
 
 
 async def cancel_stale_clone_jobs(manager: GuestManager, guest: RunningGuest) -> None:
-    """Cancel the mirror jobs that are still running because a restart of the daemon interrupted a clone.
+    """Cancel a clone's leftover mirror jobs after the daemon has restarted.
 
     Does nothing if the guest is migrating.
     """

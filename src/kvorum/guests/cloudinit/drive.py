@@ -1,7 +1,7 @@
-"""Creates a guest's cloud-init drive on its storage, and updates it when the settings have changed.
+"""Creates a guest's cloud-init drive, and updates the drive when the settings have changed.
 
-When the drive is written, the settings on it are recorded in the section ``[special:cloudinit]`` of the
-guest's configuration. A change is pending if a current setting differs from the recorded one.
+In the guest's configuration, the section ``[special:cloudinit]`` records which settings are on the drive.
+A change is pending if a current setting differs from the recorded one.
 """
 
 from __future__ import annotations
@@ -44,9 +44,8 @@ class CloudInit:
     ) -> VolumeId:
         """Create the volume for a guest's cloud-init drive, and return its id.
 
-        If the volume already exists, it is reused, because ``write`` overwrites it anyway. A new volume gets
-        the same file format as the volume ``like``, if ``like`` is given and the storage supports that
-        format.
+        An existing volume is reused, because ``write`` overwrites it anyway. The argument ``like`` names a
+        volume whose file format is preferred.
         """
         kind = self._storages.get(storage)
         return await self._ensure_volume(vmid, _volume(kind, vmid, like), on_reserve)

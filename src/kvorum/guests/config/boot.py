@@ -14,13 +14,8 @@ def boot_order_for_new_disk(config: GuestConfig, changes: Mapping[str, str]) -> 
     The result is a pair: a mapping with the new ``boot`` setting, and a line for the task's log. Either can
     be empty. Both are empty if ``changes`` already sets ``boot``.
 
-    A guest that was created without disks boots from its CD drives, then from the network. When it gets its
-    first disk, that disk is put at the front of the boot order. If the guest has a different boot order, a
-    user must have chosen it, so it is kept.
-
-    A guest without the setting ``boot`` boots from the disk whose key sorts first. A new disk such as
-    ``sata0`` would therefore take over from ``scsi0``. To prevent this, ``boot`` is set so that the guest
-    still boots from the old disk.
+    A guest's first disk goes to the front of the boot order, unless a user has chosen that order. Adding
+    more disks does not change which disk the guest boots from.
     """
     before = config.edit(config.pending.changes)
     after = before.edit(changes)
@@ -28,6 +23,7 @@ def boot_order_for_new_disk(config: GuestConfig, changes: Mapping[str, str]) -> 
     if new is None or "boot" in changes:
         return {}, ""
     if old_disks := _disks(before):
+        # Without 'boot', the guest boots from the first disk by key. A new sata0 would displace scsi0.
         return _keep_boot_disk(after, old_disks[0], new)
     if "boot" not in before.settings:
         return {}, ""
@@ -37,6 +33,7 @@ def boot_order_for_new_disk(config: GuestConfig, changes: Mapping[str, str]) -> 
     drives = [name for name in order if name in before.disks]
     cards = [name for name in order if name in before.nics]
     setting = f"order={';'.join([new, *order])}"
+    # By default, a diskless guest tries its CD drives, then the network. Any other order is a user's choice.
     if [*order] != drives + cards:
         return {}, f"boot order '{';'.join(order)}' is unchanged; to boot from {new}, set boot to '{setting}'"
     return {"boot": setting}, f"boot order: {new} is now first, because it is the first disk"

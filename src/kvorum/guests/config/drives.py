@@ -29,7 +29,7 @@ _NON_DISK_CONTENT = {
     "snippets": "a snippet, not a disk; choose a disk image",
     "vztmpl": "a container template, not a disk; choose a disk image",
 }
-"""The error message for using a volume such as a backup as a disk, by the volume's content type."""
+"""Maps each content type that is not a disk image to the end of its error message."""
 
 
 def is_disk_key(key: str) -> bool:

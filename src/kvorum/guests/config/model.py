@@ -140,7 +140,7 @@ class GuestConfig:
 
     @property
     def to_destroy(self) -> frozenset[str]:
-        """The keys of the drives with a pending deletion that will also destroy the drive's volume.
+        """The keys of the drives whose volumes will be destroyed when the pending changes are applied.
 
         Empty if the guest is protected (``protection``).
         """

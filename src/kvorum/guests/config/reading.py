@@ -1,16 +1,15 @@
-"""Determines which settings of a configuration are in effect.
+"""Determines which settings of a configuration are in effect, and whether the guest may start.
 
-An invalid setting is reported as a ``Fault``, and is normally ignored. The other settings stay in effect, so
-a file is never refused as a whole. (In contrast, ``options.check`` refuses an invalid value when a user tries
-to set it.)
+An invalid setting is reported as a ``Fault``, and the rest of the file stays in effect. The invalid setting
+is ignored, with two exceptions:
 
-Two kinds of invalid settings are not ignored. ``lock``, ``protection`` and ``template`` protect the guest, so
-they take effect even if their value is invalid. A drive with invalid options keeps its volume, as long as the
-volume's name is valid.
+- ``lock``, ``protection`` and ``template`` protect the guest, so even an invalid value turns them on.
+- A drive with invalid options keeps its volume if the volume's name is valid.
 
-This module also decides whether a guest may start although one of its settings is invalid. The guest must not
-start if it would lack a disk, a network card or a resource limit, or if its hardware would change. Unknown
-settings are kept, and do not prevent a start.
+An invalid setting prevents a start if it defines a disk, a network card, a resource limit or other essential
+hardware. Unknown settings are kept, and never prevent a start.
+
+New values from users are checked more strictly: ``options.check`` refuses every invalid value.
 """
 
 from __future__ import annotations
@@ -31,9 +30,9 @@ _NON_ESSENTIAL = re.compile(
     r"migrate_(?:downtime|speed)|name|onboot|parent|protection|rng0|shares|snap(?:state|time)|spice_enhancements|"
     r"startup|tablet|tags|tdf|unused\d+|vga|vmstatestorage|watchdog"
 )
-"""Matches the settings that don't prevent a start if they are invalid.
+"""Matches the non-essential settings. A guest may start even if one of them is invalid.
 
-Ignoring one of them does not affect the guest's disks, network cards, limits or other essential hardware.
+Ignoring such a setting does not affect the guest's disks, network cards, limits or other essential hardware.
 """
 _CLOUD = re.compile(r"ci\w+|ipconfig\d+|nameserver|searchdomain|sshkeys")
 _CARD = re.compile(r"net\d+")

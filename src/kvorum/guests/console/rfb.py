@@ -63,9 +63,8 @@ async def handshake_with_client(
 ) -> None:
     """Act as the server in the RFB handshake with a client, up to and including its ClientInit message.
 
-    The client's request for shared or exclusive access is ignored, because consoles are always shared. If
-    ``password_required`` is true, the client must send the password. If it is false, the client may skip
-    authentication. Raises ``BadClient`` for a wrong password.
+    If ``password_required`` is false, a client with RFB 3.7 or later may skip authentication. Raises
+    ``BadClient`` for a wrong password.
     """
     await send(VERSION)
     minor = _minor(await client.exactly(12))
@@ -89,7 +88,7 @@ async def handshake_with_client(
             )
     if chosen == PASSWORD or minor >= 8:
         await send((0).to_bytes(4))
-    await client.exactly(1)
+    await client.exactly(1)  # ClientInit's flag for shared access is ignored: consoles are always shared
 
 
 async def handshake_with_qemu(server: ByteStream, send: Send) -> None:

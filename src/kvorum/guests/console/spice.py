@@ -158,7 +158,7 @@ async def relay_channel(
     """Relay one SPICE channel between a client and QEMU until either side disconnects.
 
     Returns why the channel ended, or an empty string if the client disconnected. Raises ``KvorumError`` if
-    the client's password is wrong, or if the session is ended first.
+    the client's password is wrong, or if the session ends while the channel is open.
     """
     if not (await guest.monitor.execute("query-spice")).get("enabled"):
         raise GuestError(f"VM {guest.vmid} runs without SPICE; stop it and start it again")

@@ -1,12 +1,10 @@
-"""Controls QEMU's part of moving a disk while the guest runs: mirrors the disk, then switches to the copy.
+"""Moves a running guest's disk in QEMU: mirrors the disk, then switches the guest to the copy.
 
-First QEMU copies the disk in the background. Once the copy is in sync, the mirror job changes to the mode
-``write-blocking``. In this mode, each write completes only after it has reached both the old volume and the
-copy. So the guest's configuration can now safely switch to the copy, even if a process dies meanwhile.
+The mirror job ends up in the mode ``write-blocking``, in which a write completes only when it has reached
+both volumes. From then on, a crash leaves neither volume outdated. So the caller can safely put the copy into
+the guest's configuration.
 
-QEMU before 8.2 can't change a job's mode, so there the job uses ``write-blocking`` from the beginning.
-
-The source for this behaviour is QEMU's QMP reference (QEMU 7.2 to 10).
+See QEMU's QMP reference (versions 7.2 to 10).
 """
 
 from __future__ import annotations
@@ -52,6 +50,7 @@ async def mirror_until_synced(
     await monitor.execute("blockdev-add", dict(target))
     job = job_of(key)
     commands = await monitor.execute("query-commands")
+    # QEMU before 8.2 can't change a job's mode, so its jobs must start in write-blocking mode.
     can_change_mode = any(command["name"] == "block-job-change" for command in commands)
     async with monitor.listen(*_EVENTS) as events:
         arguments: dict[str, object] = {
@@ -127,7 +126,7 @@ async def close_others(monitor: Monitor, key: str) -> None:
 
 
 def free_name(current: str, candidates: Sequence[str]) -> str:
-    """Returns an unused name for the copy's block node. ``current`` names the disk's current node."""
+    """Returns a name for the copy's block node. ``current`` is the name that is already in use."""
     return next(name for name in candidates if name != current)
 
 

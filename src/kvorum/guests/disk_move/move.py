@@ -8,9 +8,8 @@ A move has these steps:
 4. One write to the store puts the new volume into the configuration. This write commits the move.
 5. If the guest is running, QEMU switches to the new volume.
 
-If the daemon is killed during a move, the configuration decides which volume the guest keeps: the old volume
-before step 4, and the new volume after it. If QEMU can no longer switch to the new volume, the configuration
-is changed back to the old one (see ``reconcile``).
+If the daemon is killed during a move, the guest keeps the volume that the configuration names. But if QEMU
+can no longer switch to the new volume, ``reconcile`` puts the old volume back into the configuration.
 """
 
 from __future__ import annotations
@@ -171,8 +170,8 @@ async def mirror_to(
 ) -> None:
     """Mirror a running guest's disk to a new volume, and wait until every write goes to both volumes.
 
-    ``disk`` describes the drive as it will be after the move. Its new volume must contain only zeroes. Call
-    ``mirror.complete`` to switch to that volume. Raises ``GuestError``.
+    ``disk`` is the drive's future configuration. The new volume must contain only zeroes. Call
+    ``mirror.complete`` to switch volumes. Raises ``GuestError``.
     """
     monitor = guest.monitor
     # Both volumes must have the size that the guest sees.
@@ -185,12 +184,10 @@ async def mirror_to(
 
 
 def with_node_name(node: dict[str, object], name: str) -> dict[str, object]:
-    """Returns a disk's blockdev options with its block node renamed to ``name``.
-
-    The file node below it is renamed to match. Discard is enabled on both nodes, so that zeroes become holes.
-    """
+    """Returns a copy of a block node's options, with a new node name. The file node gets a matching name."""
     file = node["file"]
     assert isinstance(file, dict)
+    # Enable discard on both nodes, so that zeroes become holes.
     file_node = {**file, "node-name": name.replace("drive-", "file-", 1), "discard": "unmap"}
     return {**node, "node-name": name, "file": file_node, "discard": "unmap"}
 

@@ -1,7 +1,7 @@
-"""Reassigns a disk to another guest of this node, and renames its volume for that guest.
+"""Reassigns a disk to another guest of this node, and renames the volume to match its new owner.
 
-One write to the store changes both configurations, and then the volume is renamed. The planned rename is
-recorded on disk beforehand. So if pvedaemon dies between the write and the rename, it renames the volume
+First, pvedaemon records the planned rename on disk. Then it changes both configurations in one write to the
+store. Finally, it renames the volume. If pvedaemon dies just before this last step, it renames the volume
 after its restart.
 """
 
@@ -155,15 +155,12 @@ class Reassigner:
         )
 
     async def _free_name(self, kind: StorageKind, volume: VolumeId, vmid: int) -> VolumeId:
-        """Returns the first free volume id of the form ``vm-VMID-disk-N`` for the target guest ``vmid``.
-
-        An id is free if its file does not exist and no guest's configuration uses it. Checking the file is
-        not enough, because an earlier reassignment may not have renamed its file yet.
-        """
+        """Returns the first free volume id of the form ``vm-VMID-disk-N`` for the target guest ``vmid``."""
         await kind.activate()
         for number in range(MAX_DISKS):
             new = kind.reassigned_name(volume, vmid, f"disk-{number}")
             exists = await asyncio.to_thread(kind.path(new).exists)
+            # Check the configurations too: an earlier reassignment may own this id, with its rename pending.
             if not exists and not guests_naming(self._manager.store, self._storages, new):
                 return new
         raise KvorumError(f"storage '{kind.id}': VM {vmid} already has {MAX_DISKS} disks there")

@@ -62,10 +62,10 @@ def names_in(text: str) -> frozenset[str]:
 
 
 def deduplicated(volumes: Iterable[tuple[Volume, Path]], names: Container[str]) -> list[Volume]:
-    """Returns the volumes without duplicates, so that each file appears only once. Does no I/O.
+    """Returns one volume for each file. Does no I/O.
 
-    Storages that share a directory list the same file under different volume ids. ``names`` contains the ids
-    that guests' configurations use. Among duplicates, such an id is preferred.
+    A file has several volume ids if storages share a directory. In that case, an id in ``names`` is
+    preferred. ``names`` contains the volume ids from the guests' configurations.
     """
     by_path: dict[Path, Volume] = {}
     for volume, path in volumes:

@@ -58,12 +58,11 @@ def cleanup_action(lock: str | None, status: str | None, needs_resume: bool) -> 
 
 
 def may_be_committed(lock: str | None, status: str) -> bool:
-    """Returns whether a guest may already be recorded as hibernated. If so, it must stay paused.
+    """Returns whether the guest might already be recorded as hibernated. Such a guest must stay paused.
 
-    When QEMU has saved the whole memory, Kvorum changes the guest's lock from ``suspending`` to
-    ``suspended``. So if the memory is saved, this change may be under way although ``lock`` is still
-    ``suspending``. ``status`` is QEMU's run state.
+    ``status`` is QEMU's run state.
     """
+    # Once QEMU has saved the whole memory, the write that sets ``lock: suspended`` might be under way.
     return lock == SUSPENDED or (lock == SUSPENDING and status == _SAVED)
 
 

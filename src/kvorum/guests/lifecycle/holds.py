@@ -47,7 +47,7 @@ class GuestMutexes:
             lock.release()
 
     def purpose(self, vmid: int) -> str:
-        """Returns the purpose of the operation that has a guest's mutex, such as ``start``; empty if none."""
+        """Returns the purpose of a guest's current operation, such as ``start``. Empty if there is none."""
         return self._holders.get(vmid, "")
 
 

@@ -1,11 +1,11 @@
 """Starts and shuts down guests together with their host (``pve-guests.service``).
 
-At boot, a task starts the guests. It first waits for quorum, because only then does the node know which
-guests belong to it. While the task runs, a marker file exists in /run. If pvedaemon is restarted during that
-time, it finds the marker and starts the remaining guests. A reboot removes the marker.
+The boot task waits for quorum and then starts the guests. Without quorum, the node can't know which guests it
+owns. While the task runs, a marker file exists in /run. The marker tells a restarted pvedaemon to start the
+remaining guests. A reboot removes the marker.
 
-When the host shuts down, a second task shuts down the guests. If the boot task is still running, it is
-cancelled first. Shutting down changes no configuration, and needs no quorum.
+The shutdown task cancels any running boot task and then shuts down the guests. It changes no configuration,
+and needs no quorum.
 """
 
 from __future__ import annotations
@@ -69,10 +69,9 @@ class HostGuests:
             self.start_onboot_guests()
 
     def mark_exiting(self) -> None:
-        """Record that the daemon is exiting.
+        """Record that the daemon is exiting, so that an unfinished boot task keeps the marker file.
 
-        If the task that starts the guests is still running, it then leaves its marker file in place. The
-        marker tells the next daemon to start the remaining guests.
+        The marker tells the next daemon to start the remaining guests.
         """
         self._daemon_exiting = True
 
@@ -108,7 +107,7 @@ class HostGuests:
                 self._marker.unlink(missing_ok=True)
 
     async def _wait_for_delay(self, task_log: TaskLog) -> None:
-        """Sleep for the node's ``startall-onboot-delay``. If quorum was lost meanwhile, wait for it again."""
+        """Sleep for the node's ``startall-onboot-delay``, if one is set."""
         store = self._manager.store
         file = store.read(f"nodes/{store.node}/config")
         text = OptionsFile.parse(file.text if file else "").values.get(DELAY) or "0"
@@ -117,7 +116,7 @@ class HostGuests:
         elif seconds := int(text):
             task_log.line(f"waiting {seconds} seconds ({DELAY})")
             await asyncio.sleep(seconds)
-            await self._wait_for_quorum(task_log)
+            await self._wait_for_quorum(task_log)  # quorum may have been lost during the sleep
 
     async def _wait_for_quorum(self, task_log: TaskLog) -> None:
         membership = self._manager.store.membership

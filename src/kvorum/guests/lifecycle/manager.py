@@ -2,11 +2,9 @@
 
 The manager uses ``qemu.starter`` to start a guest's QEMU, and ``status.records`` to report its status.
 
-Only one operation at a time may hold a guest's mutex (``exclusive``). A second operation waits for up to ten
-seconds, and is then refused with an error that names the first.
+Each guest has a mutex, so that only one operation at a time works on the guest (see ``exclusive``).
 
-QEMU continues to run if pvedaemon dies. When pvedaemon restarts, the module ``attach`` hands each running
-QEMU to the new manager.
+QEMU continues to run if pvedaemon dies. After a restart, the module ``attach`` reconnects to each QEMU.
 
 A guest is running as long as its QEMU process exists. The manager can show and stop a running guest even if
 its configuration is missing or QEMU does not answer.
@@ -78,9 +76,10 @@ class GuestManager:
         self._on_adopt = callback
 
     def on_hold(self, callback: Callable[[int, str], Awaitable[None]]) -> None:
-        """Set the callback that runs before each operation, with the guest's id and the operation's purpose.
+        """Set the callback that runs before each operation on a guest.
 
-        The callback lets a reader of the guest's disks (``PointsInTime``) release them before the operation.
+        The callback gets the guest's id and the operation's purpose. ``PointsInTime`` uses it to release the
+        guest's disks.
         """
         self._mutexes.on_hold = callback
 
@@ -119,9 +118,9 @@ class GuestManager:
         return self._agents.setdefault(vmid, AgentChannel(self.starter.files.path(vmid, AGENT)))
 
     async def trim(self, vmid: int, log_line: LogLine) -> None:
-        """Trim the guest's file systems after its disks were copied, if ``fstrim_cloned_disks`` is set.
+        """Trim the guest's file systems if ``fstrim_cloned_disks`` is set. Call this after copying its disks.
 
-        A failure is only reported, because the copy is complete.
+        If trimming fails, the copy is still valid. So this method logs the error and returns normally.
         """
         guest = self._running.get(vmid)
         if guest is None or not guest.config.agent.trims:
@@ -145,7 +144,7 @@ class GuestManager:
         return self._records.rows()
 
     def exclusive(self, vmid: int, purpose: str) -> contextlib.AbstractAsyncContextManager[None]:
-        """Acquire a guest's mutex for one operation. Raises ``GuestLocked`` if it stays busy for 10 s."""
+        """Acquire a guest's mutex for one operation. Raises ``GuestLocked`` after waiting for 10 s."""
         return self._mutexes.exclusive(vmid, purpose)
 
     def is_held(self, vmid: int) -> bool:
@@ -182,7 +181,7 @@ class GuestManager:
         await self._strays.check_none(vmid)
 
     def check_unused(self, vmid: int) -> None:
-        """Raise ``GuestError`` if a guest with this id runs on any node, even if it has no configuration."""
+        """Raise ``GuestError`` if any node runs a guest with this id, with or without a configuration."""
         if vmid in self._running:
             raise GuestError(self._records.of(vmid).problem or f"VM {vmid} is running on this node")
         if node := self._strays.node_of(vmid):

@@ -24,8 +24,8 @@ async def applied(
 ) -> GuestConfig:
     """Apply and save a guest's pending changes. Returns the new configuration.
 
-    A pending change may ask to destroy a disk. The disk is then saved as ``unusedN`` in the configuration,
-    and its volume is removed afterwards, unless a snapshot or another guest needs the volume.
+    If a pending change destroys a disk, this function also removes the disk's volume. The volume stays as
+    ``unusedN`` if a snapshot or another guest needs it, or if the removal fails.
 
     If an invalid setting prevents the start, this function raises ``GuestConfigError`` and writes nothing.
     Other invalid settings are only reported through ``log_line``.

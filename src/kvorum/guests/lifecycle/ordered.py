@@ -93,7 +93,7 @@ async def walk_groups(steps: Sequence[Group], workers: int, action: GuestAction,
 
 
 async def walk(vmids: Sequence[int], workers: int, action: GuestAction, log: TaskLog) -> None:
-    """Call ``action`` for each guest, for at most ``workers`` guests at a time.
+    """Call ``action`` for each guest. At most ``workers`` calls run at once.
 
     If the action raises ``KvorumError``, logs a warning and continues with the other guests.
     """

@@ -1,8 +1,7 @@
 """Prevents a guest from running twice, by checking which QEMUs the other nodes report.
 
 Each node publishes two lists: its own guests (``statistics.KEY``) and its strays (``KEY`` in this module). A
-stray is a guest that still runs on the node, although someone has removed its configuration or has moved it
-away by hand.
+stray is a running guest whose configuration file was deleted or moved away by hand.
 """
 
 from __future__ import annotations

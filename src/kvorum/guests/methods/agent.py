@@ -267,11 +267,7 @@ async def set_user_password(ctx: Context, p: PasswordParameters) -> Answer:
 
 @contextlib.asynccontextmanager
 async def _open_file(ctx: Context, vmid: int, path: str, mode: str) -> AsyncIterator[object]:
-    """Open a file in the guest for the duration of the block, and yield its handle.
-
-    An error from closing the file is raised only if the file was written, because the agent may not report a
-    write error until the file is closed.
-    """
+    """Open a file in the guest for the duration of the block, and yield its handle."""
     handle = await _ask(ctx, vmid, "file-open", {"path": path, "mode": mode})
     written = False
     try:
@@ -281,6 +277,7 @@ async def _open_file(ctx: Context, vmid: int, path: str, mode: str) -> AsyncIter
         try:
             await _ask(ctx, vmid, "file-close", {"handle": handle})
         except GuestError:
+            # The agent sometimes reports a failed write only when it closes the file.
             if written:
                 raise
 

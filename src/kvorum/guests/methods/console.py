@@ -88,10 +88,9 @@ class Picture(TypedDict):
 async def display(ctx: Context, p: DisplayParameters) -> DisplayOffer:
     """Open a console for a running VM's display, and get the ticket and port to connect with.
 
-    The client connects to a websocket, which uses the RFB protocol with VNC's password authentication. By
-    default, the password is the first eight characters of the ticket. This password is optional, because the
-    ticket is already checked when the websocket is opened. With ``generate-password``, the client must send
-    the generated password.
+    The client opens a websocket with the ticket, and then speaks VNC's protocol (RFB). By default, the client
+    may skip VNC authentication, or use the ticket's first eight characters as the password. With
+    ``generate-password``, the client must use the generated password.
     """
     from kvorum.guests.console import display, rfb
 

@@ -1,4 +1,4 @@
-"""Defines the API methods that a migration's source node calls on the target node.
+"""Defines the API methods of a migration's target node. The source node calls them.
 
 ``migration.target`` does the work.
 """

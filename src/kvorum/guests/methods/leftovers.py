@@ -54,7 +54,7 @@ async def leftovers(ctx: Context, p: LeftoversParameters) -> list[dict[str, obje
 @method("POST", "/kvorum/nodes/{node}/leftovers", permission=RootOnly(), where=Where.NODE, protected=True,
         task=True, commands=(Command("qm disk cleanup"),))  # fmt: skip
 async def cleanup(ctx: Context, p: CleanupParameters) -> Work:
-    """Clean up after a node's interrupted operations now, without waiting for the automatic clean-up."""
+    """Remove what interrupted operations left on a node, without waiting for the automatic clean-up."""
     from kvorum.guests.volumes.leftovers import Leftovers
 
     service = ctx.service(Leftovers)

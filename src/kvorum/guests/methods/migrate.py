@@ -1,6 +1,6 @@
-"""Checks and starts the migration of a guest to another node. ``migration.source`` does the work.
+"""API methods that check and start a guest's migration to another node.
 
-The methods that the source node calls on the target node are in the module ``incoming``.
+The module ``migration.source`` does the work. The module ``incoming`` has the target node's API methods.
 """
 
 from __future__ import annotations
@@ -97,7 +97,7 @@ class MigrateParameters(GuestPath):
 
 @method("GET", _PATH, permission=_MIGRATE, where=Where.NODE, protected=True)
 async def preconditions(ctx: Context, p: PreconditionParameters) -> dict[str, object]:
-    """Tell which online nodes have the storages that a VM needs to migrate there.
+    """List a VM's possible migration targets: the online nodes that have all of the VM's storages.
 
     The answer also lists the VM's local volumes, and the host USB devices that are passed through to the VM.
     """

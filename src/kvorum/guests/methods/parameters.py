@@ -27,10 +27,9 @@ Setting = Annotated[str | None, BeforeValidator(_text)]
 
 
 def refused(reason: str) -> AfterValidator:
-    """Returns a validator for an unsupported parameter. It accepts only an empty or false value.
+    """Returns a validator that refuses an unsupported parameter with the message ``reason``.
 
-    This lets clients send the parameter's default value. Any other value is refused with ``reason``,
-    instead of being ignored silently.
+    Empty and false values pass, so that clients can still send the parameter's default.
     """
 
     def check(value: object) -> object:

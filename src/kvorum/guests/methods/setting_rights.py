@@ -1,7 +1,7 @@
-"""Checks the caller's privileges for setting, deleting and reverting each setting of a guest.
+"""Checks whether the caller may set, delete or revert a guest's settings.
 
-For example, changing ``cores`` needs the privilege ``VM.Config.CPU``. Only root can change settings that run
-programs on the node or give a guest access to the node's devices.
+For example, changing ``cores`` needs the privilege ``VM.Config.CPU``. Some settings run programs on the node
+or expose the node's devices. Only root may change those settings.
 """
 
 from __future__ import annotations

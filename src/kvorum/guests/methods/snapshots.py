@@ -116,7 +116,7 @@ async def delete(ctx: Context, p: DeleteParameters) -> Work:
         permission=Privilege(_VM, "VM.Snapshot", "VM.Snapshot.Rollback", any_of=True),
         commands=(Command("qm rollback", "vmid", "snapname"),))  # fmt: skip
 async def rollback(ctx: Context, p: RollbackParameters) -> Work:
-    """Return a VM's disks and settings to the state of a snapshot.
+    """Restore a VM's disks and settings from a snapshot.
 
     A running VM is stopped first. Disks that were added after the snapshot become unused disks.
     """

@@ -370,11 +370,10 @@ def _check_can_end(
 def require_suspend_to_disk(
     ctx: Context, vmid: int, flag_name: str, to_disk: bool, storage_name: str, storage: str | None
 ) -> None:
-    """Check that the caller may save a guest's memory to this storage.
+    """Check that the caller may save a guest's memory to a storage. Raises ``PermissionDenied``.
 
-    Raises ``PermissionDenied`` if a privilege is missing, and ``ParameterError`` if ``storage`` is given
-    without ``to_disk``. ``flag_name`` and ``storage_name`` are the API's names for ``to_disk`` and
-    ``storage``. The ``ParameterError`` uses these names.
+    Passing ``storage`` without ``to_disk`` raises ``ParameterError``. The error refers to ``storage`` as
+    ``storage_name``, and to ``to_disk`` as ``flag_name``.
     """
     if not to_disk:
         if storage is not None:

@@ -55,7 +55,10 @@ class Ending(Enum):
 
 
 def ending_of(store: Store, vmid: int) -> Ending | None:
-    """Returns ``MOVED`` or ``UNLOCKED`` if this node has the guest's configuration, else ``None``."""
+    """Returns how the migration has ended, or ``None`` if the guest's configuration is not on this node.
+
+    The ending is ``MOVED`` if the configuration still has the lock ``migrate``, and ``UNLOCKED`` otherwise.
+    """
     file = store.read(config_path(store.node, vmid))
     if file is None:
         return None

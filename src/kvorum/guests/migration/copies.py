@@ -45,11 +45,12 @@ class Copies(ABC):
 
     @abstractmethod
     async def is_current(self, vmid: int, copy: Copy) -> bool:
-        """Returns whether the target's ``copy`` of the disks is usable, so that only changes need to be sent.
+        """Returns whether the migration can build on ``copy`` instead of sending whole disks.
 
-        The copy is usable if the dirty bitmap covers every change to the disks since the copy was last
-        updated (``renew``). The copy is unusable if another operation has changed the disks without QEMU
-        recording the change. The caller must hold ``GuestManager.exclusive`` for the guest.
+        If the guest is running, the dirty bitmap must cover every change since ``renew``. If the guest is
+        stopped, the migration must be the only operation that has used the disks since ``renew``.
+
+        The caller must hold ``GuestManager.exclusive`` for the guest.
         """
 
     @abstractmethod

@@ -56,9 +56,9 @@ class TargetNode:
         return await self._peers.call(self._node, "POST", path, parameters, timeout=deadline_s)
 
     async def while_online(self, work: Coroutine[object, object, None]) -> None:
-        """Run ``work``, but cancel it if the target goes offline, even if ``work`` is waiting for QEMU.
+        """Run ``work``. If the target goes offline, cancel ``work`` at once and raise ``MigrationFailed``.
 
-        Raises ``MigrationFailed`` in that case. Exceptions from ``work`` pass through.
+        Exceptions from ``work`` pass through.
         """
 
         async def until_offline() -> None:

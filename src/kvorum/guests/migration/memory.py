@@ -249,9 +249,9 @@ async def mirror_disks(
 
 
 async def finish_disks(monitor: Monitor, keys: Sequence[str]) -> None:
-    """Let the mirror jobs copy the last writes, then end the jobs. The guest must be paused.
+    """Let the mirror jobs copy the last writes, then end the jobs.
 
-    Raises ``MigrationFailed``.
+    Call this only while the guest is paused. Raises ``MigrationFailed``.
     """
     waiting = {_job(key) for key in keys}
     async with monitor.listen("BLOCK_JOB_COMPLETED") as events:
@@ -303,12 +303,12 @@ async def send_changes(monitor: Monitor, keys: Collection[str], bitmap: str) -> 
 
 
 async def disconnect_target(monitor: Monitor, keys: Sequence[str], *, memory: bool = False) -> None:
-    """Close the NBD connections to the target, so that the guest's writes can't hang if the target is gone.
+    """Close the NBD connections to the target, so that a lost target can't block the guest's writes.
 
     If ``memory`` is set, also closes the connection that carries the memory.
 
-    When you undo a migration, call this before sending any other command to QEMU. QEMU's main loop would hang
-    if a block job were cancelled while it was still waiting for the target.
+    To undo a migration, call this before any other QEMU command. Otherwise a block job may still be waiting
+    for the target, and cancelling that job would hang QEMU's main loop.
     """
     await yank.yank_connections(monitor, {_job(key) for key in keys}, migration=memory)
 

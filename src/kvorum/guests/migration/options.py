@@ -34,7 +34,7 @@ class MigrationOptions:
 def target_storage(storages: Mapping[str, str], source: str, *, shared: bool) -> str:
     """Returns the target node's storage for disks that are now on the storage named ``source``.
 
-    ``storages`` is a mapping like ``MigrationOptions.storages``. ``shared`` tells whether ``source`` is a
-    shared storage, to which the entry ``*`` does not apply. If no entry applies, returns ``source``.
+    ``storages`` maps source storages to target storages. The key ``*`` gives the default for local storages.
+    Set ``shared`` if ``source`` is a shared storage. If no entry applies, the result is ``source``.
     """
     return storages.get(source, source if shared else storages.get("*", source))

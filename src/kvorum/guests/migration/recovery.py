@@ -28,8 +28,8 @@ _ACTIVE_STATUSES = frozenset({"setup", "active", "pre-switchover", "device", "ca
 def note_paused(manager: GuestManager, vmid: int, paused: bool) -> None:
     """Record whether a guest is already paused when its migration begins.
 
-    ``recover_source`` needs this record to leave such a guest paused. It can't ask QEMU, because QEMU reports
-    the status ``postmigrate`` for every guest whose memory was sent.
+    ``recover_source`` reads this record to decide whether to resume the guest. QEMU's status doesn't help: it
+    is ``postmigrate`` for every guest whose memory was sent.
     """
     if paused:
         _paused_file(manager, vmid).touch()

@@ -133,7 +133,7 @@ class TargetFacts(msgspec.Struct, frozen=True, kw_only=True):
     """Maps each requested storage to its error message, which is empty if the storage works."""
     free_bytes: Mapping[str, int]
     missing: Collection[str] = ()
-    """The volumes that the guest needs but the target can't find, such as an ISO image on the source only.
+    """The guest's volumes that the target can't find, such as an ISO image that only the source has.
 
     Volumes that the migration copies are not listed.
     """
@@ -142,7 +142,7 @@ class TargetFacts(msgspec.Struct, frozen=True, kw_only=True):
     bridges: Collection[str]
     """The bridges that the guest needs and that exist on the target."""
     busy: bool = False
-    """Whether the target already runs a QEMU for this guest, or is receiving it in another migration."""
+    """Whether the guest already has a QEMU process or another incoming migration on the target."""
     owner: str | None = None
     """The node that has the guest's configuration."""
     memory_free_mib: int = 0

@@ -1,7 +1,7 @@
-"""Manages the TLS key of one migration. The source creates it, and both QEMUs use it.
+"""Manages the TLS key of one migration. The source node creates the key, and both QEMUs use it.
 
-QEMU's object ``tls-creds-psk`` reads the key from the file ``keys.psk``. Only the guest's uid can access the
-directory with this file. The directory is removed after the migration.
+QEMU's object ``tls-creds-psk`` reads the key from the file ``keys.psk``. Only the guest's uid can access that
+file's directory. The directory is removed after the migration.
 """
 
 from __future__ import annotations
@@ -18,10 +18,9 @@ from kvorum.guests.qemu.qmp import Monitor
 
 OBJECT = "migration-tls"
 CIPHERS = "NORMAL:-CHACHA20-POLY1305"
-"""The GnuTLS priority string. It disables ChaCha20, so that TLS uses AES.
+"""The GnuTLS priority string. It selects AES, for which processors have special instructions.
 
-Processors have special instructions for AES. But with pre-shared keys, GnuTLS by default prefers ChaCha20 to
-AES-128.
+By default, GnuTLS prefers ChaCha20 to AES-128 when it uses a pre-shared key.
 """
 _USER = "qemu"
 _DH_PARAMETERS = """\
@@ -71,7 +70,7 @@ def remove(path: Path) -> None:
 
 
 async def add(monitor: Monitor, path: Path, endpoint: str) -> None:
-    """Load the TLS key in the directory ``path`` into a QEMU. ``endpoint`` is ``server`` or ``client``."""
+    """Make a QEMU load the TLS key from the directory ``path``. ``endpoint`` is ``server`` or ``client``."""
     credentials = {"qom-type": "tls-creds-psk", "id": OBJECT, "dir": str(path), "endpoint": endpoint}
     user = {"username": _USER} if endpoint == "client" else {}
     arguments = {**credentials, "priority": CIPHERS, **user}

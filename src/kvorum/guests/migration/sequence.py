@@ -80,20 +80,15 @@ class State:
 
 
 def begin(*, online: bool, local_disks: bool) -> State:
-    """Returns the initial state, with the steps of one migration.
-
-    A running guest with local disks needs additional steps. The source's QEMU holds back the last part of the
-    memory until it has sent the last disk changes. After the guest's configuration has moved to the target,
-    the migration waits for that QEMU to exit, and then removes the local disks.
-
-    If the guest has no local disks, the migration does not wait, and the source's QEMU is ended in the
-    background (see ``departure``).
-    """
+    """Returns the initial state, with the steps of one migration."""
     steps: list[Do] = [Do.CHECK, Do.LOCK]
     if online:
         steps.append(Do.PREPARE)
+        # With local disks, QEMU pauses the memory transfer near its end, until the disks are fully copied.
         steps += [Do.MIRROR, Do.SEND, Do.FINISH_DISKS, Do.FINISH_MEMORY] if local_disks else [Do.SEND]
         steps += [Do.COMMIT, Do.RESUME_TARGET]
+        # The source's QEMU must exit before its local disks are removed. If there are no local disks,
+        # ``departure`` ends QEMU in the background.
         steps += [Do.STOP_SOURCE] if local_disks else []
     else:
         steps += [Do.PREPARE, Do.COPY, Do.COMMIT, Do.RESUME_TARGET] if local_disks else [Do.COMMIT]

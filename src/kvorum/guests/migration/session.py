@@ -40,9 +40,9 @@ class Session:
     resuming: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     def save(self) -> None:
-        """Save the session on disk, so that its volumes can be removed even after a reboot.
+        """Record the request and the new volumes on disk. This call blocks.
 
-        This call blocks.
+        With this record, the daemon can remove the volumes even after a reboot.
         """
         request = msgspec.structs.replace(self.request, key="")
         self.intent.write((request, {key: str(volume) for key, volume in self.volumes.items()}))

@@ -3,10 +3,9 @@
 The module ``sequence`` decides the steps, ``memory`` controls QEMU, and ``handover`` calls the target and
 commits the migration.
 
-The user can cancel a migration until it reaches its final steps, during which the guest is paused
-(``_WHILE_PAUSED``). A cancelled migration is undone like a failed one. The final steps normally take only
-milliseconds. They take longer if the store does not confirm the commit, because the source must then find out
-whether the commit has succeeded.
+If the user cancels a migration, it is undone like a failed one. The final steps (``_WHILE_PAUSED``) can't be
+cancelled. They pause the guest, normally for milliseconds. If the store does not confirm the commit, the
+guest stays paused while this node finds out the result.
 """
 
 from __future__ import annotations
@@ -91,10 +90,7 @@ class Migration:
         self._target = TargetNode(store, services.peers, options.vmid, options.target, self._token)
         self._version = 0
         self._config_text = ""
-        """The text of the guest's configuration, as it was right after this migration had locked it.
-
-        The text that is sent to the target (``Request.config``) may differ.
-        """
+        """The guest's configuration right after the step ``LOCK``. May differ from ``Request.config``."""
         self._answer: Answer | None = None
         self._replica: Copy | None = None
         """The replicated copies of the disks on the target, if there are any."""

@@ -348,8 +348,8 @@ class PointsInTime:
     async def _release_disks(self, vmid: int, purpose: str) -> None:
         """End the guest's ``PointInTime``, because another operation needs the guest's disks.
 
-        A caller that is still reading the disks gets ``READER_GRACE_S`` seconds to finish, unless the other
-        operation starts the guest. While the guest has the lock ``backup``, the ``PointInTime`` is not ended.
+        Readers get ``READER_GRACE_S`` seconds to finish. Starting the guest cuts readers off at once.
+        While the guest has the lock ``backup``, the ``PointInTime`` stays open.
         """
         if purpose in _DISKLESS_PURPOSES or (purpose.startswith(_BEGIN_PREFIX) and vmid in self._active):
             return

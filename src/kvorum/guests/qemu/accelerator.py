@@ -105,11 +105,10 @@ async def probe(binary: str, accelerator: str = "kvm", deadline_s: float = DEADL
 
 
 async def _wait_while_busy(binary: str, kvm_test: asyncio.Task[tuple[bytes, bytes]]) -> None:
-    """Give a KVM test that has missed its deadline more time, in case the node is just busy.
+    """Wait longer for an overdue KVM test, in case the node is just busy.
 
-    Runs the same test without KVM, and waits until either test ends, for at most ``BUSY_S``. On a busy node,
-    the second test is slow too, so KVM gets a lot of extra time. If the node is idle and KVM hangs, the
-    second test ends quickly, and so does the wait.
+    A second test, without KVM, serves as the timer: it is slow on a busy node and quick on an idle one. The
+    wait ends when either test ends, or after ``BUSY_S``.
     """
     emulated = asyncio.create_task(probe(binary, "tcg", BUSY_S))
     async with cancelled_on_exit(emulated):

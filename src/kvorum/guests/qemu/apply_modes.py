@@ -1,4 +1,4 @@
-"""Decides when a changed setting of a running guest takes effect: at once or at its next start.
+"""Decides whether a change to a running guest takes effect at once, or at the guest's next start.
 
 Does no I/O.
 """
@@ -107,13 +107,10 @@ def _usb_apply_mode(before: GuestConfig, old: Usb | None, new: Usb | None) -> Ap
 
 
 def fixed_nic_properties(nic: Nic) -> tuple[object, ...]:
-    """Returns the network card's properties that can't be changed while it is plugged in.
-
-    To change one of them, the card must be unplugged and replaced. The bridge normally concerns only the
-    card's tap, but there are two exceptions. A card without a bridge has no tap. And a virtio card with
-    ``mtu=1`` tells the guest the MTU of its bridge.
-    """
+    """Returns a network card's fixed properties. Changing any of them means replacing the card."""
+    # A virtio card with mtu=1 tells the guest the bridge's MTU, so a new bridge needs a new card.
     inherits_mtu = nic.model == "virtio" and int(nic.options.get("mtu", "0")) == 1
     fixed_bridge = nic.bridge if inherits_mtu else None
     options = {name: value for name, value in nic.options.items() if name not in _FREE_NIC}
+    # A card without a bridge has no tap, so adding or removing the bridge needs a new card too.
     return nic.model, nic.mac, nic.bridge is None, fixed_bridge, options

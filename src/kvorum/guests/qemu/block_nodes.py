@@ -52,10 +52,9 @@ async def size(monitor: Monitor, key: str) -> int:
 
 
 async def remove_size_limit(monitor: Monitor, name: str, node: Mapping[str, object]) -> None:
-    """Remove the ``size`` option from a raw block node, so that it is as large as its file.
+    """Remove the ``size`` option from the raw block node ``name``, so that QEMU can grow the disk.
 
-    QEMU can't grow a block node that has this option. ``name`` is the block node's name, and the parameter
-    ``node`` contains the options with which it was opened.
+    The block node then has the size of its file. Pass its original options in ``node``.
     """
     options = {key: value for key, value in node.items() if key not in ("size", "backing")}
     file_node = name.replace("drive-", "file-", 1)

@@ -1,12 +1,11 @@
 """Builds QEMU's command line from a guest's configuration. Does no I/O.
 
-The tests compare the generated command lines with golden files.
+Every device has a fixed name and PCI address, because both nodes of a migration must build the same machine.
+The addresses match those in Proxmox VE, so an imported guest keeps the names of its network interfaces.
 
-The daemon opens sockets and taps and passes their descriptors, so QEMU needs no permission to create them.
+QEMU needs no permission to create sockets or taps, because it gets their descriptors from the daemon.
 
-Every device has a fixed name and PCI address, because the target node of a migration must build exactly the
-same machine. The addresses are the same as in Proxmox VE. So when a guest is moved here from Proxmox VE, its
-network interfaces keep their names.
+The tests compare the command lines with golden files.
 """
 
 from __future__ import annotations
@@ -102,10 +101,11 @@ _MACHINE_VERSION = re.compile(r"pc-(?:i440fx|q35)-[\w.+]+")
 def machine_type(config: GuestConfig, facts: NodeFacts, running: str = "") -> str:
     """Returns the guest's machine type with its version, such as ``pc-q35-10.0``.
 
-    ``running`` is the type of a guest that is being migrated or resumed, and overrides the configured type.
-    ``pc`` and ``q35`` stand for the newest version of their family.
+    ``pc`` and ``q35`` stand for their newest versions. Raises ``GuestConfigError`` if QEMU does not support
+    the configured type.
 
-    Raises ``GuestConfigError`` if ``running`` is empty and QEMU does not support the configured type.
+    To migrate or resume a guest, pass its current machine type as ``running``. The configured type is then
+    ignored.
     """
     requested = running or config.machine.type
     resolved = facts.machines.get(requested, requested)

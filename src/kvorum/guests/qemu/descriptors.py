@@ -98,10 +98,7 @@ async def remove_fd_set(monitor: Monitor, key: str) -> None:
 
 
 def with_permission_hint(message: str, identity: Identity | None) -> str:
-    """Returns QEMU's error message, with the cause and the remedy appended if it says "Permission denied".
-
-    See ``permission_hint`` for the appended text.
-    """
+    """Returns QEMU's error message. If the error is "Permission denied", appends ``permission_hint``."""
     match = _DENIED.search(message)
     hint = permission_hint(Path(match[1]), identity.uid) if match and identity else ""
     return f"{message}; {hint}" if hint else message

@@ -187,10 +187,10 @@ class Hotplug:
 
     @contextlib.asynccontextmanager
     async def _with_controllers(self, controllers: Iterable[str]) -> AsyncIterator[None]:
-        """Plug the missing controllers before the ``with`` block, and unplug them again if the block fails.
+        """Plug in the missing controllers. If the ``with`` block fails, unplug them again.
 
-        If the guest does not release one of these controllers, a ``GuestError`` reports the block's error and
-        names the controller. The controller stays in QEMU, and is reused for the next device that needs it.
+        If the unplug fails too, a ``GuestError`` reports both failures. The controller then stays in QEMU,
+        and a later device can use it.
         """
         added: list[str] = []
         try:

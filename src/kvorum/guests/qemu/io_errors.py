@@ -38,7 +38,10 @@ def message_from_status(config: GuestConfig, devices: Sequence[Mapping[str, Any]
 
 
 def _disk_key(config: GuestConfig, node: str, path: str) -> str:
-    """Returns the key of the disk with this block node or device path; empty if there is no such disk."""
+    """Returns a disk's key, such as ``scsi0``, or an empty string if no disk matches.
+
+    The disk can match by its block node's name (``node``) or by its QOM path (``path``).
+    """
     parts = path.split("/")
     return next((key for key in config.disks if node in names(key) or key in parts), "")
 

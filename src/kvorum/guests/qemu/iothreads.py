@@ -30,7 +30,7 @@ def threads(config: GuestConfig) -> list[str]:
 
 
 def iothread_option(config: GuestConfig, key: str) -> str:
-    """Returns the ``,iothread=…`` suffix for a disk's ``-device`` argument; empty if it has no thread."""
+    """Returns the ``,iothread=…`` suffix for ``-device``; empty if the disk has no I/O thread."""
     name = thread_of(config, key)
     return f",iothread={name}" if name else ""
 

@@ -61,9 +61,9 @@ async def unplug(monitor: Monitor, device: str) -> None:
 
 
 async def remove(monitor: Monitor, command: str, arguments: dict[str, object]) -> None:
-    """Remove the back end of a device with ``netdev_del``, ``object-del`` or ``blockdev-del``, if it exists.
+    """Remove a device's back end. A missing back end is ignored. Raises ``QmpError``.
 
-    Raises ``QmpError``.
+    ``command`` is ``netdev_del``, ``object-del`` or ``blockdev-del``.
     """
     try:
         await monitor.execute(command, arguments)
@@ -111,9 +111,9 @@ async def change_cpus(monitor: Monitor, new_count: int, accelerator: str) -> Non
 
 
 async def _restore_cpus(monitor: Monitor, old_count: int, accelerator: str) -> None:
-    """Restore the previous number of CPUs (``old_count``) after a failed change. Raises ``GuestError``.
+    """Restore the number of CPUs to ``old_count`` after a failed change. Raises ``GuestError``.
 
-    Without KVM, CPUs that were already added are not removed again.
+    Under TCG, extra CPUs stay, because QEMU needs KVM to remove a CPU safely.
     """
     slots = await _cpu_slots(monitor)
     for slot in slots[:old_count]:
@@ -150,10 +150,9 @@ def _topology_ids(slot: dict[str, object]) -> tuple[int, ...]:
 
 
 async def change_memory(monitor: Monitor, old: GuestConfig, new: GuestConfig) -> None:
-    """Plug or unplug DIMMs to change the guest's memory size.
+    """Plug or unplug DIMMs to change the guest's memory size from ``old`` to ``new``.
 
-    ``old`` is the old configuration, and ``new`` is the new one. If the guest doesn't release a DIMM,
-    restores the previous size and raises ``GuestError``.
+    If a step fails, this function tries to restore the old size and raises ``GuestError``.
     """
     before, after = dimms(old), dimms(new)
     changed: list[Dimm] = []

@@ -1,8 +1,8 @@
 """Connects to a guest's QEMU by QMP, using the QEMU project's package ``qemu.qmp``.
 
 A command returns QEMU's answer, or raises a ``QmpError``: ``QmpRefused``, ``QmpLost`` (the connection ended)
-or ``QmpLate`` (a timeout). QEMU may still carry out a command after the timeout. If that command adds
-something, such as a device, this module removes it again.
+or ``QmpLate`` (a timeout). QEMU may still carry out a command after the timeout. This module then removes
+whatever the command has added, such as a device.
 
 The connection ends when QEMU exits, when an error occurs, or when ``close`` is called. In all three cases,
 ``closed`` (an ``asyncio.Event``) is set, and all waiting callers get ``QmpLost``.
@@ -35,9 +35,7 @@ DEADLINE_S = 10.0
 GRACE_PERIOD_S = 30.0
 """How long QEMU gets to catch up after a command has timed out, in seconds.
 
-The grace period begins when a command A times out. While A is still unanswered, a later command B does not
-time out before the period ends. B gets this extra time because it often has to clean up after A. B gets no
-extra time if it runs out-of-band, or if its own deadline is shorter than ``DEADLINE_S``.
+While an answer is overdue, ``execute`` can extend a new command's deadline to the end of this period.
 """
 MAX_UNANSWERED = 6
 """The maximum number of commands in flight, not counting out-of-band ones.
@@ -179,6 +177,7 @@ class Monitor:
         if self.closed.is_set():
             raise QmpLost(f"{self.name}: the connection to QEMU was lost; QEMU may have ended")
         if self._late and not oob and deadline_s >= DEADLINE_S:
+            # Allow extra time, because this command often has to clean up after the overdue command.
             deadline_s = max(deadline_s, self._late_since + GRACE_PERIOD_S - time.monotonic())
         deadline = time.monotonic() + deadline_s
         try:

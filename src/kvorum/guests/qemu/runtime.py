@@ -73,8 +73,8 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
 def decode_record(data: bytes) -> RunRecord:
     """Decode the content of ``VMID.json``. Raises ``msgspec.MsgspecError``.
 
-    Older versions of Kvorum wrote a single flag, ``standing``, to say that the guest needed both a resume and
-    a thaw. So if a record lacks the field ``needs_thaw``, the value of ``standing`` is used for it.
+    Records from older versions of Kvorum lack ``needs_thaw``. Their flag ``standing`` means that the guest
+    needs both a resume and a thaw.
     """
     fields = msgspec.json.decode(data, type=dict[str, object])
     fields.setdefault("needs_thaw", fields.get("standing", False))

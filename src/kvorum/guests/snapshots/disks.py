@@ -132,10 +132,7 @@ class Disks:
         return [(self._storages.of(volume), volume) for volume in volumes if volume is not None]
 
     def _qemu_drive_key(self, kind: StorageKind, volume: VolumeId) -> str | None:
-        """Returns the key of the drive that uses a volume, but only if QEMU takes this volume's snapshots.
-
-        Returns ``None`` if the storage takes them.
-        """
+        """Returns the drive key of ``volume``, or ``None`` if its snapshots are taken by the storage."""
         taken_by = kind.capabilities.snapshots_of(kind.format(volume), small=True)
         if self._guest is None or taken_by is not SnapshotBy.QEMU:
             return None

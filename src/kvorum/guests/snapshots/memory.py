@@ -1,9 +1,11 @@
 """Saves a running guest's memory to a volume and loads it again, using QEMU's migration to a file.
 
-The migration capability ``mapped-ram`` gives each page a fixed offset in the file. So the file is never
-larger than the memory, even if the guest continues to write, and empty pages use no space (QEMU's
-docs/devel/migration/mapped-ram, since 9.0). The guest runs until the migration reaches the state
-``pre-switchover``. Then the guest is paused, so that its memory and its disks are saved at the same instant.
+The guest runs until the migration reaches the state ``pre-switchover``. Then the guest is paused, so that its
+memory and its disks are saved at the same instant.
+
+The migration capability ``mapped-ram`` gives each page a fixed offset in the file. So saving a page again
+takes no extra space. Empty pages take no space at all. See docs/devel/migration/mapped-ram in QEMU 9.0 or
+later.
 """
 
 from __future__ import annotations

@@ -5,8 +5,8 @@ the guest agent does not answer, the daemon keeps trying to resume or thaw the g
 If the daemon dies meanwhile, the flags ``RunRecord.needs_resume`` and ``RunRecord.needs_thaw`` tell the next
 daemon what is left to do. If the guest migrates, the target node takes over ``needs_thaw``.
 
-The two flags are independent. For example, a user may pause the guest after it was resumed, but before it is
-thawed. The daemon then leaves the guest paused, and thaws it only when it runs again.
+The two flags are independent. For example, a user may pause a guest that is running again but still frozen.
+The thaw then waits until the user resumes the guest.
 """
 
 from __future__ import annotations
@@ -96,7 +96,7 @@ class Quiesce:
 async def resume_or_retry(manager: GuestManager, guest: RunningGuest, task_log: TaskLog) -> None:
     """Resume a paused guest.
 
-    If QEMU fails, logs a warning and retries in the background for as long as QEMU runs.
+    If the guest can't be resumed, logs a warning and retries in the background for as long as QEMU runs.
     """
 
     async def resume() -> None:
@@ -188,14 +188,14 @@ async def _retry_thaw(manager: GuestManager, guest: RunningGuest) -> None:
 async def thaw(manager: GuestManager, guest: RunningGuest, task_log: TaskLog) -> None:
     """Have the guest's agent thaw the file systems. Clears ``needs_thaw`` if the agent confirms the thaw.
 
-    While the file systems are frozen, the agent accepts no other command and may react slowly. This function
-    therefore tries up to ``TRIES`` times. It skips a paused guest, whose agent can't answer.
+    Skips a paused guest, whose agent can't answer.
     """
     if not guest.config.agent.freezes:  # the flag comes from an older record, see ``decode_record``
         _set_flags(manager, guest, needs_thaw=False)
         return
     if guest.status != "running":
         return
+    # Try several times: a frozen guest's agent may react slowly, and refuses other commands until the thaw.
     for tries_left in reversed(range(TRIES)):
         try:
             await manager.agent(guest.vmid).execute("guest-fsfreeze-thaw", deadline_s=FREEZE_DEADLINE_S)

@@ -266,7 +266,7 @@ class Snapshots(Recoverer):
         return config
 
     async def delete(self, vmid: int, name: str, *, force: bool = False, who: str, log: TaskLog) -> None:
-        """Delete a snapshot and its saved memory. Its child snapshots are attached to its parent.
+        """Delete a snapshot and its saved memory. The snapshot's parent adopts any child snapshots.
 
         Raises ``KvorumError`` if the snapshot can't be deleted from one of the disks. The deletion is then
         retried every minute. With ``force``, the snapshot is removed from the configuration despite such

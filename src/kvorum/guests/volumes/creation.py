@@ -1,8 +1,7 @@
 """Creates the volumes of a guest's new and imported disks.
 
-Each volume is created as part of an operation on a guest (``VolumeOperation``), such as a restore.
-``VolumeCreator`` first adds the volume to the operation's record, and then creates it. When the operation
-ends, each recorded volume is removed unless it appears in a guest's configuration.
+Each volume belongs to an operation (``VolumeOperation``), such as a restore. The operation records the volume
+before creating it. When the operation ends, the volume is kept only if a guest's configuration lists it.
 """
 
 from __future__ import annotations

@@ -1,8 +1,9 @@
 """Lists and removes leftovers: what interrupted operations and former guests have left on this node.
 
-An interrupted operation leaves a record on disk, so the node cleans up after it automatically. The clean-up
-is attempted when the daemon starts, when the node gains quorum, and every minute (``core.recovery``). The
-list of leftovers shows which clean-ups are still waiting, and why. It also shows leftovers that have no
+An interrupted operation leaves a record on disk, which allows an automatic clean-up. The daemon attempts the
+clean-up at startup, on gaining quorum, and every minute (``core.recovery``).
+
+The list of leftovers shows which clean-ups are still waiting, and why. It also shows leftovers that have no
 record: volumes that no guest uses, and locks that no task holds.
 """
 

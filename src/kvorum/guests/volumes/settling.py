@@ -42,7 +42,7 @@ class Recoverer(ABC):
     async def recover_interrupted(self, task_log: TaskLog | None = None) -> None:
         """Finish or undo the operations that a crash or a failure has interrupted. This needs quorum.
 
-        If something can't be finished now, sets the event ``needs_recovery`` to have the clean-up retried.
+        If work remains, this method requests a retry by setting ``needs_recovery``.
         """
 
     async def _recover_each(

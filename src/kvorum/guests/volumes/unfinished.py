@@ -64,7 +64,7 @@ class Note(msgspec.Struct, frozen=True, kw_only=True):
     does the clean-up remove the guest's volumes from this node. For other operations, both strings are empty.
     """
     creates_guest: bool = msgspec.field(default=False, name="created")
-    """Whether the operation creates or clones a guest. If it is interrupted, the new guest is removed."""
+    """Whether the operation creates or clones a guest. The clean-up removes a half-created guest."""
 
 
 class VolumeOperation:

@@ -200,21 +200,17 @@ class GuestAgent:
         self._changed.set()
 
     def _has_grant(self) -> bool:
-        """Returns whether the agent has a valid grant, which is pve-ha-lrm's permission to act on guests.
+        """Returns whether pve-ha-lrm's grant allows the agent to act on guests now.
 
-        A grant names the version up to which the store can't be rolled back. The grant is valid if it has not
-        expired and ``_step`` has not read a later version.
+        The grant must cover the store version that ``_step`` has read. Changes after the grant's version
+        could still be rolled back.
         """
         return time.monotonic() < self._grant.until and self._version <= self._grant.version
 
     def _start_job(self, job: Job, resources: Mapping[str, Resource]) -> None:
-        """Start a task for a job, unless the guest already has a running job or the new job has to wait.
-
-        If the guest is shutting down and the new job is an order to stop it at once, the shutdown is cut
-        short.
-        """
+        """Run ``job`` as a task. The job is skipped if it must wait, or if its guest has a running job."""
         if job.uid and job.timeout == 0 and job.sid in self._shutdowns:
-            self._shutdowns[job.sid].set()
+            self._shutdowns[job.sid].set()  # an order to stop at once cuts the running shutdown short
         if job.sid in self._jobs or job.sid in self._retry_at:
             return
         if self._start_must_wait(job):
@@ -338,10 +334,9 @@ class GuestAgent:
 
 
 def _with_new_expiry(old: Grant, new: Grant) -> Grant:
-    """Returns a copy of the previous grant ``old`` that expires at the same time as the new grant ``new``.
+    """Returns ``old`` with the expiry time of ``new``, so that a comparison ignores a mere renewal.
 
-    If the copy equals ``new``, the two grants differ only in their expiry time. If either grant is a denial,
-    ``old`` is returned unchanged.
+    If either grant is a denial, ``old`` is returned unchanged.
     """
     return msgspec.structs.replace(old, until=new.until) if old.until and new.until else old
 

@@ -1,9 +1,10 @@
 """pve-ha-crm: the HA manager, which decides what happens to the HA resources of the whole cluster.
 
-The daemon runs on every node, but only the instance on the online node with the lowest id makes decisions.
-While the cluster has HA resources, that instance runs a round of decisions once a second. Each round is
-written in one transaction, which fails if the store's HA state has changed since the round read it. So it
-does no harm if two instances decide at the same time.
+The daemon runs on every node, but only the leader makes decisions. The leader is the online instance with the
+lowest node id. While the cluster has HA resources, the leader runs a round of decisions once a second.
+
+Even two leaders at once do no harm: each round writes its decisions in one transaction. That transaction
+fails if the HA state has changed since the round began.
 """
 
 from __future__ import annotations
@@ -64,10 +65,9 @@ class Crm:
         on_event: Callable[[Event], None] = lambda event: None,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
-        """Create the CRM.
+        """Create the CRM. ``on_event`` receives each event.
 
-        The CRM calls ``on_event`` for each event. If a decision causes the event, the CRM first writes that
-        decision to the store.
+        A decision's events arrive only after the decision is in the store.
         """
         self._store, self._socket, self._on_event, self._clock = store, socket, on_event, clock
         self._timing = timing or Timing()
@@ -143,6 +143,7 @@ class Crm:
 
     async def _report(self) -> None:
         report, last = CrmReport(int(time.time()), self._lost_nodes(), self._waiting), self._last_report
+        # New information is published at once, without waiting for REPORT_S.
         is_new = (
             _reset_time_known(report.lost) != _reset_time_known(last.lost) or report.waiting != last.waiting
         )
@@ -153,11 +154,7 @@ class Crm:
             self._reported_at, self._last_report = self._clock(), report
 
     def _lost_nodes(self) -> dict[str, Lost]:
-        """Returns two times for each node that the store marks as lost, both in Unix seconds.
-
-        The first is the time of the node's last heartbeat. The second is the time by which the node is
-        certain to be reset, or ``None`` if that is not known yet.
-        """
+        """Returns a ``Lost`` record for each node that the store marks as lost."""
         members, now, unix_now = self._members(), self._clock(), time.time()
         lost = {}
         for node, version in records.versions(self._store).items():
@@ -329,10 +326,7 @@ class Crm:
 
 
 def _reset_time_known(lost: Mapping[str, Lost]) -> dict[str, bool]:
-    """Returns, for each lost node, whether the CRM knows when the watchdog will have reset the node.
-
-    When the result changes, the CRM publishes its report at once.
-    """
+    """Maps each lost node to ``True`` if its ``stopped_by`` time is known, else to ``False``."""
     return {node: times.stopped_by is not None for node, times in lost.items()}
 
 

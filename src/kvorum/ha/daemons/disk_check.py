@@ -21,7 +21,7 @@ CLOSE_S = 1.0
 
 
 class DiskCheck:
-    """Tests the system disk by writing a block every few seconds. Call ``start_if_due`` once a second."""
+    """Tests the system disk with periodic writes. The caller must call ``start_if_due`` once a second."""
 
     def __init__(self, folder: Path, clock: Callable[[], float]) -> None:
         self._file, self._clock = folder / FILE, clock

@@ -1,4 +1,4 @@
-"""Reads from the store which HA resources exist, and how many CPUs and how much memory each guest has."""
+"""Reads facts for HA from the store: the resources, and each guest's CPU count and memory size."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from kvorum.store.options import cluster_option
 
 
 class GuestFacts:
-    """Reads the HA resources and their guests' configurations. Parsed configurations are cached."""
+    """Reads the HA resources, and the configuration of each resource's guest. Caches what it parses."""
 
     def __init__(self, store: Store) -> None:
         self._store = store
@@ -67,7 +67,7 @@ class GuestFacts:
         return max((file.version for file in files if file is not None), default=0)
 
     def shutdown_policy(self) -> Policy:
-        """Returns ``shutdown_policy`` from datacenter.cfg. A missing or invalid value is ``conditional``."""
+        """Returns ``shutdown_policy`` from datacenter.cfg. Without a valid value, returns ``CONDITIONAL``."""
         with contextlib.suppress(ValueError, KvorumError):
             options = property_string.parse(cluster_option(self._store, "ha"), "")
             return Policy(options.get("shutdown_policy", ""))

@@ -34,15 +34,14 @@ def devices_of(store: Store, node: str) -> list[list[FenceDevice]]:
 
 
 async def switch(store: Store, node: str, action: str) -> str:
-    """Switch a node ``off`` or ``on``, and return the names of the devices used, separated by commas.
+    """Switch a node ``off`` or ``on``. Returns a comma-separated list of the fence devices used.
 
-    The node's fence devices are grouped in levels, and a level succeeds if all its devices succeed. ``off``
-    begins with the lowest level and stops at the first success. ``on`` goes through all levels, the highest
-    first, because any of them may have cut the power. If no level succeeds, raises ``KvorumError`` with the
-    errors of all failed devices.
+    The devices are grouped in levels. A level succeeds if all its devices succeed. Raises ``KvorumError`` if
+    no level succeeds.
     """
     device_levels = devices_of(store, node)
     switched, failures = list[str](), list[str]()
+    # "off" stops at the first level that succeeds. "on" needs all levels: any level may have cut the power.
     for level in device_levels if action == "off" else reversed(device_levels):
         results = await asyncio.gather(
             *(run(store, device, action) for device in level), return_exceptions=True

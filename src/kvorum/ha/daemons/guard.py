@@ -40,10 +40,12 @@ class Guard:
         """Why the watchdog can't use the short timeout of ``timing=fast`` (empty if no problem is known)."""
 
     def protect(self, lease: Lease | None, *, needed: bool, fast: bool) -> None:
-        """Feed the watchdog if the lease is valid. If ``needed`` is true, arm the watchdog first.
+        """Feed the watchdog if the lease is valid.
 
-        Resets the node if the system disk has failed, or if the lease ends during the call. ``fast`` is
-        whether the node uses the short timeouts of ``timing=fast``.
+        Resets the node if the system disk has failed, or if the lease ends during the call.
+
+        Pass ``needed=True`` to arm the watchdog before feeding it. Pass ``fast=True`` if the node uses the
+        short timeouts of ``timing=fast``.
         """
         if lease is None or not lease.holds(self._clock()):
             if self.watchdog is None:

@@ -37,13 +37,9 @@ class Need(msgspec.Struct, frozen=True, tag="need"):
     runs_resources: bool = msgspec.field(default=False, name="runs")
     """Whether a resource runs here."""
     version: int = 0
-    """The store version on which pvedaemon's decisions are based: that of the newest file it has read."""
+    """The highest store version among the files on which pvedaemon bases its HA decisions."""
     frozen: bool = False
-    """Whether the LRM may exit.
-
-    It may exit once each of this node's resources is stopped, has moved away, or is in the state ``freeze``,
-    in which HA leaves it alone.
-    """
+    """Whether the LRM may exit. ``agent.may_end`` decides this from the states of this node's resources."""
     may_disarm: bool = msgspec.field(default=True, name="final")
     """Whether the LRM may disarm the watchdog (``agent.may_disarm``). Matters only if no lease is needed."""
 
@@ -86,7 +82,7 @@ class Counting(msgspec.Struct, frozen=True, tag="counting"):
 
 
 class LogText(msgspec.Struct, frozen=True, tag="told"):
-    """A message for the cluster's log. pve-ha-crm sends it through the LRM to pvedaemon, which writes it."""
+    """A line that pve-ha-crm asks pvedaemon to write to the cluster's log. The LRM forwards the request."""
 
     text: str
     severity: int

@@ -6,9 +6,10 @@ every network link and through the store. The lease is renewed whenever a majori
 While the node runs HA guests, this daemon feeds the watchdog, but only as long as the lease is valid (see the
 module ``guard``). So a node that loses its lease is reset before its guests start on another node.
 
-pvedaemon starts and stops the guests. While the node needs a lease, pvedaemon does so only with a
-time-limited permission from this daemon (see the module ``link``). If the cluster has no HA guests, this
-daemon sleeps until the store changes.
+A node needs a lease if it runs HA guests or is about to run some. On such a node, pvedaemon starts and stops
+HA guests only with this daemon's permission (see ``link.Grant``).
+
+If the cluster has no HA guests, this daemon sleeps until the store changes.
 """
 
 from __future__ import annotations
@@ -126,9 +127,10 @@ class Lrm:
             await self._guard.disk.close()
 
     async def leave(self) -> None:
-        """Prepare to exit: wait until the HA guests no longer need the watchdog, then disarm it.
+        """Disarm the watchdog before this daemon exits.
 
-        Each guest must be stopped, have moved away, or be in the state ``freeze``, where HA leaves it alone.
+        First waits until each HA guest has stopped, has moved away, or has reached the state ``freeze``.
+        HA leaves frozen guests alone.
 
         If the wait times out, HA may start the remaining guests on another node. So the watchdog stays armed,
         and resets this node unless pve-ha-lrm restarts in time.
@@ -317,8 +319,12 @@ class Lrm:
     def _choose_times(self) -> None:
         """Choose between the usual and the short timeouts for the lease and the watchdog.
 
-        The short timeouts require ``ha: timing=fast`` in datacenter.cfg, a suitable network and a suitable
-        watchdog. They are not used if a quorum device has a vote.
+        The timeouts are short only if all of these conditions hold:
+
+        - datacenter.cfg has ``ha: timing=fast``.
+        - The watchdog accepts the short timeout.
+        - No quorum device has a vote.
+        - Recent heartbeats were confirmed quickly (see ``Jitter``).
         """
         reason = "datacenter.cfg no longer has 'ha: timing=fast'."
         if wants_fast := wants_short_times(self._store):

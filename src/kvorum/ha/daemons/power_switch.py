@@ -1,4 +1,4 @@
-"""Switches lost nodes off through their fence agents. The HA manager runs the agents in the background."""
+"""Runs fence agents in the background, so that the HA manager can switch off the nodes that are lost."""
 
 from __future__ import annotations
 
@@ -29,15 +29,15 @@ class PowerSwitch:
     def off(self) -> Mapping[str, int]:
         """The nodes that a fence agent has switched off.
 
-        A node is switched off because a fencing record in the store marks it as lost. The result maps each
-        node's name to the version of that record.
+        Maps each node's name to the version of the fencing record that caused the power-off.
         """
         return self._power.off
 
     def reconcile(self, fencing_records: Mapping[str, Record], lost: Collection[str]) -> None:
-        """Switch lost nodes off, and switch them on again once their guests have been taken over.
+        """Switch off the nodes in ``lost``, and switch them on again when they leave ``lost``.
 
-        The keys of ``fencing_records`` are node names. ``lost`` contains the nodes that are being fenced.
+        A node stays in ``lost`` until other nodes have taken over its guests. ``fencing_records`` maps node
+        names to their records.
         """
         for node in [node for node in self._tasks if node not in fencing_records]:
             self._tasks.pop(node).cancel()  # its fencing record is gone, so the node is back
@@ -72,16 +72,16 @@ class PowerSwitch:
             self._on_end()
 
     async def _confirm_record(self, node: str, version: int) -> bool:
-        """Returns whether the store confirms that the node's fencing record exists with this version.
+        """Returns whether the node's fencing record still has this version.
 
-        This method sends an empty transaction that fails if the record has changed. While the method waits
-        for the answer, the cluster's membership may change, and the record may change with it. So the method
-        reads the record again afterwards. Raises ``KvorumError``.
+        An empty transaction confirms the version with the cluster. Raises ``KvorumError`` if the transaction
+        fails.
         """
         path = records.path(node)
         expected = Expect.as_read(path, self._store.read(path))
         if records.versions(self._store).get(node) == version:
             await self._store.transact((), [expected], who="root@pam")
+        # Read the record again: a membership change during the transaction may have changed it.
         return records.versions(self._store).get(node) == version
 
     async def _switch_on(self, node: str) -> None:

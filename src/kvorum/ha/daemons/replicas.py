@@ -1,6 +1,7 @@
 """Finds the nodes that have a replica of a guest.
 
-Also builds the transaction that assigns the guest to one of these nodes when its own node is lost.
+If the guest's node is lost, this module builds the transaction that assigns the guest to a node with a
+replica.
 """
 
 from __future__ import annotations

@@ -52,7 +52,7 @@ class Run(msgspec.Struct, frozen=True):
 
     @property
     def incarnation(self) -> Incarnation:
-        """Identifies this run in heartbeats, by the node's boot number and the daemon's start number."""
+        """The id that heartbeats carry for this run of the daemon."""
         return Incarnation(self.boot, self.start)
 
 
@@ -80,7 +80,7 @@ def begin(state_dir: Path, run_dir: Path) -> Run:
 
 
 def save_run(run_dir: Path, record: Run) -> None:
-    """Save ``record`` for the daemon's next start, in the tmpfs directory ``run_dir``. Raises ``OSError``."""
+    """Save ``record`` for the daemon's next start. ``run_dir`` is on a tmpfs. Raises ``OSError``."""
     temporary = run_dir / f"{RUN}.new"
     temporary.write_bytes(msgspec.json.encode(record))
     temporary.replace(run_dir / RUN)

@@ -1,4 +1,4 @@
-"""Controls the watchdog, which resets this node unless it is fed.
+"""Controls the watchdog. If nobody feeds the watchdog in time, it resets this node.
 
     watchdog = open_watchdog("/dev/watchdog", seconds=5)
     watchdog.feed()                 # again and again, at least every ``watchdog.timeout`` seconds
@@ -60,7 +60,7 @@ class Watchdog(ABC):
     def leave_armed(self) -> None:
         """Close the watchdog but leave it armed.
 
-        It resets the node unless a process opens and feeds it within ``timeout`` seconds.
+        To prevent a reset, a process must open and feed the watchdog within ``timeout`` seconds.
         """
 
 

@@ -17,9 +17,9 @@ class WireBeat(msgspec.Struct, frozen=True, array_like=True):
     """The sender's ``Incarnation``, as (boot number, start number)."""
     number: int
     echoes: Mapping[str, tuple[int, int, int]]
-    """For each peer, the latest heartbeat that the sender confirms.
+    """Confirms one heartbeat from each peer.
 
-    A heartbeat is identified by (boot number, start number, heartbeat number).
+    Each value is (boot, start, number), copied from that heartbeat's ``incarnation`` and ``number``.
     """
     reports: Mapping[str, tuple[float, float, int, float]]
     ballot: int = 0

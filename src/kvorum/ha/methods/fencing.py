@@ -145,7 +145,7 @@ async def remove_device(ctx: Context, p: DevicePath) -> None:
     commands=(Command("ha-manager fence-test", "node", output="table"),),
 )  # fmt: skip
 async def test_node(ctx: Context, p: TestedNode) -> list[Tested]:
-    """Test a node's fence devices by asking them for its power state. The node is not switched on or off."""
+    """Test a node's fence devices by reading the node's power state. The node is not switched on or off."""
     store = ctx.store
     node_devices = [device for level in devices_of(store, p.node) for device in level]
     problems = [str(problem) for problem in fence_devices(read_file(store, FENCING)).problems]
@@ -170,9 +170,9 @@ async def test_node(ctx: Context, p: TestedNode) -> list[Tested]:
     commands=(Command("ha-manager fence-confirm", "node"),),
 )  # fmt: skip
 async def confirm_off(ctx: Context, p: LostNode) -> None:
-    """Confirm that a lost node is off, so that HA starts all its guests elsewhere.
+    """Tell HA that a lost node is off. HA then starts all of that node's guests elsewhere.
 
-    If the node is in fact still running, its guests will run twice and corrupt their disks.
+    If the node is in fact still running, each guest will run on two nodes at once and corrupt its disks.
     """
     require_daemons(ctx.store)
     check_node(p.node, ctx.store.membership.nodes)

@@ -75,7 +75,7 @@ async def group(ctx: Context, p: GroupPath) -> Row:
     commands=(Command("ha-manager groupadd", "group"),),
 )  # fmt: skip
 async def create(ctx: Context, p: Create) -> None:
-    """Create an HA group, a set of nodes that its guests prefer. A guest joins the group through its HA
+    """Create an HA group, which is a set of preferred nodes. A guest selects a group with the HA
     setting 'group'.
     """
     options = settings(p, *_SETTINGS)

@@ -97,10 +97,10 @@ class Change(Update, RulePath):
 @method("GET", "/cluster/ha/rules", permission=AUDIT,
         commands=(Command("ha-manager rules config"), Command("ha-manager rules list")))  # fmt: skip
 async def rules(ctx: Context, p: Rules) -> list[Row]:
-    """List the HA rules, which tie guests to nodes, or keep guests together or apart. If HA ignores a rule
-    because of a conflict, 'kvorum-trouble' gives the reason.
+    """List the HA rules, which control where guests run. If HA ignores a rule because of a conflict,
+    'kvorum-trouble' gives the reason.
 
-    An HA group with resources is listed as the equivalent node rule, with the group's name in 'kvorum-group'.
+    Each HA group that contains guests appears as a node rule. 'kvorum-group' gives the group's name.
     """
     sid = _resource(p.resource) if p.resource else ""
     files = read(ctx.store)
@@ -189,9 +189,9 @@ def _of_groups(files: Draft) -> dict[str, Section]:
 
 
 def _refuse_group(files: Draft, rule: str, advice: str) -> None:
-    """Raise ``Conflict`` if the name ``rule`` stands for an HA group, such as ``ha-group-fast``.
+    """Raise ``Conflict`` if ``rule`` refers to an HA group, as ``ha-group-fast`` does.
 
-    ``advice`` ends the error message. A ``{}`` in it is replaced by the group's name.
+    The error message ends with ``advice``, where ``{}`` stands for the group's name.
     """
     if section := _of_groups(files).get(rule):
         group = section.options[GROUP]

@@ -65,7 +65,7 @@ def simulate(
     fence_agents: bool,
     replicas: bool,
 ) -> None:
-    """Simulate the scenario in FILE or random failures, and print each event as a line of JSON.
+    """Simulate random failures or the scenario in FILE. Print each event as a line of JSON.
 
     The last line has the final states of all resources. docs/design/ha.md describes the format of FILE.
     """

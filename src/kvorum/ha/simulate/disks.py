@@ -1,7 +1,7 @@
 """Simulates local disks and their replicas, and tracks which nodes hold each guest's data.
 
-Each guest's configuration names one volume. A replica is a copy of that volume at one moment. When a guest
-fails over to a replica, it gets a new volume, and the copies of its old volume become outdated.
+Each guest's configuration names one volume. A replica is a copy of that volume at one moment. A failover
+gives the guest a new volume, so all replicas of the old volume become outdated.
 """
 
 from __future__ import annotations
@@ -59,10 +59,9 @@ class Disks:
                         )
 
     def copies(self, sid: str) -> dict[str, float]:
-        """Maps each working node that has a usable replica of the guest to the time of its replication.
+        """Returns the time of each usable replica of the guest, by node. Only working nodes count.
 
-        If the guest is in ``waiting``, the lost node with the original disks is included too. Its time is
-        infinity.
+        For a guest in ``waiting``, the original disks on the lost node also count, with the time ``inf``.
         """
         needs, times = Needs(sid, {"scsi0": self.volumes[sid]}), {}
         for name, host in self._world.hosts.items():

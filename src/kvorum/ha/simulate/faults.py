@@ -15,8 +15,8 @@ from kvorum.ha.timing import Timing
 PAUSES = (1.0, 4.0, 12.0, 45.0)
 """The possible pauses between two failures, in seconds.
 
-The recovery is checked only when ``recovery.RECOVERY_DEADLINE_SECONDS`` have passed without a new failure.
-Only the longest pause allows that.
+The longest pause must exceed ``recovery.RECOVERY_DEADLINE_SECONDS``. Shorter pauses end before the recovery
+is checked.
 """
 
 

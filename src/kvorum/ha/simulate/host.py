@@ -250,14 +250,12 @@ class Host:
         self._send(Transaction(status_version=self.files().status_version), answered)
 
     def feed(self) -> None:
-        """Feed the watchdog, and then check the lease again. If the lease has ended, reset the node.
-
-        This can happen if the LRM was paused between checking the lease and feeding the watchdog.
-        """
+        """Feed the watchdog. Then reset the node if its lease has ended."""
         if not self.armed and self.liveness is not None:
             self.timeout = self.liveness.lease.watchdog
         self.armed = True
         self.resets_at = self.world.now + self.timeout
+        # Check the lease again, because the LRM may have been paused since its last check.
         if self.liveness is not None and not self.liveness.lease.holds(self.clock()):
             self.world.reset(self, "its lease ended while the LRM was paused")
 

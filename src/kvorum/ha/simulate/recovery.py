@@ -21,7 +21,7 @@ def check_recovery(world: World) -> None:
     """Raise ``Violation`` if HA has not recovered in time.
 
     The deadline is ``RECOVERY_DEADLINE_SECONDS`` after the last failure or repair. By then, every guest
-    that can run must be running. A node in maintenance may only keep guests that can't move.
+    that can run must be running. Every guest that can move must have left the nodes in maintenance.
     """
     if world.now - world.changed_at < RECOVERY_DEADLINE_SECONDS:
         return

@@ -1,11 +1,10 @@
-"""Simulates the configuration store: the order of its transactions, its memberships, and each node's copy.
+"""Simulates the configuration store: the transaction order, the cluster membership, and each node's copy.
 
-A *view* is a set of nodes that have agreed that they are in contact with each other. A transaction is
-committed at once if the sender's view has quorum and has lost no member. Otherwise, the transaction stays
-pending until a node that has received it joins a view with quorum. This may happen much later.
+A transaction commits at once if the sender's ``View`` has quorum and has lost no member. Otherwise, the
+transaction stays pending on the nodes that received it. It commits when one of these nodes joins a view with
+quorum, possibly much later.
 
-A node may already show a pending transaction in its copy. So a node without quorum may show data that is
-never committed.
+A node's copy may already show a pending transaction, even one that will never commit.
 """
 
 from __future__ import annotations
@@ -44,7 +43,7 @@ def carry_out(change: Transaction, state: StoredState, version: int) -> StoredSt
 
 @dataclass(frozen=True, slots=True)
 class View:
-    """A cluster membership: a set of nodes that have agreed that they are in contact with each other."""
+    """A cluster membership. All members agree that they can reach each other."""
 
     members: frozenset[str]
     quorate: bool
@@ -89,11 +88,10 @@ class Store:
     def send(
         self, node: str, boot: int, change: Transaction, on_answer: Answer, reached: Collection[str] = ()
     ) -> None:
-        """Send a change to the store. The result is reported by calling ``on_answer(committed)``.
+        """Send a change to the store. The store answers by calling ``on_answer(committed)``.
 
-        If the sender has no quorum or has lost contact with a member, the change stays pending. Only the
-        members in ``reached`` then receive it. Their copies of the store show the change although it is not
-        committed yet.
+        The change stays pending if the sender has no quorum or has lost a member. A pending change shows up
+        at once in the copies of the members in ``reached``.
         """
         view = self.views[node]
         if view is not None and view.quorate and node not in self.broken:
@@ -107,7 +105,7 @@ class Store:
             self.states[member] = carry_out(change, before, next(self._versions)) or before
 
     def form(self, view: View, boots: Mapping[str, int]) -> None:
-        """Make ``view`` the current membership of its nodes. If it has quorum, commit their pending changes.
+        """Install a new view on its members. If the view has quorum, commit the members' pending changes.
 
         ``boots`` maps each member to its current boot number.
         """

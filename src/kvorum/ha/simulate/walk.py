@@ -182,7 +182,7 @@ class World:
             target.liveness.receive_beat(beat, target.clock())
 
     def send(self, host: Host, change: Transaction, on_answer: Answer) -> None:
-        """Send a node's change to the store. ``on_answer`` is called with whether it was committed.
+        """Send a node's change to the store. ``on_answer`` learns whether the change was committed.
 
         While Corosync is forming a new membership, delivery is random. The change may be lost, reach only the
         sender's partition, or reach all nodes.
@@ -262,10 +262,10 @@ class World:
         self.at(self.rng.uniform(5, 40), partial(self.power_on, host))
 
     def run_fence_agent(self, source: Host, name: str, version: int, on_end: Callable[[bool], None]) -> None:
-        """Let the node ``source`` switch the node ``name`` off. This takes some time and may fail.
+        """Simulate a fence agent that runs on ``source``. The agent takes some time and may fail.
 
-        The fence agent is cancelled if ``source`` loses quorum. It is also cancelled if the store's record
-        about fencing ``name`` is deleted or no longer has the given ``version``.
+        ``name`` is the node to switch off, and ``version`` is the version of that node's fencing record. The
+        agent is cancelled if the record changes or disappears, or if ``source`` loses quorum.
         """
         fails = self.rng.random() < AGENT_FAILS
 

@@ -39,7 +39,10 @@ PARTITIONS = (
 
 
 def boot_record(code: bytes, partitions: tuple[Partition, ...]) -> bytes:
-    """Returns sector 0: boot code (at most 440 bytes), a disk signature, and up to four partitions (LBA)."""
+    """Returns the master boot record: the boot code, a disk signature and the partition table.
+
+    The table locates the partitions only by sector number (LBA).
+    """
     assert len(code) <= 440 and len(partitions) <= 4
     rows = b"".join(
         struct.pack(
@@ -73,7 +76,7 @@ def make(raw: Path, root: Path, tools: Tools, files: dict[str, Path]) -> None:
     """Write the guest's disk to the file ``raw``.
 
     ``root`` is the directory with the unpacked Debian packages, and ``tools`` runs their programs. ``files``
-    maps each name in the FAT partition to the file to copy there. Raises ``FetchFailed``.
+    maps each name in the FAT partition to the file to copy there. Raises ``FetchFailed`` if a program fails.
     """
     code = (root / "usr/lib/syslinux/mbr/mbr.bin").read_bytes()
     with raw.open("wb") as out:

@@ -1,6 +1,6 @@
-"""Runs programs from unpacked Debian packages on this host, with their own loader and libraries.
+"""Runs programs from Debian packages that are unpacked on this host, but not installed.
 
-This works without installed packages, root privileges, a chroot or a mount.
+The loader and the libraries also come from these packages. No root privileges, chroot or mount are needed.
 """
 
 from __future__ import annotations

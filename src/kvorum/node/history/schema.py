@@ -14,8 +14,7 @@ HEARTBEAT_S = 120
 class Timeframe:
     """A period that the history covers, such as an hour or a week.
 
-    ``rows`` is the number of values. ``steps`` is the number of minutes (``STEP_S``) that each value covers.
-    For example, the timeframe ``day`` has 70 values of 30 minutes each.
+    The history keeps ``rows`` values for the period. Each value covers ``steps`` minutes.
     """
 
     steps: int

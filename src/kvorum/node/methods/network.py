@@ -358,10 +358,11 @@ async def revert(ctx: Context, p: NodePath) -> None:
 async def reload(ctx: Context, p: Apply) -> Work:
     """Apply a node's pending changes to /etc/network/interfaces, and load them with ifreload.
 
-    If the node does not become reachable in time, the old file is restored. The node counts as reachable when
-    the other nodes and a default gateway answer again, provided that they answered before the change. If the
-    call came over the network, the caller must also show that it can still reach the node. To do so, it
-    requests the task's status or log, or calls `confirm`.
+    The old file is restored unless the node regains its connections in time. The checks cover the other
+    nodes, the quorum and the default gateway. Only what worked before the change is checked.
+
+    A remote caller must also confirm the change. To confirm, request the task's status or log, or call
+    `confirm`.
     """
     files, change = ctx.service(HostFiles), ctx.service(NetworkChange)
     remote = _is_remote(ctx.identity)

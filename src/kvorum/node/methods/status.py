@@ -196,9 +196,9 @@ async def set_config(ctx: Context, p: Config) -> None:
     commands=(Command("pvenode wakeonlan", "node"),),
 )
 async def wakeonlan(ctx: Context, p: NodePath) -> str:
-    """Send a wake-on-LAN packet to another node, and get the MAC address that it was sent to.
+    """Send a wake-on-LAN packet to another node. Returns that node's MAC address.
 
-    The address comes from that node's option 'wakeonlan'. Kvorum does not check whether the node starts.
+    The address comes from the node's option 'wakeonlan'. Kvorum does not check whether the node starts.
     """
     if p.node == ctx.store.node:
         raise ParameterError(

@@ -266,10 +266,7 @@ def shown(target: Entry) -> Row:
 
 
 def _pop_secrets(type: str, values: dict[str, Any], target: Entry | None) -> tuple[str, ...] | None:
-    """Remove the secrets from the settings in ``values``, and return them.
-
-    Returns ``None`` if ``values`` has no secrets.
-    """
+    """Remove the secrets from ``values``. Returns the secrets, or ``None`` if there are none."""
     secrets = values.pop(SECRETS.get(type, ""), None)
     if secrets is None or isinstance(secrets, str):
         return None if secrets is None else (secrets,)

@@ -85,8 +85,8 @@ async def matcher(ctx: Context, p: Named) -> Row:
 
 @method("POST", _PATH, permission=MODIFY, protected=True)
 async def create(ctx: Context, p: Matcher) -> None:
-    """Create a matcher. If a notification matches the matcher's rules, it is sent to the matcher's targets.
-    A matcher without rules matches every notification.
+    """Create a matcher, which selects notifications by rules and sends them to targets.
+    A matcher without rules selects every notification.
     """
     values, _ = settings(p)
     _check_targets(ctx, p)
@@ -104,8 +104,8 @@ async def change(ctx: Context, p: MatcherChange) -> None:
 
 @method("DELETE", f"{_PATH}/{{name}}", permission=MODIFY, protected=True)
 async def delete(ctx: Context, p: Named) -> None:
-    """Delete a matcher. Built-in matchers can be disabled, but not deleted.
-    For a built-in matcher, this call restores the defaults, or fails if the matcher already has them.
+    """Delete a custom matcher, or reset a modified built-in matcher to its defaults.
+    An unmodified built-in matcher can only be disabled.
     """
     old = find(configuration(ctx.store).matchers, p.name, MATCHER)
     if old.origin == "builtin":

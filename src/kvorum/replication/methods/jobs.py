@@ -160,8 +160,8 @@ async def replication_job(ctx: Context, p: ReplicationId) -> Row:
     commands=(Command("pvesr create-local-job", "id", "target", fixed={"type": "local"}),),
 )
 async def create(ctx: Context, p: CreateParameters) -> None:
-    """Create a job that keeps a replica of a VM's local disks on another node.
-    Without 'schedule', it runs every 15 minutes.
+    """Create a job that keeps a replica of a VM's local disks on another node. By default, the job runs every
+    15 minutes.
     """
     store, vmid = ctx.store, int(p.id.partition("-")[0])
     _check_right(ctx, vmid)
@@ -287,7 +287,10 @@ def _check_right(ctx: Context, vmid: int) -> None:
 
 
 def _check_disks(ctx: Context, vmid: int, source: str, target: str) -> None:
-    """Raise ``KvorumError`` if the guest has no disk to replicate, or the target can't store one of them."""
+    """Check that the guest has disks to replicate, and that the target can store them all.
+
+    Raises ``KvorumError``.
+    """
     file, storages = ctx.store.read(config_path(source, vmid)), ctx.service(Storages)
     disks = replicated(GuestConfig.parse(vmid, file.text if file else ""), storages)
     if not disks:

@@ -5,9 +5,9 @@
     resource  a new or changed row of /cluster/resources; {id, gone: 1} for a removed one
     task      a new or changed row of /cluster/tasks
 
-The store sends no notification when a node publishes a new status. So the resource and task rows are compared
-with their previous state every ``SAMPLE_S`` seconds, and right after any other change. This comparison pauses
-while no client is connected. The next client gets the rows that changed during the pause.
+The resource and task rows are polled, because the store does not report a newly published status. A poll runs
+every ``SAMPLE_S`` seconds, and after each ``store`` or ``cluster`` event. Polling pauses while no client is
+connected. The next client gets the rows that changed during the pause.
 """
 
 from __future__ import annotations

@@ -224,11 +224,9 @@ class SpiceProxy:
 async def _read_head(reader: asyncio.StreamReader, status: int, message: str) -> bytes:
     """Read the header of an HTTP request or response, and return it without the final blank line.
 
-    Raises ``Refused`` if the header is late, incomplete or too long. ``status`` and ``message`` are the HTTP
-    status and the error message to use if the header is late or incomplete.
-
-    The status 408 is special. With it, an incomplete header gets the status 400, and a connection that ends
-    before its first byte raises ``asyncio.IncompleteReadError``.
+    Raises ``Refused`` if the header is late, incomplete or too long. ``status`` and ``message`` describe a
+    timeout. Pass the status 408 when reading from a client. If the client disconnects without sending
+    anything, the function raises ``asyncio.IncompleteReadError``.
     """
     try:
         async with asyncio.timeout(HANDSHAKE_DEADLINE_S):

@@ -207,7 +207,7 @@ class NetworkStorage(DirectoryStorage):
             self._mounts.prepared.add(mount_key)
 
     async def _wait_until_unresponsive(self) -> str:
-        """Wait until the server has not answered for ``UNRESPONSIVE_TIMEOUT_S``. Returns an error message."""
+        """Probe the server repeatedly. After ``UNRESPONSIVE_TIMEOUT_S`` of failures, return the error."""
         probe = Probe(f"storage '{self.id}'", lambda: self._mounts.probe(self.mount), self.timeout_message)
         last_answer_at = time.monotonic()
         while True:

@@ -1,10 +1,9 @@
-"""Mounts file servers' directories on this node, and unmounts them when no storage needs them any more.
+"""Mounts the network storages on this node, and unmounts those that are no longer needed.
 
-The class ``Mounts`` records each mount that it makes, so that ``release`` leaves an administrator's own
-mounts alone. The class looks up mounts in the kernel's mount table, which can be read even while a server is
-down.
+``Mounts`` records its own mounts, so that ``release`` leaves an administrator's mounts alone. Lookups use the
+kernel's mount table, which is readable even while a server is down.
 
-Its methods block and may hang, so call them in a separate thread, for example with ``storage.probe``.
+The methods of ``Mounts`` block and may hang. Call them in a thread, for example with ``storage.probe``.
 """
 
 from __future__ import annotations
@@ -30,10 +29,9 @@ from kvorum.storage.network.programs import ProgramFailed, ProgramTimedOut
 MOUNT_DEADLINE_S = 20.0
 ANSWER_DEADLINE_S = 5.0
 ERROR_CACHE_TTL_S = 15.0
-"""How long ``Mounts.check`` keeps raising a storage's last error without contacting the server again.
+"""How long ``Mounts.check`` repeats a storage's last error instead of contacting the server.
 
-The error usually clears sooner once the server is back, because the daemon probes each storage more often
-than this.
+The daemon probes each storage at a shorter interval, and a successful probe clears the error.
 """
 _OCTAL = re.compile(r"\\([0-7]{3})")
 
@@ -122,7 +120,7 @@ class Mounts:
         self._locks: dict[str, threading.Lock] = {}
         self._cached_errors: dict[str, _CachedError] = {}
         self.prepared: set[tuple[object, ...]] = set()
-        """The mounts whose folders for ISO images, backups and other content have been created.
+        """The mounts that already have their content folders, such as the folder for ISO images.
 
         Each tuple contains the ``Mount``, its device number and the storage's content types.
         """

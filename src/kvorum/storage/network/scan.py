@@ -1,4 +1,7 @@
-"""Lists the NFS exports or SMB shares of a file server. All functions block, and raise ``StorageError``."""
+"""Lists the NFS exports or SMB shares of a file server.
+
+The functions are blocking. They raise ``StorageError`` on failure.
+"""
 
 from __future__ import annotations
 

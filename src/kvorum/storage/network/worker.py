@@ -1,7 +1,7 @@
 """Runs each operation on a network storage in its own worker process.
 
-The module ``launcher`` starts one long-lived process that runs ``serve``. For each operation, the daemon
-sends a socket to that process, which forks a worker. Forking saves the worker from importing any modules.
+The module ``launcher`` runs ``serve`` in one long-lived process. For each operation, ``serve`` receives a
+socket from the daemon and forks a worker. The worker thus starts with all modules already imported.
 
 The worker receives a ``Call`` on the socket, sends any number of ``Reserving`` and ``Progress`` messages, and
 ends with ``Done`` or ``Failed``. It exits early if the daemon closes the socket.

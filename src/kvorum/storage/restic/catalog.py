@@ -38,10 +38,10 @@ class Record(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """A change to a backup's metadata. A field that is ``None`` leaves the earlier value unchanged."""
 
     key: str
-    """The id that links this record to the backup's data snapshot, which has the same id in a tag.
+    """The backup's key, which links this record to the data snapshot.
 
-    The id is that of the ``PointInTime`` from which the backup was made. restic's own snapshot id can't serve
-    as the link, because ``restic copy`` changes it.
+    The key is the id of the backup's ``PointInTime``. A snapshot id would not work, because ``restic copy``
+    changes snapshot ids.
     """
     number: int = 0
     """The record's sequence number within its backup.
@@ -88,10 +88,10 @@ class Catalog:
     a newer complete backup.
     """
     obsolete_records: tuple[str, ...] = ()
-    """The ids of the record snapshots that belong to removed backups.
+    """The snapshot ids of the removed backups' records.
 
-    Run ``restic forget`` on the snapshots in ``garbage`` first, and on these afterwards. In the opposite
-    order, a removed backup could reappear.
+    Run ``restic forget`` on ``garbage`` first, then on these records. In the opposite order, a removed backup
+    could reappear.
     """
 
     def named(self, name: str) -> Backup | None:

@@ -47,8 +47,8 @@ class CatalogReader:
     def check(self) -> None:
         """Raise ``StorageError`` if the last read of the catalog failed.
 
-        If the catalog has never been read, this reads it first. If the last read is out of date, this starts
-        a new one in the background and does not wait for it.
+        The call waits only for the very first read. After that, an outdated result is refreshed in the
+        background.
         """
         if self._result is None:
             self.read()

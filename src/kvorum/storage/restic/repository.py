@@ -147,10 +147,7 @@ class Repository(msgspec.Struct, frozen=True, kw_only=True):
     def remove_stale_locks(self) -> None:
         """Remove the locks that killed restic processes have left. This call blocks. Raises ``StorageError``.
 
-        This method does nothing if ``restic unlock`` could kill another program. Each lock contains the pid
-        of its owner, and ``restic unlock`` sends SIGHUP to that pid to test whether the owner is alive. But
-        after a reboot, the pid may belong to a guest's QEMU, which SIGHUP would terminate. The danger lasts
-        as long as an unexpired lock from this node contains such a reused pid.
+        Does nothing while another program has the pid of a lock's former owner.
         """
         for name in self.run("list", "locks", "--no-lock").split():
             try:
@@ -158,6 +155,8 @@ class Repository(msgspec.Struct, frozen=True, kw_only=True):
             except (ResticError, msgspec.MsgspecError):
                 return  # the lock's owner has probably just replaced it with a fresh one
             if _is_pid_reused(lock):
+                # "restic unlock" tests whether a lock's owner is alive by sending SIGHUP to its pid. After a
+                # reboot, that pid may belong to a guest's QEMU, and SIGHUP would terminate the guest.
                 return
         self.run("unlock")
 

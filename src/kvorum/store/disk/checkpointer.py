@@ -38,8 +38,9 @@ that writes the database.
 RETRY_SECONDS = 1.0
 _LOCKED = (sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED)
 _FSYNC_ERRORS = (sqlite3.SQLITE_IOERR_FSYNC, sqlite3.SQLITE_IOERR_DIR_FSYNC)
-"""SQLite's error codes for a failed sync. Such a commit is not retried, because the kernel may have dropped
-any of the unwritten data.
+"""SQLite's error codes for a failed sync.
+
+These errors are fatal, because the kernel may have dropped any of the unwritten data.
 """
 
 Settled: TypeAlias = concurrent.futures.Future[None]

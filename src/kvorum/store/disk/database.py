@@ -1,11 +1,13 @@
 """Reads and writes the store's SQLite database.
 
 The database holds the files and directories, their history, and the newest view (the set of nodes that may
-write). Each change arrives as a record, which is written to a journal file first and is durable from then on.
-The database stores records later, in batches, and remembers the sequence number of the last one. ``load``
-reads the database and replays the journal on top of it. A damaged database is renamed, not repaired.
+write).
 
-The format may only be extended with new tables and keys. The meaning of existing ones never changes.
+Each change is a numbered record. A record is durable as soon as it is in the journal file. Later, the records
+are copied to the database in batches. The database remembers the number of the last copied record. ``load``
+reads the database and replays the journal on top of it.
+
+New versions may add tables and keys, but must keep the meaning of the existing ones.
 """
 
 from __future__ import annotations
@@ -57,7 +59,7 @@ _decoder: msgspec.msgpack.Decoder[Record] = msgspec.msgpack.Decoder(Record)
 def encode(record: Record) -> bytes:
     """Returns a record as bytes for the journal.
 
-    The files' previous contents are left out, because they can be read from the database.
+    The field ``before`` is left out, because ``_with_before`` can rebuild it from the database.
     """
     return _encoder.encode(replace(record, before=()) if record.before else record)
 
@@ -159,10 +161,10 @@ def _unapplied_entries(scan: journal.Scan, meta: Mapping[str, object]) -> list[E
 
 
 def _with_before(connection: sqlite3.Connection, entries: list[Entry]) -> list[Entry]:
-    """Returns the journal's records with the files' previous contents (``before``) filled in.
+    """Returns the entries with each record's ``before`` field rebuilt. The journal omits that field.
 
-    The journal does not store previous contents. If an earlier record in ``entries`` changed the same file,
-    the previous content is taken from that record. Otherwise, it is read from the database.
+    ``before`` holds the old version of each file that the record changes. That version comes from an earlier
+    entry, or else from the database.
     """
     latest: dict[str, File | None] = {}
 

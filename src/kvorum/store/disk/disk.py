@@ -67,15 +67,12 @@ class Disk:
         """Two positions in the journal, each a (sequence, serial) pair. ``_appended`` is the last record
         written to the journal. ``_flushed`` is the last record known to be safely on disk.
         """
+        # The journal may still hold records from the store's previous run. Don't overwrite them before the
+        # database has them.
         self._bypass_until = self._sequence
-        """New records skip the journal until the database has reached this sequence number.
+        """The sequence number that the database must reach before new records may use the journal.
 
-        The value is 0 while the journal is in use. Once one record has gone straight to the database, all
-        later records do the same, until the database has caught up.
-
-        At startup, the journal may still hold records from the store's previous run. They must not be
-        overwritten before the database has them, so the value starts at the sequence number of that run's
-        last record.
+        Each record that skips the journal raises this number. It is reset to 0 when the database catches up.
         """
         self._synced_serial = 0
         self._refusing = False

@@ -57,8 +57,8 @@ class Journal:
     def __init__(self, path: Path, generation: int) -> None:
         """Open the journal file, which ``allocate`` must have created, and treat it as empty.
 
-        New records get the generation number ``generation``. Raises ``FileNotFoundError`` if the file is
-        missing or has the wrong size, and ``OSError`` for other failures.
+        Each new record is marked with ``generation``. Raises ``FileNotFoundError`` if the file is missing or
+        has the wrong size, and ``OSError`` for other failures.
         """
         self.generation = generation
         self.descriptor = os.open(path, os.O_RDWR | os.O_CLOEXEC)
@@ -112,16 +112,14 @@ class Journal:
 
 
 def allocate(path: Path) -> None:
-    """Create the journal file if necessary, and fill it with zeros up to its full size.
+    """Create the journal file if necessary, and pad it with zeros to its full size. This call blocks.
 
-    A sparse file would not do, because writing into a hole needs free space and changes metadata.
-
-    Blocks on the disk. If there is not enough space, the file is truncated to zero bytes and ``OSError`` is
-    raised.
+    If writing fails, as on a full disk, this function empties the file and raises ``OSError``.
     """
     descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     try:
         size = os.fstat(descriptor).st_size
+        # A sparse file would not do, because writing into a hole needs free space and changes metadata.
         while size < 2 * HALF_BYTES:
             size += os.pwrite(descriptor, bytes(2 * HALF_BYTES - size), size)
         os.fsync(descriptor)
@@ -148,8 +146,8 @@ class Scan:
     def waiting(self, generation: int, applied: int) -> list[tuple[int, bytes]]:
         """Returns the records that the database lacks, as (sequence, data) pairs in order.
 
-        ``applied`` is the sequence number of the last record in the database. Only records of the generation
-        ``generation`` count. Raises ``DamagedJournal`` if a synced record is missing.
+        ``applied`` is the sequence number of the last record in the database. Records outside ``generation``
+        are ignored. Raises ``DamagedJournal`` if a synced record is missing.
         """
         by_sequence = {
             sequence: (synced, data)
@@ -170,8 +168,7 @@ class Scan:
 def _records(path: Path) -> Iterator[tuple[int, int, int, bytes]]:
     """Yields (generation, sequence, synced, data) for each intact record in the journal file.
 
-    This includes old records that are already in the database. They can be recognized by their lower sequence
-    numbers.
+    This includes old records that are already in the database.
     """
     try:
         content = path.read_bytes()

@@ -7,9 +7,7 @@ the kernel, and the kernel may block that thread until a request on the same dir
 daemon is killed at that moment, there is a deadlock: the daemon can't exit until the request ends, and the
 kernel aborts the request only after the daemon has exited.
 
-The helper breaks this deadlock. The kernel sends it SIGTERM as soon as its parent thread in the daemon ends
-(PR_SET_PDEATHSIG), and the helper then aborts all requests. After a normal unmount, the daemon writes a line
-to the helper's standard input, and the helper just exits. To save memory, this module imports only from the
+The helper breaks this deadlock by aborting all requests. To save memory, this module imports only from the
 standard library.
 """
 
@@ -44,6 +42,7 @@ def main(mount_point: str) -> None:
     for ignored in (signal.SIGINT, signal.SIGHUP):
         signal.signal(ignored, signal.SIG_IGN)
     signal.signal(signal.SIGTERM, on_sigterm)
+    # The kernel sends SIGTERM as soon as the helper's parent thread ends, even if other threads are blocked.
     ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGTERM, 0, 0, 0)
     sys.stdin.readline()
 

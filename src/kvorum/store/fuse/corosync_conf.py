@@ -47,9 +47,7 @@ class CorosyncConfValidator:
         self._driver = driver
         self._membership = membership
         self._refused_at_version = 0
-        """The ``config_version`` that was current when this node last refused an edit. The refusal is cleared
-        when Corosync runs a higher version.
-        """
+        """This node clears its ``REFUSED`` message when Corosync runs a ``config_version`` above this one."""
 
     def on_published(self, published: Published) -> None:
         """Clear this node's ``REFUSED`` message once its Corosync runs a newer version of corosync.conf.
@@ -122,12 +120,7 @@ class CorosyncConfValidator:
     def _current_configuration(self) -> Configuration | None:
         """Returns the current corosync.conf, or ``None`` if no usable copy exists.
 
-        There are two copies: one in the store, and a local one in /etc/corosync. The store's copy can be
-        missing for a moment, because some text editors rename a file while they save it.
-
-        - If the store has no corosync.conf, the local copy is used.
-        - If Corosync is known to run a different version than the local copy, the store's copy is used.
-        - Otherwise, the copy with the higher ``config_version`` is used.
+        The store has one copy, and /etc/corosync has a local one. The copy with the higher version wins.
         """
         texts = []
         file = self._driver.tree.read(PATH)
@@ -151,6 +144,8 @@ class CorosyncConfValidator:
                     "the new corosync.conf is not compared with an existing copy that is invalid: %s", error
                 )
                 continue
+            # Skip the local copy if Corosync is known to run another version, unless it is the only copy.
+            # The store's copy can be missing briefly, because some editors rename a file while saving.
             if file is None or text == file.text or running_version in (-1, configuration.config_version):
                 candidates.append(configuration)
         return max(candidates, key=lambda configuration: configuration.config_version, default=None)

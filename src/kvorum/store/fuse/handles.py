@@ -1,17 +1,15 @@
-"""Buffers the data that is written through each file handle, until it is committed to the store.
+"""Buffers each file handle's changes until they are committed to the store.
 
-A handle has uncommitted changes if it has created, written or truncated the file, or was opened with O_TRUNC.
-Two FUSE requests commit these changes when the file is closed:
+Creating, writing and truncating a file all count as changes. When a program closes the file, the kernel calls
+two FUSE operations:
 
-- ``flush`` runs at every close(2), even for a duplicated descriptor. It commits only if data was written.
-  The reason is that a shell opens a file with O_TRUNC and closes a duplicate descriptor before it writes. A
-  commit at that close would leave the file empty on all nodes for a moment.
-- ``release`` runs after the last close and commits any remaining changes. It does not retry a commit that
-  failed in ``flush``, because the program has received that error, and others may have written the file
-  since.
+- ``flush`` runs at every close(2), and commits only if data was written. A shell opens a file with O_TRUNC
+  and closes a duplicate descriptor before writing. A commit at that point would briefly empty the file on all
+  nodes.
+- ``release`` runs after the last close(2), and commits any remaining changes. It does not retry a failed
+  ``flush``: the program has already received the error, and others may have written the file since.
 
-If a write is refused while the handle has uncommitted changes, these changes are never committed. Committing
-them would replace the file with an empty or incomplete version.
+If a write is refused, the handle's buffered changes are never committed: the file would be incomplete.
 """
 
 from __future__ import annotations
@@ -52,15 +50,15 @@ class Handle:
     committing: bool = False
     """Whether a commit is in progress. Data that is written in the meantime needs another commit."""
     sole_writer: bool = False
-    """Whether all of the file's content comes from writes through this handle.
+    """Whether all of the file's content was written through this handle, and so passed through the kernel.
 
-    If so, the kernel has seen all of the data. This is the case if a write-only open(2) created or truncated
-    the file, and no other handle has the file open.
+    The flag is set when a write-only open(2) creates or truncates a file that nobody else has open. Another
+    open(2) or a commit clears the flag.
     """
     attributes_cached: bool = True
     """Whether the kernel may have cached the file's attributes. The kernel drops them at each write."""
     commits: asyncio.Lock = field(default_factory=asyncio.Lock, repr=False, compare=False)
-    """A lock that is held during a commit. A concurrent close or sync waits on it until the commit ends."""
+    """Held during a commit, so that other operations on the file can wait for the commit to end."""
 
     @property
     def dirty(self) -> bool:

@@ -63,7 +63,7 @@ class Inodes:
             lookups[number] = lookups.get(number, 0) + 1
 
     def forget(self, number: int, count: int) -> bool:
-        """Decrease an inode's lookup count by ``count``; returns whether the kernel has now forgotten it."""
+        """Subtract ``count`` from an inode's lookups. Returns whether the kernel has forgotten the inode."""
         remaining = self._lookups.get(number, 0) - count
         if remaining > 0:
             self._lookups[number] = remaining

@@ -71,10 +71,7 @@ class Invalidation:
         """
         self._waiting: list[tuple[int, Callable[[], None]]] = []
         self._wake_at: int | None = None
-        """The number of processed notifications (``_processed_count``) at which the next callback is due.
-
-        The thread wakes the event loop when it reaches this number.
-        """
+        """When ``_processed_count`` reaches this value, the thread wakes the loop for the next callback."""
         self._wait_timer: asyncio.TimerHandle | None = None
         self._thread = threading.Thread(target=self._run, name="store-invalidate", daemon=True)
         self._thread.start()
@@ -101,9 +98,8 @@ class Invalidation:
     def when_processed(self, callback: Callable[[], None]) -> None:
         """Call ``callback`` once the kernel has processed the notifications queued so far.
 
-        The wait lasts at most ``WAIT_SECONDS``. It does not cover notifications that were queued with
-        ``awaited=False``, or those stuck behind them. The callbacks run in the order in which they were
-        registered.
+        The wait lasts at most ``WAIT_SECONDS``. Some notifications are exempt from the wait; see ``put``.
+        Callbacks run in the order in which they were registered.
         """
         if not self._waiting and self._processed_count >= self._last_awaited:
             callback()

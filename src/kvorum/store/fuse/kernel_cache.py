@@ -23,7 +23,7 @@ from kvorum.store.replica_driver import ReplicaDriver
 
 
 class KernelCache:
-    """Tracks the inodes that the kernel knows, and invalidates its cache when their files change."""
+    """Tracks which files the kernel knows. Invalidates the kernel's cache when one of them changes."""
 
     def __init__(
         self, driver: ReplicaDriver, inodes: Inodes, handles: Handles, on_stalled: Callable[[], None]
@@ -54,7 +54,7 @@ class KernelCache:
         self._removing: dict[str, bool] = {}
         """The paths that pending FUSE requests are removing.
 
-        A path maps to ``True`` if telling the kernel to drop that path from its cache was skipped meanwhile.
+        The value is ``True`` if a notification for the path was skipped (see ``removing``).
         """
         self._invalidation = Invalidation(on_stalled)
         driver.set_sync_barrier(self._invalidation.when_processed)

@@ -68,7 +68,7 @@ class OpenFiles:
             )
 
     def open(self, inode: int, flags: int, ctx: RequestContext) -> FileInfo:
-        """Open a file. For a generated file such as ``.members``, the handle keeps the current content."""
+        """Open a file. A generated file such as ``.members`` is read once, when it is opened."""
         if inode in self._cache.removed and not flags & _WRITING:
             return self._register(Handle(inode))
         path = self._inodes.require_path(inode)

@@ -1,4 +1,4 @@
-"""Checks each change against this node's copy of the files before it is sent to the other nodes.
+"""Checks each change against this node's copy of the files, before the change goes to the other nodes.
 
 A change can pass these checks and then conflict with another node's change (``tree.TreeConflict``). The
 caller gets the same errno as if the checks had found the conflict.

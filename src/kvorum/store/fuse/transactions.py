@@ -39,7 +39,7 @@ class Transactions:
         self._corosync_conf = corosync_conf
         self._cache = cache
         self.stopping = False
-        """Whether the store is stopping. Only changes to files that are already open are then accepted."""
+        """Whether the store is stopping. While it stops, only files that are already open can be changed."""
 
     def need_quorum(self, *, already_open: bool = False) -> None:
         """Raise EROFS if there is no quorum, or if the store is stopping.

@@ -98,10 +98,9 @@ class CorosyncGroup:
         self._settling_timer: asyncio.TimerHandle | None = None
         self._settled_file = settled_file
         self._settled_before = ""
-        """The membership in which the store last counted the QDevice's vote before the store's restart.
+        """The ``_membership_key`` that the previous store process saved when the QDevice's vote settled.
 
-        If the membership is still the same, the vote counts again without the usual wait. The value comes
-        from ``_membership_key``.
+        If the membership is unchanged, the vote need not settle again.
         """
         if settled_file is not None and settled_file.exists():
             self._settled_before = settled_file.read_text()

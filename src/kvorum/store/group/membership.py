@@ -34,7 +34,7 @@ class MembershipSource:
     """Derives a ``Membership`` from the replica's status. Each new membership gets a higher version."""
 
     def __init__(self, config: Path | None, node: str, removal_marker: Path | None = None) -> None:
-        """Set the initial membership. A standalone node starts with quorum, and a cluster node without it.
+        """Set the initial membership. Only a standalone node has quorum from the start.
 
         ``config`` is the path of corosync.conf, or ``None`` on a standalone node. ``removal_marker`` is the
         path of the marker file ``REMOVED``, which exists if the cluster has removed this node.

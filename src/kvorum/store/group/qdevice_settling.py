@@ -1,34 +1,20 @@
-"""Calculates the settling time: how long a partition must hold the QDevice's vote before it may use the vote.
+"""Calculates the settling time: how long a partition must hold the QDevice's vote before the vote counts.
 
-When the vote moves to a new partition, the old partition does not notice at once. After the settling time,
-the old partition can no longer be using the vote. In general, the settling time is the sum of three delays:
+When the vote moves to a new partition, the old partition does not notice at once. The new partition waits
+until the old one has certainly stopped using the vote. In general, this wait is the sum of three delays:
 
-- The QDevice's ``timeout`` plus its ``sync_timeout``. After this time, a node that has lost the vote reports
-  the loss.
-- Corosync's ``token`` timeout plus its ``consensus`` timeout. After this time, Corosync has noticed any
-  missing members.
-- ``PAUSE_SECONDS``. If a node's store process was frozen for longer than this, it leaves the group of stores.
+- The QDevice's ``timeout`` plus its ``sync_timeout``. By then, a node that has lost the vote reports the
+  loss.
+- Corosync's ``token`` timeout plus its ``consensus`` timeout. By then, Corosync has noticed any missing
+  members.
+- ``PAUSE_SECONDS``. A store process that freezes for longer than this leaves its group.
 
-For timeouts that are not configured, this module uses the defaults from corosync.conf(5) and
-corosync-qdevice(8).
+The wait can be shorter with QNetd's ffsplit algorithm (see ``of_configuration``). The default timeouts come
+from corosync.conf(5) and corosync-qdevice(8). docs/design/cluster.md has an example.
 
-A shorter time is enough if QNetd uses the ffsplit algorithm and Corosync has confirmed the vote for the
-current ring (Corosync's membership). The settling time is then only the timeout after which QNetd drops a
-silent node. By then, every other partition has lost quorum at least briefly. After such a loss, a partition
-that needs the QDevice's vote can't write until all its former members are back (``protocol.views``). A node B
-in another partition loses the vote in one of three ways:
-
-- B is connected to QNetd. QNetd first denies the vote to B's ring, and waits for B's acknowledgement. Only
-  then does QNetd grant the vote to this partition.
-- B is disconnected from QNetd. B drops the vote by itself before it can get the vote again.
-- B's ring changes while QNetd's denial is in transit. Within the timeout, QNetd either hears from B or drops
-  B. The settling time exists for this case.
-
-docs/design/cluster.md has an example.
-
-A restarted store need not wait again if Corosync's ring and the store's group are the same as before the
-restart. This is safe because all other partitions have been without quorum since this ring first used the
-vote. To write again, they would need a member of this partition.
+A restarted store skips the wait if its group and Corosync's ring (membership) are unchanged. This is safe:
+all other partitions lost quorum before this ring first used the vote. To write again, they would need a
+member of this partition.
 """
 
 from __future__ import annotations
@@ -68,6 +54,15 @@ def of_configuration(configuration: Configuration, confirmed: bool = False) -> f
     quorum = configuration.document.section("quorum")
     device = quorum.section("device") if quorum is not None else None
     if device is not None and confirmed and _uses_ffsplit(device):
+        # With ffsplit, it is enough to wait as long as QNetd waits for a silent node. By then, every node in
+        # another partition has lost the vote, in one of three ways:
+        # - The node is connected to QNetd. QNetd withdraws the vote from the node and waits for the
+        #   acknowledgement. Only then does QNetd grant the vote to this partition.
+        # - The node is disconnected from QNetd. The node gives up the vote before it reconnects.
+        # - The node's ring changes while the withdrawal is in transit. The wait exists for this case: before
+        #   the wait ends, QNetd either hears from the node or disconnects it.
+        # Even a brief loss of quorum is enough. Afterwards, a partition that needs the QDevice's vote can't
+        # write until all its former members are back (see protocol.views).
         return _QNETD_TIMEOUT_FACTOR * _milliseconds(device, "timeout", _DEVICE_MS) / 1000
     device_ms = _DEVICE_MS + _DEVICE_SYNC_MS
     if device is not None:

@@ -29,7 +29,7 @@ itself, and its reply needs time to arrive.
 
 
 class StoreClient(Store):
-    """A client that mirrors the store through its local socket. Use it as an async context manager.
+    """Mirrors the store through pve-cluster's local socket. Use the client as an async context manager.
 
     While pve-cluster restarts, reads still work. Writes wait until pve-cluster is back, or until their
     deadline passes.

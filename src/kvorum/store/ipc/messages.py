@@ -60,10 +60,7 @@ class ReadHistory(msgspec.Struct, frozen=True, array_like=True, tag=5):
     id: int
     path: str
     number: int = 0
-    """The number of the requested revision, which is returned with its content.
-
-    0 requests the list of revisions instead, without their contents.
-    """
+    """Selects the revision whose content is returned. 0 lists the revisions without their contents."""
     limit: int = msgspec.field(default=100, name="most")
 
 
@@ -194,7 +191,7 @@ class Unknown(msgspec.Struct, frozen=True):
 
 
 def read_client_message(data: bytes) -> ClientMessage | Unknown:
-    """Decode a client's message. Raises ``msgspec.MsgspecError`` and ``ValueError`` for invalid data."""
+    """Decode a client's message. Raises ``msgspec.MsgspecError`` or ``ValueError`` for invalid data."""
     try:
         return client_decoder.decode(data)
     except msgspec.ValidationError:

@@ -175,15 +175,14 @@ class Server:
     def _queue_change(self, message: stream.Changes) -> None:
         """Queue a change, to be sent to the clients once it is on this node's disk.
 
-        Changes that follow each other quickly are sent in one batch, because each delivery wakes the clients,
-        which takes CPU time away from the next writes. A client always receives its own change no later than
-        the reply to its request.
+        A client always receives its own change no later than the reply to its request.
         """
         for client, data in self._frames_for_clients(message):
             client.queued.append(data)
         self._on_disk = False
         if self._send_timer is None:
             elapsed_s = self._loop.time() - self._sent_at
+            # Send rapid changes in one batch. Waking the clients takes CPU time away from the next writes.
             if elapsed_s < _GATHER_SECONDS:
                 self._send_timer = self._loop.call_later(_GATHER_SECONDS - elapsed_s, self._gather_ended)
             else:

@@ -9,7 +9,7 @@ no I/O, reads no clock and uses no random numbers, so it is tested by simulation
   ``Entries`` applies the changes to the tree.
 - ``Requests`` tracks this node's requests until they are answered.
 - ``Claims`` asks for leases.
-- ``Withdrawal`` takes this node out of the group while it would slow down the others.
+- ``Withdrawal`` takes a slow node out of the group temporarily, so that the other members need not wait.
 
 All parts share one ``MemberState``, whose ``Outbox`` collects the effects.
 

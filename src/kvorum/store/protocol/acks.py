@@ -1,14 +1,10 @@
-"""Tracks which members of the store's group are waiting for an acknowledgement from this node.
+"""Tracks which members of the store's group wait for an acknowledgement from this node. Does no I/O.
 
-An acknowledgement says that this node has all messages up to a given sequence number on disk. This module
-chooses how to send it: as a datagram to one waiting member, or by multicast to the whole group.
+An acknowledgement says that this node has all messages up to a given sequence number on disk. It is sent as a
+datagram to one member, or by multicast to the whole group. Late or repeated acknowledgements are harmless,
+because an acknowledgement stays valid forever.
 
-A member that has waited too long sends an ``AckRequest``. If this node already has the messages on disk, it
-assumes that its datagram was lost, and repeats the acknowledgement by multicast. If this node is still
-writing the messages, the member has to keep waiting.
-
-An acknowledgement never becomes invalid, so it does no harm if it arrives late or twice. This module does no
-I/O.
+A member that has waited too long sends an ``AckRequest`` (see ``PendingAcks.on_ack_request``).
 """
 
 from __future__ import annotations
@@ -33,12 +29,10 @@ class PendingAcks:
     """The acknowledgements that this node still has to send to the current members."""
 
     def __init__(self, fallback: MulticastFallback) -> None:
-        """Start tracking the acknowledgements for a new membership (a view).
-
-        Each view begins with an empty entry, which has the sequence number 0. At first, every member waits
-        for an acknowledgement of this entry.
-        """
+        """Start tracking the acknowledgements for a new membership (a view)."""
         self._fallback = fallback
+        # Each view begins with an empty entry (sequence number 0). This node must acknowledge it to all
+        # members.
         self._by_multicast: int | None = 0
         """The sequence number to acknowledge by multicast, if any."""
         self._by_datagram: dict[int, int] = {}
@@ -63,7 +57,7 @@ class PendingAcks:
             self._by_multicast = seqno if self._by_multicast is None else max(self._by_multicast, seqno)
 
     def take_recipients(self, seqno: int) -> Recipients:
-        """Returns the members that can get their acknowledgement now, and stops counting them as waiting.
+        """Returns the members to which an acknowledgement is now due, and stops counting them as waiting.
 
         Call this when all messages up to ``seqno`` are on disk.
         """

@@ -1,4 +1,4 @@
-"""Keeps a checksum of each file and directory, and one of the whole tree.
+"""Keeps checksums for each file, each directory and the whole tree.
 
 The tree's checksum (``root``) is the sum of all the other checksums. So when a file changes, updating
 ``root`` takes the same time however large the tree is. The checksums detect bugs and lost writes. They do not

@@ -56,8 +56,8 @@ class DatagramSequencer(Sequencer):
     def _send(self, to: tuple[int, ...], message: Append | Propose) -> bool:
         """Send a message to the members in ``to``; returns whether it was sent as a datagram.
 
-        A datagram is used only if every recipient currently gets datagrams (``MulticastFallback``) and has
-        already sent an acknowledgement in this view. In all other cases the message is multicast.
+        The message is multicast if any recipient has not yet sent an acknowledgement in this view, or if
+        ``MulticastFallback`` requires multicast for any recipient.
         """
         seqno = self._buffer.seqno
         if all(self._acked[member] >= 0 and self._fallback.uses_datagrams(member, seqno) for member in to):

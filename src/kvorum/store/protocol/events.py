@@ -242,11 +242,7 @@ class Changed(msgspec.Struct, frozen=True):
     changes: tuple[Change, ...]
     root: bytes
     node: str = ""
-    """The node that requested the change.
-
-    It is "" for the empty history entry that begins a view, and for changes that this node fetched from the
-    leader during a view change.
-    """
+    """The node that requested the change, or "" if the event comes from a view change."""
 
 
 class Status(msgspec.Struct, frozen=True):

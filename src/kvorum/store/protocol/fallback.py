@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 FALLBACK_LENGTH = 8
-"""After a member first misses a datagram, it gets multicast instead for this many sequence numbers."""
+"""The length of a member's first multicast period, in sequence numbers."""
 FALLBACK_MAX = 1024
 """A member gets multicast for at most this many sequence numbers before datagrams are tried again.
 

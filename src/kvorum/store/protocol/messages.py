@@ -36,7 +36,10 @@ class Ballot(msgspec.Struct, frozen=True, array_like=True):
     qdevice: int = 0
     """The QDevice's votes if Corosync counts them for this partition, else 0."""
     settled: bool = False
-    """Whether this partition has held the QDevice's vote so long that no other partition still counts it."""
+    """Whether this partition has held the QDevice's vote for the whole settling time.
+
+    After that time, no other partition still counts the vote.
+    """
     adopt: bool = False
     """Whether an administrator has allowed this partition to continue without the missing nodes (``pvecm
     adopt``).

@@ -1,6 +1,6 @@
-"""Collects the actions with which the store's protocol responds to one event.
+"""Collects the effects of one event in the store's protocol.
 
-An action, called an effect, sends a message, writes a record to disk, starts a timer or reports a new status.
+An effect is a request to send a message, write a record to disk, start a timer or report a new status.
 """
 
 from __future__ import annotations
@@ -103,7 +103,7 @@ class Outbox:
             self.effects.append(StatusChanged(status))
 
     def start_timer(self, seconds: float) -> None:
-        """Request ``TimerExpired`` after ``seconds``. This cancels the timer that was started before."""
+        """Start a timer that causes the event ``TimerExpired``. Cancels the previous timer."""
         self.timer += 1
         self.effects.append(StartTimer(self.timer, seconds))
 

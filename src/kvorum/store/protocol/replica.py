@@ -2,12 +2,12 @@
 
 A *view* is a set of connected nodes, its *members*. A new view is formed whenever a node joins or drops out.
 
-Invariant: a request is answered with ``DONE`` only when every member of the current view has it on disk.
-Every later view then has the request in its history of changes.
+Invariant: a request is answered with ``DONE`` only after every member of the current view has written the
+request to disk. Every later view then has the request in its history of changes.
 
-``ViewChange`` forms a view, and ``Replication`` then carries out the changes in that view. Requests that
-arrive during a view change are queued and sent in the new view. A request that the view change has
-interrupted is sent again, unless the new view's history already contains it.
+``ViewChange`` forms a view, and ``Replication`` then carries out the changes in that view. During a view
+change, new and unfinished requests wait. Afterwards, the replica sends those that are missing from the new
+view's history.
 """
 
 from __future__ import annotations

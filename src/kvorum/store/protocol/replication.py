@@ -1,16 +1,16 @@
-"""Replicates changes among the connected nodes (the *members*) while they are allowed to write.
+"""Replicates changes among the connected nodes (the *members*). Runs only while the members may write.
 
 A change takes five steps. The methods of ``Replication`` are defined in the order of these steps.
 
 1. A member sends its queued changes to the sequencer in one message (``Propose``). The *sequencer* is the
    member with the lowest node id.
 2. The sequencer gives the message a sequence number, and sends it to all members (``Append``).
-3. Each member applies the changes to its copy of the files, and writes them to disk.
+3. Each member applies the changes in memory, and writes them to disk.
 4. Each member acknowledges the message once it is on disk (``Ack``).
 5. The caller gets its answer when all members have acknowledged the message.
 
-A ``Sequencer`` object numbers and sends the messages. It uses Corosync or datagrams, and the five steps are
-the same for both.
+A ``Sequencer`` object numbers the messages, and sends them through Corosync or as datagrams. The five steps
+are the same either way.
 """
 
 from __future__ import annotations
@@ -37,10 +37,9 @@ class Replication:
         members: frozenset[int],
         datagram_members: Collection[int],
     ) -> None:
-        """Start replicating among ``members``.
+        """Start replicating in a new view (a numbered membership).
 
-        Each view (a numbered membership) begins with an empty entry in the store's history. First pass that
-        entry to the disk, and create this object right afterwards.
+        The caller must have just passed the view's first, empty history entry to ``Outbox.persist``.
 
         ``requests`` holds this node's requests. ``datagram_members`` are the members that can receive
         datagrams.
@@ -58,10 +57,10 @@ class Replication:
         sequence number 0, and stands for the empty history entry with which each view begins.
         """
         self._acked = dict.fromkeys(members, -1)
-        """Maps each member to the highest sequence number that it has acknowledged to this node, or to -1.
+        """The highest sequence number that each member has acknowledged. Each number starts at -1.
 
-        A member acknowledges a message only to the nodes that wait for it. So the numbers may be out of date
-        while this node has no pending request.
+        The numbers may be stale while this node has no pending request, because only waiting nodes are sure
+        to get an ``Ack``.
         """
         self._sequencer: Sequencer = (
             DatagramSequencer(state, members, datagram_members, self._acked)
@@ -90,10 +89,7 @@ class Replication:
         return view == self._view
 
     def send_requests(self) -> None:
-        """Send the queued requests to the sequencer, the member that numbers all messages.
-
-        Each message holds as many requests as fit. This is step 1 in the module's docstring.
-        """
+        """Send the queued requests to the sequencer, in batches. This is step 1 in the module's docstring."""
         for flight in self._requests.take(self._view):
             if self._state.nodeid == self._sequencer_id:
                 self._on_propose(self._state.nodeid, flight.message)

@@ -1,16 +1,15 @@
 """Tracks this node's requests until they are answered. Each request is answered exactly once.
 
-A request is first queued. Then it is sent to the sequencer, the member that puts all messages in order. Then
-it is applied. It is answered when all members have it on disk. Requests keep their order. Two numbers
-identify a request on its way:
+A request is queued, sent to the sequencer, and applied. The sequencer is the member that puts all messages in
+order. The answer comes once every member has the request on disk. Requests keep their order.
 
-- The ``request_number`` is assigned here. It counts the requests of one daemon process.
-- The sequence number (``seqno``) is assigned by the sequencer to the message that carries the request. It
-  counts the messages of all members in one view.
+A *view* lasts from one membership change to the next. A new view sends the unanswered requests again, except
+those that the cluster has already processed (see ``Origin``).
 
-A view is a numbered set of members. A change of the view can interrupt a request. The store's history records
-which requests of each daemon process have been applied (``Origin``). So an interrupted request is sent again
-only if it is missing from the new view's history.
+There are two counters:
+
+- ``request_number`` counts the requests of one daemon process.
+- ``seqno``, the sequence number, counts all members' messages in one view. The sequencer assigns this number.
 """
 
 from __future__ import annotations
@@ -141,9 +140,9 @@ class Requests:
             pending.seqno, pending.refusal, pending.errno = seqno, text, error_number
 
     def mark_sequenced(self, request_number: int, seqno: int) -> None:
-        """Record that one of this node's messages was applied with the sequence number ``seqno``.
+        """Record that a message from this node was applied with the sequence number ``seqno``.
 
-        ``request_number`` identifies the message. It is the request number of the message's last request.
+        ``request_number`` is the number of the last request in that message.
         """
         for flight in self._in_flight:
             if flight.message.changes[-1].request_number == request_number:
@@ -202,17 +201,16 @@ class Requests:
         return [self._give_up(pending, reason) for pending in list(self._pending.values())]
 
     def resume(self, origin: Origin | None, version: int) -> None:
-        """Continue the pending requests in a new view, which began at the store's version ``version``.
+        """Continue the pending requests after a membership change.
 
-        ``origin`` says which of this node's requests the new history already contains. All other requests are
-        sent again.
-
-        Each view begins with an empty entry. Once all members have this entry on disk, the requests in the
-        history are answered.
+        ``origin`` says which of this node's requests the cluster has already processed. The others are sent
+        again. ``version`` is the store's version at the start of the new view.
         """
         self._unsent.clear()
         self._in_flight.clear()
         self._after = 0
+        # Sequence number 0 is the empty history entry that begins each view. The processed requests get this
+        # number, so they are answered once all members have that entry on disk.
         for pending in self._pending.values():
             if origin is None or pending.request_number > origin.request_number:
                 pending.seqno, pending.refusal = None, ""

@@ -35,7 +35,7 @@ class Sequencer(Protocol):
         ...
 
     def receive(self, message: Append) -> Iterable[Append]:
-        """Take a numbered message; returns the messages that are next in sequence, to be applied now."""
+        """Accept a numbered message, and return the messages that can now be applied, in order."""
         ...
 
     def send_ack(self, seqno: int) -> None:

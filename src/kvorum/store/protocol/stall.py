@@ -4,9 +4,9 @@ A slow disk on one node delays the whole cluster, because each write waits for a
 
 A freeze of more than ``PAUSE_SECONDS`` counts as a loss of quorum, for two reasons:
 
-- The node may still believe that it has quorum, although the other nodes have continued without it.
-- The QDevice may have given its vote to another partition. That partition waits only a limited time for this
-  node to notice the loss, and then counts the vote (``group.qdevice_settling``).
+- The other nodes may have continued without this node.
+- The QDevice may have moved its vote to another partition. That partition starts to use the vote after a
+  delay (``group.qdevice_settling``), even if this node is still frozen.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ The group consists of the nodes that replicate the store.
 TRANSFER_SECONDS = 30.0
 """The time limit for the disk write during a membership change, in seconds.
 
-It is longer than ``SLOW_SECONDS``, because the node may have fetched all of the store's files.
+This write may contain all of the store's files, so it gets more time than ``SLOW_SECONDS``.
 """
 
 

@@ -19,9 +19,9 @@ PIECE_ENTRIES = 2000
 def pieces(
     tree: Tree, ours: Mapping[str, bytes], theirs: Mapping[str, bytes], tag: Tag, to: int
 ) -> Iterator[Piece]:
-    """Yields the pieces that the member ``to`` needs to make its tree equal to the leader's ``tree``.
+    """Yields the pieces that make a member's tree equal to the leader's.
 
-    ``ours`` has the leader's checksums by path, and ``theirs`` has the member's.
+    ``to`` identifies the member. ``ours`` has the leader's checksums by path; ``theirs`` has the member's.
     """
     deleted = [path for path in theirs if path not in ours]
     changed = [path for path, value in ours.items() if theirs.get(path) != value]

@@ -1,7 +1,7 @@
 """Runs view changes, in which the members agree on a new view and on whether they may write.
 
 The members are the nodes that can reach each other. Together they form a partition. A view is a numbered set
-of members. Each member has a history of writes, and the tree of files that results from these writes.
+of members. Each member keeps a history of writes and the resulting file tree.
 
 A view change starts whenever the membership changes. It also starts when a change of votes affects whether
 the partition may write.
@@ -13,8 +13,7 @@ the partition may write.
 4. Each member writes the history and the new view to disk, and multicasts ``Ready``.
 5. When all members are ready, the view begins.
 
-Corosync delivers these messages to all members in the same order. So the same message triggers each step on
-every member.
+The members stay in step, because Corosync delivers these messages to all of them in the same order.
 
     ALONE ──members──▶ GATHERING ──all states──▶ SYNCING ──all ready──▶ ACTIVE or READ_ONLY
                            ▲────────────── members, votes ─────────────────┘
@@ -91,11 +90,7 @@ class ViewChange:
         self._ballot = ballot
         self._ballots: dict[int, Ballot] = {}
         self._kept_quorum = False
-        """Whether this node has had quorum ever since the last view began.
-
-        The last view is the newest one that this node knows of. The value is false if this node was not a
-        member of that view.
-        """
+        """Whether this node took part in the newest view that it knows, and has had quorum ever since."""
         self._endpoint = b""
         """This node's datagram address and encryption key, valid until the next membership change."""
         self._now = 0.0
@@ -160,9 +155,9 @@ class ViewChange:
         self._start_round(ViewChangeRound(Tag(ring, tuple(sorted(members)), 0), ids))
 
     def persist_connected(self) -> None:
-        """Save the current time to disk as the last time at which all members of the view were connected.
+        """Record on disk that all members of the view are connected right now.
 
-        If this node later starts alone, its status shows the saved time as "last seen together".
+        If this node later starts alone, its status shows this time as "last seen together".
         """
         if self.phase is not Phase.ACTIVE or len(self._round.ids) == 1:
             return
@@ -245,10 +240,9 @@ class ViewChange:
             self._adopt_leader_history()
 
     def _adopt_leader_history(self) -> None:
-        """Take over the leader's history, and write it to disk together with the new view.
+        """Adopt the leader's history, and write it to disk together with the new view.
 
-        If this member's tree equals the leader's, this is called at once. Otherwise, the leader sends the
-        differences in pieces, and this is called when the last piece has arrived.
+        If this member's tree differs from the leader's, fetch all differences before calling this method.
         """
         attempt = self._round
         applied = self._entries.sync_from_leader(attempt.leader_state, attempt.fetched)

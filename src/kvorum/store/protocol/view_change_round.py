@@ -17,9 +17,9 @@ from kvorum.store.protocol.messages import Ballot, Tag, View
 
 @dataclass(slots=True)
 class ViewChangeRound:
-    """One attempt of the members ``ids`` to agree on a new membership (a view).
+    """One attempt to agree on a new membership (a view). Each attempt gets a new instance.
 
-    Each attempt gets a new instance.
+    ``ids`` contains the node ids of the members that take part.
     """
 
     tag: Tag
@@ -30,14 +30,17 @@ class ViewChangeRound:
     verdict: views.Verdict | None = None
     """Whether the members may write to the store; ``None`` until each has sent its ``State`` message."""
     forming: View | None = None
-    """The new membership (view), while this member has not stored it yet.
+    """The new membership (view) that this member still has to store.
 
-    ``None`` once it is stored, or if the members may not write to the store.
+    ``None`` after the view is stored. A read-only group forms no new view.
     """
     fetched: transfer.Fetched | None = None
     """The pieces of the leader's tree that have arrived so far; ``None`` unless this member is fetching."""
     ready_serial: int | None = None
-    """The serial number of the disk write that stores the new view. This member sends ``Ready`` after it."""
+    """The serial number of the disk write that stores the new view.
+
+    This member sends ``Ready`` when that write is complete.
+    """
     unsupported_versions: dict[int, int] = field(default_factory=dict)
     """The members that have sent a message in an unsupported protocol version, as {node id: version}."""
     _sending: dict[int, Iterator[messages.Piece]] = field(default_factory=dict)
@@ -75,8 +78,8 @@ class ViewChangeRound:
     def judge(self, ballots: Mapping[int, Ballot]) -> tuple[views.Verdict, str]:
         """Decide whether the members may write to the store, choose the leader, and prepare the new view.
 
-        Call this when every member has sent its ``State`` message. Returns the verdict and the unique name
-        that tells this cluster's data from another cluster's (``View.history``).
+        Call this when every member has sent its ``State`` message. Returns the verdict and the unique id of
+        this cluster's data (``View.history``). The id is empty if none had been chosen before this call.
         """
         verdict = views.judge(self.states, ballots)
         self.verdict = verdict
@@ -96,8 +99,8 @@ class ViewChangeRound:
     def first_piece(self, entries: Entries, sender: int, index: messages.Index) -> messages.Piece:
         """Start updating a member's copy of the store. Returns the first ``Piece`` message to send.
 
-        Only the leader calls this. ``sender`` is the member that asked for the update, and ``index`` contains
-        the checksums of its files. The leader sends only what differs from its own copy.
+        Only the leader calls this. ``sender`` is the member that asked for the update. ``index`` has the
+        checksums of that member's files, so that only the differences are sent.
         """
         self._sending[sender] = transfer.pieces(
             entries.tree, entries.checksums.entries, index.entries, self.tag, sender

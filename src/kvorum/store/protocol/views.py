@@ -96,18 +96,15 @@ def leader(states: Mapping[int, State]) -> int:
 
 
 def foreign_cluster_errors(states: Mapping[int, State], ballots: Mapping[int, Ballot]) -> dict[int, str]:
-    """Finds the members whose data comes from another cluster. Returns their error messages by node id.
+    """Returns an error message for each member whose data comes from another cluster, by node id.
 
     Each cluster gives its history a unique name, and the members are grouped by that name. The group with the
-    most votes counts as this cluster, and all other members are foreign. On a tie, the group with the lowest
-    node id wins.
-
-    Members with an empty history are ignored, because they may belong to this cluster and still have a
-    different name stored. This happens if the cluster's first view change fails, and the next one chooses a
-    new name.
+    most votes counts as this cluster. On a tie, the group with the lowest node id wins.
     """
     groups: dict[str, list[int]] = {}
     for node, state in sorted(states.items()):
+        # Skip a member with an empty history, because its history name may be outdated. If the cluster's
+        # first view change fails, the next view change chooses a new name.
         if state.last_view:
             groups.setdefault(state.view.history, []).append(node)
     if len(groups) < 2:

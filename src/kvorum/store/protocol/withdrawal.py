@@ -50,8 +50,8 @@ class Withdrawal:
     def leave(self, reason: str, *, refuse_after: float = REFUSE_AFTER, changing: bool = False) -> None:
         """Leave the group temporarily. This node may rejoin once all pending records are on disk.
 
-        Requests to the store now wait, and are refused after ``refuse_after`` seconds. The node's ``Status``
-        reports ``reason``. It also reports ``changing``, which means that the group is about to form again.
+        Requests to the store wait for ``refuse_after`` seconds, and are then refused. ``reason`` and
+        ``changing`` go into the node's ``Status``. Set ``changing`` if the group is about to form again.
         """
         if self._permanent:
             return

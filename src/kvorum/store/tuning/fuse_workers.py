@@ -1,4 +1,4 @@
-"""Runs pyfuse3's workers in callbacks, not as tasks. This saves 13 to 20 % of the loop's time per request.
+"""Runs pyfuse3's workers without asyncio tasks. The event loop then needs 13 to 20 % less time per request.
 
 A worker reads FUSE requests and handles them. Normally, pyfuse3 runs each worker as an asyncio task. Each
 request then costs an epoll update and two extra iterations of the event loop. One iteration wakes the task,
@@ -42,7 +42,7 @@ class _FakeTask:
 class _NoLock:
     """A no-op replacement for pyfuse3's lock.
 
-    No lock is needed, because a request resumes only one worker.
+    Workers never compete for a request here, because ``FuseWorkers`` wakes only one worker per request.
     """
 
     async def __aenter__(self) -> None:

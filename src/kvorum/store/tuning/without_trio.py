@@ -10,7 +10,7 @@ from types import ModuleType
 
 @contextlib.contextmanager
 def without_trio() -> Iterator[None]:
-    """Replace trio by an empty module for imports while the context is open.
+    """Inside this context, ``import trio`` returns an empty module, unless trio is already loaded.
 
     pyfuse3 imports trio but does not use it in asyncio mode.
     """

@@ -1,4 +1,7 @@
-"""Parses a guest's settings for disks, CD drives, and firmware and TPM volumes, and sizes such as ``4G``."""
+"""Parses a guest's drives: disks, CD drives, firmware volumes and TPM volumes.
+
+Also parses sizes such as ``4G``.
+"""
 
 from __future__ import annotations
 

@@ -94,7 +94,7 @@ class Nic:
 
     @property
     def trunks(self) -> tuple[tuple[int, int], ...]:
-        """The VLANs that the guest sees tagged, as inclusive ranges of VLAN ids. Raises ``ValueError``."""
+        """The guest's tagged VLANs, as inclusive ranges of ids. An invalid range raises ``ValueError``."""
         ranges = []
         for word in (part for part in self.options.get("trunks", "").split(";") if part):
             first, dash, last = word.partition("-")

@@ -1,11 +1,9 @@
 """Tells the network's switches early that a migrating guest is now on the target node.
 
-Switches keep sending a guest's frames to the source node until they see the guest's MAC address on the target
-node. The source node drops these frames. QEMU announces the address itself, but only after it has loaded all
-memory and devices.
+Until the guest's MAC address is announced, the switches send the guest's frames to the source node, where
+they are lost. QEMU's own announcement comes late, after all memory and devices are loaded.
 
-This module announces the address earlier. The frames then queue up in the tap on the target node, and the
-guest answers them once it runs.
+With an early announcement, the frames queue up in the target node's tap until the guest runs.
 """
 
 from __future__ import annotations

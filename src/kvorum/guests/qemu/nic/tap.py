@@ -46,7 +46,7 @@ class OpenTap:
     fds: tuple[int, ...]
     mtu: int
     one_way: bool = False
-    """Whether the rate limit applies only to traffic to the guest.
+    """Whether the rate limit covers only the traffic that the guest receives.
 
     This happens if the kernel lacks the traffic-control action ``police``.
     """
@@ -71,10 +71,12 @@ async def open_tap(vmid: int, key: str, nic: Nic) -> OpenTap:
 
 
 async def change_tap(vmid: int, key: str, old: Nic, new: Nic) -> bool:
-    """Give the tap of a running guest the bridge, VLANs and rate limit of ``new``. Both cards need a bridge.
+    """Change the bridge, VLANs and rate limit of a running guest's tap.
 
-    Returns true if the new rate limit applies in only one direction (see ``OpenTap.one_way``). If the kernel
-    refuses, restores the settings of ``old`` and raises ``GuestError``.
+    ``old`` and ``new`` must both name a bridge. If the kernel refuses the change, restores the old settings
+    and raises ``GuestError``.
+
+    Returns true if the new rate limit applies in only one direction (see ``OpenTap.one_way``).
     """
     if _network(old) == _network(new) and old.rate_bytes_s == new.rate_bytes_s:
         return False
@@ -182,8 +184,8 @@ def _replug(name: str, key: str, plan: Cable) -> bool:
 def _plug(name: str, key: str, plan: Cable) -> bool:
     """Attach a tap to its bridge, set its VLANs and rate limit from ``plan``, and bring it up.
 
-    Returns true if the rate limit is incomplete, because the kernel applies it in only one direction. Raises
-    ``GuestError`` with the kernel's message.
+    Returns true if the rate limit applies in only one direction. Raises ``GuestError`` with the kernel's
+    message.
     """
     with _netlink(name, plan) as route:
         if plan.carriers or not bridge_exists(plan.bridge):

@@ -69,7 +69,10 @@ class Cable:
 
 
 def cable(key: str, nic: Nic, bridge: Bridge) -> Cable:
-    """Returns how to connect a card's tap. Raises ``GuestError`` if the bridge can't support the card."""
+    """Returns a plan for connecting a network card to a bridge.
+
+    Raises ``GuestError`` if the card's MTU or VLAN settings don't work with this bridge.
+    """
     tag, trunks = nic.tag, nic.trunks
     mtu, card_mtu = bridge.mtu, int(nic.options.get("mtu", "0"))
     if card_mtu > mtu:
