@@ -234,7 +234,7 @@ class Authentication:
         return console_ticket(self._keys.private, user, path, self._clock())
 
     def console_ticket_valid(self, ticket: str, user: str, path: str) -> bool:
-        """Returns whether this is a valid ticket of this user for the console at ``path``."""
+        """Returns whether ``ticket`` allows ``user`` to open the console at ``path``."""
         return console_ticket_valid(self._keys.public, ticket, user, path, self._clock())
 
     def spice_ticket(self, ticket: SpiceTicket) -> str:

@@ -30,9 +30,9 @@ MAX_ENTRIES = 10_000
 MAX_WAITING = 8
 MAX_WAITING_TOTAL = 256
 USER_FAILURES_DIVISOR = 16
-"""A user's failed logins across all addresses are divided by this number, so they cause less delay.
+"""Reduces the weight of a user's failed logins from other addresses.
 
-For example, 32 failures from other addresses delay a client as much as 2 failures of its own.
+For example, 32 such failures delay a client as much as 2 failures from its own address.
 """
 
 

@@ -2,7 +2,7 @@
 
     PVE:USER@REALM:HEXTIME::SIGNATURE     a login, for two hours
     PVE:!tfa!CHALLENGE:HEXTIME::SIGNATURE the password was right, and a second factor is still needed
-    PVEVNC:HEXTIME::SIGNATURE             a console of one object for one user, for 40 seconds
+    PVEVNC:HEXTIME::SIGNATURE             one user may open one console, for 40 seconds
     pvespiceproxy:HEXTIME:VMID:NODE:SESSION:SIGNATURE   a guest's SPICE session, for 40 seconds
     node:FROM:TO:CALL:HEXTIME::SIGNATURE  one call from a node's root daemon, for a minute
     parameters:NONCE::SIGNATURE           that call's parameters, for a single use
@@ -12,8 +12,8 @@ text. A challenge ticket's signature covers the user. A console ticket's signatu
 path of the node or guest.
 
 A node's ticket is valid for only one HTTP verb and path on one target node. So a compromised pveproxy can't
-use the tickets that pass through it for other calls. The call's parameters have a separate signature, which
-also covers the ticket and a nonce. So the parameters can't be replaced or replayed.
+reuse a ticket for a different call. A second signature covers the call's parameters, the ticket and a nonce.
+So the parameters can't be replaced or replayed.
 
 A SPICE client sends its ticket in place of a host name. Clients convert host names to lower case, and GLib
 limits them to 1,021 characters. The signature is therefore encoded in base32, which is case-insensitive.
@@ -153,7 +153,7 @@ def spice_ticket_of(keys: Sequence[rsa.RSAPublicKey], ticket: str, now: float) -
 
 @dataclass(frozen=True, slots=True)
 class NodeCall:
-    """Identifies a call from one node to another by its target node, HTTP verb and path."""
+    """The target node, HTTP verb and path of a call between nodes."""
 
     to: str
     verb: str

@@ -48,7 +48,7 @@ class CallRefused(CommandFailure):
 
 
 def did_you_mean(word: str, choices: Iterable[str], prefix: str = "--") -> str:
-    """Returns a suggestion for a misspelled word, such as ``; did you mean --memory?``, or ""."""
+    """Returns a hint such as ``; did you mean --memory?``. The hint is empty if no choice is similar."""
     from difflib import get_close_matches
 
     matches = get_close_matches(word, choices, 1, 0.7)

@@ -17,7 +17,7 @@ from kvorum.cli.failures import UsageFailure
 _FROM_FILE = {("qm", "sshkeys"), ("pvenode", "certificates"), ("pvenode", "key")}
 """Parameters for which the user names a file and the API expects the file's content."""
 _ENCODED = {("qm", "sshkeys")}
-"""Parameters whose content the API expects percent-encoded."""
+"""Parameters whose content must be percent-encoded for the API."""
 _FILES = {
     ("pvecm", "key"),
     ("pveum", "capath"),
@@ -27,7 +27,7 @@ _FILES = {
     ("vzdump", "script"),
     ("vzdump", "tmpdir"),
 }
-"""Parameters whose value is the path of a file."""
+"""Parameters whose value is the path of a file or folder."""
 _FILES_OR_VOLUMES = {("qm", "archive"), ("qm", "manifest"), ("qm", "source"), ("qmrestore", "archive")}
 """Parameters whose value is the path of a file or the id of a volume (``STORAGE:NAME``)."""
 _IMPORT = re.compile(r"(?<![^,])import-from=(?P<source>[^,]+)")

@@ -45,8 +45,7 @@ class Command:
 def pages(table: Table, version: str, kvorum: Sequence[Command]) -> dict[str, str]:
     """Returns the man page of each program, by the program's name.
 
-    The table lacks the commands of the program ``kvorum``. Get them from ``lab.manual``, and pass them as the
-    last argument.
+    For the argument ``kvorum``, pass ``lab.manual.commands()``. The table lacks those commands.
     """
     return {
         name: page(name, program, kvorum if name == "kvorum" else commands(table, name), version)

@@ -205,7 +205,7 @@ _USAGE = MethodEntry(
 
 
 def _response_schema(method: MethodEntry) -> str:
-    """Returns the JSON schema of a method's answer from the OpenAPI document."""
+    """Returns a method's response schema, as the OpenAPI document defines it."""
     import json
 
     document = json.loads(OPENAPI.read_bytes())

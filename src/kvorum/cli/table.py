@@ -184,7 +184,7 @@ class Table:
             depth += 1
 
     def method(self, verb: str, path: str) -> MethodEntry:
-        """Returns the method ``verb path`` (with its ``{placeholders}``). Raises ``KeyError``."""
+        """Returns an API method, or raises ``KeyError``. ``path`` is a template such as ``/nodes/{node}``."""
         raw = self._methods[f"{verb} {path}"]
         return MethodEntry(
             verb=verb,

@@ -1,4 +1,4 @@
-"""``pveum user tfa delete``: removes one second factor of a user, or all of them."""
+"""``pveum user tfa delete``: removes one or all of a user's two-factor entries."""
 
 from __future__ import annotations
 

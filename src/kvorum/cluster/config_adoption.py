@@ -46,14 +46,14 @@ def config_to_adopt(
 
 
 def replacement_for_refused(running: Configuration, refused: Configuration) -> Configuration | None:
-    """Returns a replacement for ``refused``, a configuration that Corosync would not load.
+    """Returns a replacement for a configuration that Corosync would refuse to load.
 
-    The replacement is a copy of ``running`` with a higher version number. Nodes that ``refused`` removes stay
-    removed, so that the cluster does not wait for their votes.
+    The replacement is the running configuration with a higher version number. Removed nodes stay removed.
 
-    Returns ``None`` if ``refused`` removes some nodes and leaves the rest of the node list unchanged. The
-    caller then keeps ``refused``.
+    Returns ``None`` if a removal is the only change to the node list. The caller then keeps the refused
+    configuration.
     """
+    # Leave the removed nodes out, or the cluster would wait for their votes.
     dropped = [node.name for node in running.nodes if refused.node(node.name) is None]
     remaining = without(running, dropped).with_version(refused.config_version + 1)
     return None if dropped and Running.of(remaining).nodes == Running.of(refused).nodes else remaining

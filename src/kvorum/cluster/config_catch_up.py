@@ -55,7 +55,7 @@ class CatchingUp:
         self._store, self._host, self._corosync, self._peers = store, host, corosync, peers
         self._is_changing, self._local = is_changing, local
         self._starts = (0, 0)
-        """A version of corosync.conf, and the number of times that ``catch_up`` has retried that version."""
+        """A version of corosync.conf, and how often ``catch_up`` has retried starting Corosync with it."""
         self._quorate_at = time.monotonic()
 
     def is_readdressing(self) -> bool:

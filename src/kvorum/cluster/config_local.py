@@ -57,7 +57,7 @@ class LocalConfiguration:
     def reload_if_behind(self) -> bool:
         """Make Corosync load the file on disk if that file is newer. Returns whether Corosync reloaded.
 
-        Only a file from the store or from a rollback is loaded. Call this again after an interrupted reload.
+        The file must match the store's copy or be on trial. Call this again after an interrupted reload.
         """
         local, running = self.on_disk(), self._corosync.version()
         if local is None or running is None or running >= local.config_version:
@@ -75,7 +75,7 @@ class LocalConfiguration:
         return self.trial is not None and self.trial.version == configuration.config_version
 
     def install_config(self, configuration: Configuration) -> None:
-        """Write another node's corosync.conf to disk, so that Corosync uses it at its next start."""
+        """Replace corosync.conf on disk, and end any trial. Corosync reads the file at the next start."""
         self._host.write_configuration(configuration.text)
         self.end_trial()
 
@@ -86,7 +86,7 @@ class LocalConfiguration:
         self.trial_started_at = time.monotonic()
 
     def end_trial(self) -> None:
-        """Remove the record that a new corosync.conf awaits confirmation."""
+        """Forget the trial, both on disk and in memory."""
         self._journal.unlink(missing_ok=True)
         self.trial = None
 

@@ -83,7 +83,7 @@ class Cluster:
     """
 
     def set_database_aside(self, backup: str) -> None:
-        """Move the store's database to the directory ``backup``. Stop the store's daemon first."""
+        """Move the store's database to the directory ``backup``. The caller must first stop the store."""
         self.on_database_replaced()
         self.host.set_database_aside(backup)
 

@@ -35,7 +35,7 @@ class GuestImport:
     storages: str = ""
 
     def text(self) -> str:
-        """Returns this data as JSON, which the joining node sends to the node that admits it."""
+        """Returns this data as JSON for the join request."""
         return json.dumps({"guests": dict(self.guests), "storages": self.storages})
 
 
@@ -80,8 +80,8 @@ def with_storages(cluster_text: str, imported: GuestImport, node: str) -> tuple[
     The added storages are restricted to the joining node. If a storage's name already exists in the cluster,
     the cluster's definition wins.
 
-    The join is refused if a storage that the node's guests use would be missing, would be unavailable on the
-    node, or would change its type or location.
+    The node's guests must keep their storages. Each of those storages must stay available on the node, with
+    the same type and location. Otherwise, the join is refused.
     """
     cluster_config, node_config = StorageConfig.parse(cluster_text), StorageConfig.parse(imported.storages)
     cluster_storages = {entry.id: entry for entry in cluster_config.entries}

@@ -133,7 +133,7 @@ class Host:
     def set_database_aside(self, backup: str) -> None:
         """Move the store's database to ``backup``, and keep the last ten backups.
 
-        Stop the store first. It is safe to repeat an interrupted call.
+        The caller must first stop the store. It is safe to repeat an interrupted call.
         """
         target = Path(backup)
         target.mkdir(parents=True, exist_ok=True)

@@ -158,7 +158,7 @@ class Tokens:
         return self.check(secret, now, used_by)
 
     def was_used_by(self, secret: str, node: str) -> bool:
-        """Returns whether a node joined with this token. The token may have expired since."""
+        """Returns whether the given node joined with this token. An expired token counts too."""
         digest = _hash(secret)
         return any(row.node == node and hmac.compare_digest(row.hash, digest) for row in self.rows)
 

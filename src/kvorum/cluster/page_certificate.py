@@ -1,9 +1,9 @@
 """Keeps the web interface's certificate when a node joins a cluster, so that browsers show no new warning.
 
-If an admin has installed a certificate (``pveproxy-ssl``), the web interface continues to use it. Otherwise
-the node saves its old certificate as ``former-ssl``, and the web interface uses that file until
-``delete_former`` removes it. Connections between nodes always use ``pve-ssl``, which the cluster's CA has
-signed.
+A custom certificate keeps its name, ``pveproxy-ssl``. A default certificate is saved as ``former-ssl``, and
+stays in use until ``delete_former`` runs.
+
+Connections between nodes always use ``pve-ssl``, which the cluster's CA has signed.
 """
 
 from __future__ import annotations

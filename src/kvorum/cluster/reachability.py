@@ -33,7 +33,7 @@ async def silent_links(
 
 
 def reach_refusals(addresses: Ring, nodes: Mapping[str, Ring], silent: Mapping[str, list[int]]) -> list[str]:
-    """Returns a refusal for each link on which a node of the cluster did not answer. Does no I/O.
+    """Returns an error message for each link on which a cluster node did not answer. Does no I/O.
 
     A node that is silent on all links is ignored, because it is probably powered off. But if no node answers
     at all, every link is reported.

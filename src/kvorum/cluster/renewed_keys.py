@@ -1,7 +1,9 @@
-"""Renews the keys that sign login tickets, the CA's key, and the nodes' keys, in one transaction.
+"""Renews the CA's key, the nodes' keys, and the keys that sign login tickets.
 
-Every node has a copy of these keys. So a retired node or a stolen disk lets anyone forge login tickets for
-root, until the keys are renewed. The daemons use the new keys for every new connection.
+Every node has a copy of these keys. So anyone with a retired node or a stolen disk can forge a login ticket
+for root. Renewing the keys prevents that.
+
+One transaction replaces all these keys. The daemons use the new keys for every new connection.
 
 The module ``corosync_key`` renews Corosync's key.
 """

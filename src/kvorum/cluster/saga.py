@@ -25,7 +25,7 @@ C = TypeVar("C")
 
 
 class SequenceFailed(KvorumError):
-    """A step failed, and all begun steps were undone. The message names the step and the cause."""
+    """A step failed before the commit point. The message gives the step, the cause and the undo's result."""
 
 
 class Unfinished(KvorumError):

@@ -51,7 +51,7 @@ _FLAGS = (
 
 @dataclass(frozen=True, slots=True)
 class StatusNode:
-    """A node in this node's partition. ``address`` is its address on its first link."""
+    """A member of the local partition. ``address`` belongs to the member's first link."""
 
     nodeid: int
     votes: int

@@ -26,8 +26,8 @@ The admitting node keeps the join's secret at least this long.
 MAX_QUEUED_S = 150.0
 """How many seconds a join request may wait behind other joins on the admitting node.
 
-The admitting node can't recognize a join that is still waiting, and rejects its withdrawal. So if the join
-request got no answer, this node retries a rejected withdrawal for this long.
+During that wait, the admitting node rejects the withdrawal as unknown. So the withdrawal of an unanswered
+join is retried for this long, even after a rejection.
 """
 
 

@@ -124,7 +124,7 @@ def line_ending(line: str) -> str:
 
 
 def _decode_cp1252(data: bytes) -> str:
-    """Decodes Windows-1252, using Latin-1 for the five bytes that it does not define."""
+    """Decodes Windows-1252. Its five undefined bytes are read as Latin-1."""
     return "".join(bytes([byte]).decode("cp1252", "replace").replace("\ufffd", chr(byte)) for byte in data)
 
 

@@ -32,7 +32,7 @@ class Quorum(Protocol):
 
     @property
     def quorate(self) -> bool:
-        """Whether the node has quorum, so that changes are possible."""
+        """Whether the node has quorum."""
         ...
 
 
@@ -53,8 +53,8 @@ class Recovery:
     ) -> None:
         """Register ``finish``, a function that completes or undoes interrupted operations.
 
-        ``run`` calls ``finish`` at startup, and whenever ``needs_recovery`` is set. To get another attempt,
-        ``finish`` sets that event. ``finish`` should log its reason only once, not at every attempt.
+        ``run`` calls ``finish`` at startup, and whenever ``needs_recovery`` is set. To request a retry,
+        ``finish`` sets that event. ``finish`` should log a recurring problem only once.
 
         By default, ``finish`` is only called while the node has quorum. If ``interval_without_quorum_s`` is
         given, ``finish`` is also called without quorum, with a pause of that many seconds between calls.

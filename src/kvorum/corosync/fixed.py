@@ -38,9 +38,9 @@ AT_START: Mapping[str, str] = {
     "totem.transport": "knet",
     "totem.version": "2",
 }
-"""The settings that Corosync only reads when it starts, with their defaults."""
+"""The settings that take effect only when Corosync starts. The values are the defaults."""
 LINK_AT_START: Mapping[str, str] = {"knet_transport": "udp", "mcastport": ""}
-"""The settings in a link's ``interface`` section that Corosync only reads when it starts."""
+"""The settings in a link's ``interface`` section that take effect only when Corosync starts."""
 LINK_AT_START_UDP: Mapping[str, str] = {
     "bindnetaddr": "",
     "broadcast": "no",

@@ -55,8 +55,7 @@ def judge(
     ids, and every online node. The online nodes must still have a majority.
 
     - ``online_ids`` contains the ids of the online nodes. If it is empty, majorities are not checked.
-    - ``lagging`` names the online nodes that have not confirmed that they run ``old``. Any such node blocks
-      the change.
+    - ``lagging`` names the online nodes that may still run an outdated version. They block the change.
     - ``forbid_removal`` requires the new text to keep the offline nodes as well as the online ones.
     - ``force`` ignores ``lagging``, and lets the online nodes lose their majority.
     - ``already_distributed`` means that the other nodes already use the new text, so this node has to

@@ -318,8 +318,8 @@ def _check_protection(config: GuestConfig, options: ConfigChange) -> None:
 def _check_revert(config: GuestConfig, unplugging: Set[str]) -> None:
     """Raise ``ParameterError`` if it is too late to revert a pending change.
 
-    Of the keys to revert, ``unplugging`` contains those with an open request to unplug a device. Such a
-    request can't be withdrawn.
+    ``unplugging`` contains the keys to revert whose devices are already being unplugged. A request to unplug
+    a device can't be withdrawn.
     """
     errors = {
         key: "can't revert: the guest was asked to release the device, and may still do so until it reboots; "

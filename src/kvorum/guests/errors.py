@@ -34,7 +34,7 @@ class GuestLocked(GuestError):
 
 
 class AgentAbsent(GuestError):
-    """No guest agent answers, so no command was sent."""
+    """The guest agent is not reachable. The command was not sent."""
 
 
 class QmpError(GuestError):

@@ -141,8 +141,8 @@ class Registry:
     async def replace(self, before: GuestConfig, after: GuestConfig, *, who: str, digest: str = "") -> None:
         """Replace the configuration ``before`` with ``after``.
 
-        ``before`` must be an object that this registry has read, or the last object written for the guest
-        through this registry. Raises ``Conflict`` if ``before`` or the optional ``digest`` is out of date.
+        This registry must have read or written ``before``. Raises ``Conflict`` if ``before`` or the optional
+        ``digest`` is out of date.
         """
         file = self.file(before.vmid)
         written, version = self._written.get(before.vmid, (None, None))

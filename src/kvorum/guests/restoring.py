@@ -1,4 +1,4 @@
-"""Defines the service that restores guests from backups. ``kvorum.backup`` registers it."""
+"""Defines the service that restores guests from backups. ``kvorum.backup`` implements the service."""
 
 from __future__ import annotations
 

@@ -34,7 +34,7 @@ class Policy(StrEnum):
     FREEZE = "freeze"
     """The guests stay off until their node is back."""
     FAILOVER = "failover"
-    """HA restarts the guests on other nodes, unless their own node is back before that happens."""
+    """HA restarts the guests elsewhere, unless the node comes back first."""
     MIGRATE = "migrate"
     """The guests move away before the node shuts down, and return when the node is back."""
 
@@ -243,7 +243,7 @@ def _should_stop_waiting(agent: Agent, status: ManagerStatus) -> bool:
     In maintenance mode, the LRM normally waits until the guests have moved away. It gives up in two cases:
 
     - Only the LRM restarts, and the node stays up.
-    - The node reboots during maintenance that an administrator began, and all remaining guests are stuck.
+    - The node reboots during manual maintenance, and no other node can take the remaining guests.
     """
     remaining = [
         entry

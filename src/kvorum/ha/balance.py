@@ -74,8 +74,7 @@ def _order(round: Round, best: _Candidate) -> None:
 def _bundle(round: Round, leader: str) -> list[str]:
     """Returns the ids of ``leader`` and of the started resources that must move with it.
 
-    The list is empty if these resources are on different nodes. It is also empty unless ``leader`` sorts
-    first.
+    They must all run on one node, and ``leader`` must be the smallest id. Otherwise, the list is empty.
     """
     together = round.facts.constraints.together.get(leader, frozenset((leader,)))
     members = sorted(sid for sid in together if sid in round.statuses)

@@ -96,8 +96,8 @@ class Judge:
         Each report must say one of two things about the last ``timing.silence`` seconds:
 
         - No heartbeat has arrived from ``node``.
-        - All heartbeats from ``node`` have said that it runs no HA guest. Such a node is alive, but it can't
-          start HA guests without quorum. So other nodes can safely take over its guests.
+        - Every heartbeat from ``node`` has said that its HA guests are stopped. Without quorum, the node
+          can't start them again, so a takeover is safe.
         """
         reports = self._reports(node, members, now)
         has_majority = self._ballots.majority(reports, device=True)
@@ -114,7 +114,7 @@ class Judge:
         *,
         vote_since: float | None = None,
     ) -> bool:
-        """Returns whether the node's lease has ended and its watchdog has fired (``seconds_left``)."""
+        """Returns whether the watchdog has certainly reset ``node``. For details, see ``seconds_left``."""
         remaining = self.seconds_left(node, record_version, members, now, vote_since=vote_since)
         return remaining is not None and remaining < 0
 
@@ -127,10 +127,10 @@ class Judge:
         *,
         vote_since: float | None = None,
     ) -> float | None:
-        """Returns the seconds until a lost node is certain to have been reset by its watchdog.
+        """Returns the seconds until the watchdog has certainly reset the lost node.
 
-        Returns ``None`` until a majority has seen version ``record_version`` of the fencing record. That
-        record tells the nodes to stop confirming the lost node's heartbeats, which makes its watchdog fire.
+        The countdown begins when a majority has seen version ``record_version`` of the fencing record. Until
+        then, the lost node can still renew its lease, and the result is ``None``.
 
         ``vote_since`` is the time when this partition got the quorum device's vote. Without ``vote_since``,
         the device does not count towards the majority.

@@ -45,7 +45,7 @@ class Report(NamedTuple):
     idle: float = 0.0
     """The seconds for which the peer has been announcing in its heartbeats that it runs no HA guest."""
     reset_in_s: float | None = None
-    """The maximum seconds until the peer's watchdog resets it, if the peer gets no more confirmations.
+    """Without further confirmations, the peer is reset by its watchdog within this many seconds.
 
     ``None`` if the reporting node runs an earlier version of Kvorum.
     """
@@ -147,9 +147,9 @@ class Echoes:
         return {node: version for node, version in self._records.items() if node not in self._stored_records}
 
     def confirm_deletions(self, records: Mapping[str, int]) -> None:
-        """End the effect of fencing records whose deletion is final. ``records`` is {node: record version}.
+        """Forget these deleted fencing records, given as {node: record version}.
 
-        If a node has a newer fencing record by now, that record stays in effect.
+        Call this only after the deletions are final. A node's newer record stays in effect.
         """
         for node, version in records.items():
             if node not in self._stored_records and self._records.get(node) == version:

@@ -49,7 +49,7 @@ class Question(NamedTuple):
     records: Mapping[str, int]
     """The deleted fencing records, as a mapping from node to record version.
 
-    These deletions become final when the store acknowledges the empty transaction.
+    The store's acknowledgement proves that these deletions can't be rolled back.
     """
     beat: int = 0
     """The number of a heartbeat that needs the quorum device's vote, or 0 if none does.
@@ -139,7 +139,7 @@ class Liveness:
         self.judge.receive_beat(beat, now)
 
     def _note_new_lease(self, had_lease: bool, now: float) -> None:
-        """Add one to the gap counter if the node has just gained a lease.
+        """If the node has just gained a lease, count the time without a lease as one *gap*.
 
         ``had_lease`` is whether the node had a lease before the latest heartbeat was processed.
         """

@@ -46,7 +46,7 @@ class State(StrEnum):
     STOPPED = "stopped"
     MIGRATE = "migrate"
     RELOCATE = "relocate"
-    """The guest is stopped, moved and started again."""
+    """HA stops the guest, moves it, and starts it again."""
     FENCE = "fence"
     """The resource's node is lost. HA waits until the guest can no longer be running on that node."""
     RECOVERY = "recovery"
@@ -69,7 +69,7 @@ class NodeState(StrEnum):
     ONLINE = "online"
     MAINTENANCE = "maintenance"
     FENCE = "fence"
-    """The node is lost, and its guests may still run there."""
+    """The node is lost, but its guests might still be running."""
     GONE = "gone"
     """The node was removed from the cluster."""
 
@@ -232,10 +232,10 @@ class Node:
     member: bool = True
     """Whether the node is in the quorate partition."""
     silent: bool = False
-    """Whether the node counts as lost.
+    """Whether the node counts as lost (see ``fencing.Judge.silent``).
 
-    A lost node is outside the quorate partition. For ``Timing.silence`` seconds, it has sent either no
-    heartbeats, or only heartbeats that report zero running HA guests.
+    A lost node is outside the quorate partition, and has reported no running HA guest for
+    ``Timing.silence`` seconds.
     """
     fenced: bool = False
     """Whether all guests that HA protected on this node have certainly stopped (see ``fencing``)."""

@@ -368,7 +368,7 @@ def _locations(status: Status | None) -> tuple[str, ...]:
 
 
 def weighted_load(load: Usage, capacity: Usage) -> float:
-    """Returns the load of a node as one number. 1 means that it is fully used."""
+    """Returns a node's CPU and memory load as a single number. A fully used node has a load of 1."""
     per_cpu, per_byte = _per_unit(capacity)
     return load.cpus * per_cpu + load.memory * per_byte
 

@@ -42,7 +42,7 @@ def targets(sid: str, owner: str, constraints: Constraints, nodes: Collection[st
 
 
 def obstacles(sid: str, volumes: Iterable[Volume], owner: str, targets: Sequence[str]) -> list[str]:
-    """Returns a sentence for each reason why the guest can't start on one of the targets."""
+    """Returns a message for each storage problem that keeps the guest off some or all ``targets``."""
     if not targets:
         return []
     vmid, reasons = sid.partition(":")[2], []

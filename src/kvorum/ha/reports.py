@@ -36,7 +36,7 @@ class Lost(msgspec.Struct, frozen=True):
     """What the CRM knows about a lost node. All times are Unix seconds."""
 
     last_heartbeat: int = msgspec.field(name="heard")
-    """When the last heartbeat from the lost node arrived at any other node."""
+    """The last time that any node received a heartbeat from the lost node."""
     stopped_by: int | None = msgspec.field(default=None, name="certain")
     """The time by which the lost node's guests are certain to have stopped, or ``None`` if not known yet."""
 

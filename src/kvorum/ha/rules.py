@@ -54,9 +54,9 @@ class Constraints:
     nodes: Mapping[str, NodeAffinity] = field(default_factory=dict)
     """Each resource's node rule."""
     together: Mapping[str, frozenset[str]] = field(default_factory=dict)
-    """For each resource, the resources that must share its node, including itself."""
+    """Maps resource X to the resources that must run on the same node as X. The set includes X."""
     apart: Mapping[str, frozenset[str]] = field(default_factory=dict)
-    """For each resource, the resources that must not share its node."""
+    """Maps resource X to the resources that must not run on the same node as X."""
     conflicts: tuple[tuple[str, str], ...] = ()
     """The ignored rules, each with a sentence that says why."""
 

@@ -42,7 +42,7 @@ class Timing:
 
     @property
     def fenced(self) -> float:
-        """The longest time from a node's last echoed heartbeat until its watchdog has reset it."""
+        """The watchdog resets a node at most this long after the last heartbeat that renewed its lease."""
         return self.lease + self.watchdog + self.margin
 
 

@@ -26,7 +26,7 @@ class TaskStarter(Protocol):
     """Starts tasks. The package ``tasks`` implements it."""
 
     def start(self, work: Work, user: str) -> str:
-        """Start ``work`` for ``user`` and return its UPID at once."""
+        """Start a task for ``user``. Returns the task's UPID at once."""
         ...
 
 

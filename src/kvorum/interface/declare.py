@@ -115,7 +115,7 @@ class Identity:
 
     @property
     def is_local_root(self) -> bool:
-        """Whether the caller is root and has run a command on this node. False for network requests."""
+        """Whether the request comes from a local command that runs as root."""
         return self.user == "root@pam" and (self.token, self.node, self.address) == (None, None, LOCAL)
 
     @property
@@ -318,7 +318,7 @@ class Method:
     permission: Requirement
     where: Where
     protected: bool
-    """Whether the method must run in pvedaemon, as root. If not, pveproxy may run it itself."""
+    """Whether the method must run in pvedaemon, as root. Other methods may run in pveproxy."""
     task: bool
     allow_token: bool
     summary: str

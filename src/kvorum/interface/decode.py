@@ -109,13 +109,12 @@ class Decoder:
     def decode(self, path_values: Mapping[str, str], pairs: Pairs = ()) -> Parameters:
         """Build the parameter model from the values in the URL's path and the query or body (``pairs``).
 
-        If an optional parameter is empty, the first matching rule applies:
+        An empty optional parameter counts as omitted in two cases:
 
-        - ``vmid`` and ``vms`` (``_SELECTIONS``) are validated as usual.
-        - A method with a ``delete`` parameter also validates as usual. If the empty value is refused, the
-          error suggests ``delete``.
-        - A parameter that can't be empty, such as a number, counts as omitted.
-        - A parameter with the default ``None`` counts as omitted, except in a PUT method (``clears``).
+        - The parameter must not be empty, for example because it is a number.
+        - The parameter defaults to ``None``, and the method is not a PUT (``clears``).
+
+        The ``_SELECTIONS`` are exempt from this rule. So is every method with a ``delete`` parameter.
 
         Raises ``ParameterError`` with a message for each parameter that is unknown, missing, wrong, or given
         twice with different values.

@@ -320,9 +320,9 @@ def _security(method: Method) -> list[dict[str, list[str]]]:
 
 
 def _path_descriptions(directory: str, paths: Mapping[str, Schema]) -> dict[str, str]:
-    """Returns a description for each parameter in the path ``directory``.
+    """Returns a description for each path parameter of ``directory``.
 
-    Picks the description that is most common among the methods inside that directory, at any depth.
+    The methods below that directory may describe a parameter differently. The most common text wins.
     """
     counts: dict[str, Counter[str]] = {name: Counter() for name in _IN_PATH.findall(directory)}
     for path in sorted(path for path in paths if path.startswith(f"{directory}/")):

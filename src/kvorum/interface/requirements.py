@@ -22,12 +22,12 @@ class LoggedIn(Requirement):
 
 @dataclass(frozen=True, slots=True)
 class RootOnly(Requirement):
-    """Requires the user ``root@pam``. Its API tokens are refused."""
+    """The caller must be the user ``root@pam``. Even root's API tokens are refused."""
 
 
 @dataclass(frozen=True, slots=True)
 class NodeOnly(Requirement):
-    """Requires another node of the cluster, with a node ticket. Users are refused."""
+    """The caller must be a cluster node that presents a node ticket. Users are refused."""
 
 
 @dataclass(frozen=True, slots=True)

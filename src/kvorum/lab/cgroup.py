@@ -96,7 +96,7 @@ class Cgroup:
         return not self.path.exists() or self._wait("populated", 0, deadline_s)
 
     def remove(self) -> None:
-        """Remove the group and all groups below. They must be empty. Missing ones are skipped."""
+        """Remove the group and its subgroups, if they exist. They must have no processes."""
         for folder, _, _ in os.walk(self.path, topdown=False):
             try:
                 Path(folder).rmdir()

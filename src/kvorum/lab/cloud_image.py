@@ -54,8 +54,9 @@ class CloudImage:
 
     @property
     def size_mib(self) -> int:
-        """The disk's virtual size, in MiB (qcow2's header, bytes 24 to 31)."""
+        """The disk's virtual size, in MiB."""
         with self.disk.open("rb") as file:
+            # Bytes 24 to 31 of the qcow2 header hold the size.
             return int.from_bytes(file.read(32)[24:], "big") >> 20
 
 

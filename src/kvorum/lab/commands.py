@@ -130,7 +130,7 @@ def down(client: Lab) -> None:
 @click.pass_obj
 @_report_errors
 def status(client: Lab, as_json: bool) -> None:
-    """Show the machines, the active faults, the address of the web page and root's password."""
+    """Show the machines, the active faults, root's password and the web page's address."""
     lab_status = client.status()
     if as_json:
         click.echo(json.dumps(lab_status, indent=2))

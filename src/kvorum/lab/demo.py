@@ -52,7 +52,7 @@ class Report:
 
     @property
     def succeeded(self) -> bool:
-        """Whether every migration succeeded and nothing was lost."""
+        """Whether all migrations succeeded and the guest passed its checks. Lost echoes don't count."""
         return (
             bool(self.legs)
             and all(leg.succeeded for leg in self.legs)
@@ -118,7 +118,7 @@ class DemoCluster:
             self.run(self.nodes[0], "pvesm", "add", "dir", STORAGE, *options)
 
     def add_guest_route(self) -> None:
-        """Add a route on the lab's switch to the guest network, 198.19.0.0/16."""
+        """Give the lab's switch a route to the guest network, 198.19.0.0/16."""
         route = ["ip", "route", "replace", "198.19.0.0/16", "dev", f"sw{plan.GUEST_NETWORK}"]
         self.lab.exec("switch", route, check=True)
 
@@ -224,7 +224,7 @@ class Watches:
     page: PageWatch
 
     def chunks(self) -> list[Chunk]:
-        """Returns what was read from the serial console, on all nodes."""
+        """Returns the guest's serial output, collected from all nodes."""
         return [chunk for watch in self.serial.values() for chunk in list(watch.chunks)]
 
     def failures(self) -> list[str]:

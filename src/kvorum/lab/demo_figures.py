@@ -20,7 +20,7 @@ _DOWNTIME = re.compile(r"downtime[: ]+(\d+(?:\.\d+)?) ?ms")
 
 @dataclass(frozen=True, slots=True, order=True)
 class Chunk:
-    """Bytes read from a node's serial socket, with their time (seconds, CLOCK_MONOTONIC)."""
+    """Bytes from a node's serial socket. ``at_s`` is when they arrived, in seconds of CLOCK_MONOTONIC."""
 
     at_s: float
     content: bytes
@@ -64,7 +64,7 @@ class Leg:
 
     @property
     def succeeded(self) -> bool:
-        """Whether the migration succeeded without loss."""
+        """Whether the migration succeeded, with no gap or repetition in the guest's counter."""
         return not self.error and not self.counts_lost and not self.counts_repeated
 
 

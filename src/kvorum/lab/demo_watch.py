@@ -54,7 +54,7 @@ class Watch:
         self.failure = ""
 
     def watch(self) -> None:
-        """Watch until ``_stop_event`` is set. This runs in the thread."""
+        """Do the thread's work until ``_stop_event`` is set."""
         raise NotImplementedError
 
     def _run(self) -> None:

@@ -110,7 +110,7 @@ class LossyDisk:
 
     @property
     def free(self) -> int:
-        """The remaining room for file content in bytes."""
+        """How many more bytes of file content fit on the disk."""
         return max(0, self._capacity - self._used_bytes)
 
     def inode(self, ino: int) -> Inode:

@@ -269,7 +269,7 @@ class MachineRuntime:
         self.state = "frozen" if frozen else "running"
 
     async def unmount_filesystems(self) -> None:
-        """Unmount the machine's file systems. It must be off."""
+        """Unmount the machine's file systems. The machine must be off."""
         for target in (self._machine_places.btrfs, self._machine_places.root):
             with suppress(OSError):
                 kernel.unmount(target)

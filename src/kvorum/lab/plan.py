@@ -14,14 +14,14 @@ from pathlib import Path
 LINKS = (0, 1)
 """The networks that carry Corosync's links."""
 GUEST_NETWORK = 2
-"""The guests' network. Each node connects it to its bridge vmbr0."""
+"""The guests' network. On each node, the bridge vmbr0 connects to this network."""
 NETWORKS = (*LINKS, GUEST_NETWORK)
 LAB_HOST = 254
 """The last octet of the switch's address in each network. The host reaches the machines from this address."""
 NODES_MAX = 32
 PLAIN_MAX = 8
 PLAIN_FIRST = 201
-"""The last octet of the addresses of p1, the first plain machine (one without Kvorum)."""
+"""The last octet in p1's addresses. p1 is the first plain machine, which means a machine without Kvorum."""
 DISK_BYTES = 8 << 30
 """Size of each node's btrfs and ZFS disk (sparse files)."""
 EXIT_REBOOT = 133
@@ -178,7 +178,7 @@ class Places:
 class MachinePlaces:
     """The directories and files of a machine.
 
-    A power cut loses only the unsynced writes in ``lossy_mount``.
+    A power cut discards the unsynced writes in ``lossy_mount``. Everything else survives.
     """
 
     base: Path

@@ -124,7 +124,7 @@ class Interfaces:
         return tuple(self._stanzas)
 
     def stanzas(self, name: str) -> tuple[Block, ...]:
-        """Returns the ``iface`` stanzas of an interface, usually one for each family."""
+        """Returns the ``iface`` stanzas of an interface, usually one per address family."""
         return self._stanzas.get(name, ())
 
     def automatic(self, name: str) -> bool:
@@ -201,7 +201,7 @@ class Interfaces:
         return Interfaces(tuple(changed.get(id(block), block) for block in self.blocks))
 
     def without_stanza(self, name: str, family: str) -> Interfaces:
-        """Remove an interface's stanza for one family, if it has one."""
+        """Returns a copy without the interface's stanza for the given address family."""
         return self._drop([block for block in self.stanzas(name) if block.family == family])
 
     def _with_new_stanza(

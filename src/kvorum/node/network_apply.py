@@ -197,7 +197,7 @@ class NetworkChange:
             self._remove_pending_if_applied()
 
     def _remove_pending_if_applied(self) -> None:
-        """Remove the pending file if it is equal to the current one."""
+        """Remove ``interfaces.new`` if it has the same content as ``interfaces``."""
         if self._files.read(PENDING) == self._files.read(CURRENT):
             self._files.remove(PENDING)
 

@@ -3,7 +3,7 @@
 The new configuration is kept if this node regains what it had before the change: quorum, an answer from each
 reachable node, and an answer from a default gateway.
 
-If a remote client requested the change, that client must also send another request.
+A remote client must also confirm its change by sending another request to this node.
 """
 
 from __future__ import annotations

@@ -78,7 +78,7 @@ def check_unused(file: Interfaces, name: str) -> None:
 
 
 def options_of(file: Interfaces, name: str) -> dict[str, str]:
-    """Returns an interface's options from all its stanzas, keyed by their normalized names."""
+    """Returns the options from all stanzas of an interface. Option names are normalized."""
     return {key_of(key): value for block in file.stanzas(name) for key, value in block.options}
 
 

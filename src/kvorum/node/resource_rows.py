@@ -34,7 +34,7 @@ from kvorum.storage.statistics import KEY as STORAGES
 from kvorum.store import File, Membership, Store
 
 Published = Mapping[str, bytes]
-"""Maps node names to the data that each node has published under one key."""
+"""The result of ``Store.published``: maps each node's name to its data."""
 
 _encoder = msgspec.json.Encoder()
 _storage_records = msgspec.msgpack.Decoder(list[StorageRecord])

@@ -49,7 +49,7 @@ def row(name: str, unit: Unit) -> dict[str, object]:
 
 
 class ServiceControl:
-    """Queries and controls services through systemd. It connects at the first use."""
+    """Queries and controls services through systemd. The first call opens the connection."""
 
     def __init__(self) -> None:
         self._systemd: Systemd | None = None

@@ -83,7 +83,10 @@ def split_among_threads(extents: Sequence[Extent], threads: int) -> list[list[Ex
 def _copy(
     disk: PointDisk, target: Path, pieces: Sequence[Extent], limiter: RateLimiter, *, flush: bool
 ) -> int:
-    """Copy pieces of a disk. Returns the number of bytes. This call blocks."""
+    """Copy pieces of a disk, and return the number of bytes sent.
+
+    The count omits pieces that contain only zeroes. This call blocks.
+    """
     total = 0
     with disk.open() as source, NbdClient(target, disk.key, max_writes=WRITES) as destination:
         for offset, data in source.read_ahead(pieces):

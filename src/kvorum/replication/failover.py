@@ -1,6 +1,6 @@
 """Finds the nodes that can run a guest from a replica, and defines the record of a failover.
 
-Each node publishes the newest restore point of each of its replicas. The store keeps these in memory only.
+Nodes announce the newest restore point of each replica. The store keeps the announcements only in memory.
 
 When a guest's node is lost, one transaction adds a ``Failover`` record and moves the guest to a node with a
 replica. That node switches the guest to the replica's disks (``failover_disks``), and then starts the guest.
@@ -30,7 +30,7 @@ KEY = "replicas"
 TTL_S = 30.0
 FOLDER = "ha/failover"
 LOCK = "rollback"
-"""The lock that a guest has from its failover until it uses the replica's disks."""
+"""The lock that a failover sets. The guest stays locked until it uses the replica's disks."""
 
 
 class Copy(msgspec.Struct, frozen=True, kw_only=True):

@@ -40,7 +40,7 @@ class Job:
     removing: bool = False
     """Whether the job is marked for removal. The target node removes the replica and then deletes the job."""
     keeps_replica: bool = False
-    """Whether the job is to be removed without removing its replica (``remove_job local``)."""
+    """Whether the replica stays when the job is removed (``remove_job local``)."""
     rate_bytes_s: float = 0.0
     """The speed limit; 0 means no limit."""
     points: int = 1

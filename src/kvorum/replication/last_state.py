@@ -59,7 +59,7 @@ class LastStates(Keeper):
     def __init__(self, manager: GuestManager, storages: Storages, receiver: Receiver, folder: Path) -> None:
         self._manager, self._storages, self._receiver, self._folder = manager, storages, receiver, folder
         self._conversions: dict[str, asyncio.Task[None]] = {}
-        """The tasks that are turning old disks into replicas, by job id."""
+        """The running ``_convert_to_replica`` tasks, by job id."""
 
     async def begin(self, request: Request) -> None:
         """Turn a VM's old disks into its new replica, if the VM has failed over from this node.

@@ -33,7 +33,7 @@ def failed(job: Job, state: schedule.Job, node: str) -> Event | None:
 
 
 def boot_failed(job: Job, node: str, error: str) -> Event:
-    """Returns the event for a replica on ``node`` that did not boot."""
+    """Returns the event for a replica's failed boot test on ``node``."""
     return Event(
         "replica-boot-test",
         "error",

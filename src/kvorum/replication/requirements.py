@@ -32,7 +32,7 @@ def check_storage(storages: Storages, key: str, storage: str, target: str) -> No
 
 
 class Requirements(GuestReplication):
-    """Refuses changes to a guest that would break its replication jobs."""
+    """Refuses any change that would break a guest's replication jobs."""
 
     def __init__(self, store: Store, storages: Storages) -> None:
         self._store = store

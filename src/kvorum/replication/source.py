@@ -36,7 +36,10 @@ COMPARED_BYTES = 256 << 20
 """The size of the disk range whose block digests are fetched from the target in one request."""
 CALL_S = 120.0
 STALE_CONNECTION_S = 10.0
-"""If a reused connection fails within this many seconds, the transfer is retried on a new connection."""
+"""A reused connection counts as stale if a transfer fails within this many seconds of starting.
+
+The transfer is then retried on a new connection.
+"""
 MIB = 1 << 20
 
 
@@ -73,8 +76,8 @@ class Sender:
     async def run(self, job: Job, log: TaskLog, *, keep_point: str = "") -> Sent:
         """Copy the guest's disks to the job's target, and make a restore point there.
 
-        A rollback passes ``keep_point`` to protect that restore point from expiring in this run. While the
-        guest is locked for a rollback, all other runs raise ``GuestLocked``.
+        ``keep_point`` names a restore point that a rollback needs. This run does not let it expire. While the
+        guest is locked for a rollback, only runs with ``keep_point`` work. Others raise ``GuestLocked``.
 
         Raises ``KvorumError`` if the run fails. A failure does not stop the guest.
         """

@@ -254,7 +254,7 @@ class Receiver:
             await self.replicas.remove(job)
 
     async def close(self) -> None:
-        """Stop serving all volumes. Waits up to ``CLOSE_S`` per job for an operation in progress."""
+        """Stop serving all volumes. Each running operation first gets ``CLOSE_S`` seconds to finish."""
         for job in {*self._server_stacks, *self._cleanup_tasks}:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(CLOSE_S), self.exclusive(job):

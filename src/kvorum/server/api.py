@@ -231,7 +231,7 @@ class Api:
         return recheck
 
     async def _stream(self, request: web.BaseRequest, query: str) -> web.StreamResponse:
-        """Answer with a stream of events, or with the log of a task, which may be on another node."""
+        """Stream the events, or one task's log. The task may be on another node."""
         if request.method != hdrs.METH_GET or self._events is None:
             raise NotImplementedHere(f"Method '{request.method} /events' not implemented")
         creds = credentials.read(request.headers)

@@ -1,4 +1,4 @@
-"""Reads the credentials of a request from its headers. They are verified elsewhere."""
+"""Reads credentials from a request's headers. This module does not verify the credentials."""
 
 from __future__ import annotations
 

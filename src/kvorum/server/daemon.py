@@ -24,7 +24,7 @@ log = logging.getLogger(__name__)
 
 TRIM_EVERY_S = 30.0
 GROWN_BYTES = 4 << 20
-"""The process gives unused memory back to the kernel each time it has grown by this many bytes."""
+"""After growing by more than this many bytes, the process gives unused memory back to the kernel."""
 
 Running = Callable[[Store, Paths], AbstractAsyncContextManager[object]]
 

@@ -48,7 +48,7 @@ class BuiltPage:
         self._directory = directory
 
     async def handle(self, request: web.BaseRequest) -> web.StreamResponse:
-        """Answer a GET or HEAD request for a file. The module's docstring covers missing files."""
+        """Answer a GET or HEAD request. Unknown paths outside /assets/ get ``index.html``."""
         if request.method not in ("GET", "HEAD"):
             return web.Response(status=405, text="only GET\n", headers={**_HEADERS, "Allow": "GET, HEAD"})
         path = unquote(request.raw_path.partition("?")[0])

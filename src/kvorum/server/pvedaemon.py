@@ -114,7 +114,7 @@ class DeferredTasks:
         self._services = services
 
     def start(self, work: Work, user: str) -> str:
-        """Start ``work`` for ``user`` and return its UPID."""
+        """Start ``work`` as a task of ``user``, and return the task's UPID."""
         return self._services.get(TaskRunner).start(work, user)
 
 

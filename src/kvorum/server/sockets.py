@@ -31,7 +31,7 @@ If the permissions are revoked, the client's console is closed within this time.
 """
 PROTOCOLS = ("binary",)
 REASON_BYTES = 120
-"""The length to which a close reason is cut. RFC 6455, 5.5 allows at most 123 bytes."""
+"""The length to which a close reason is cut. The protocol allows 123 bytes (RFC 6455, section 5.5)."""
 _SENDABLE_CODES = (range(1000, 1004), range(1007, 1015), range(3000, 5000))
 """The codes that a close frame may contain (RFC 6455, 7.4, and IANA's registry).
 
@@ -45,7 +45,7 @@ def is_websocket_request(request: web.BaseRequest) -> bool:
 
 
 def protocols(request: web.BaseRequest) -> tuple[str, ...]:
-    """Returns the supported subprotocols that a client offers."""
+    """Returns the subprotocols that both the client and this server support."""
     offered = request.headers.get(hdrs.SEC_WEBSOCKET_PROTOCOL, "").split(",")
     return tuple(name for name in PROTOCOLS if name in {word.strip() for word in offered})
 
@@ -64,7 +64,7 @@ class WebSocketAdapter(WebSocket):
         self._socket = socket
         self._receive_lock = asyncio.Lock()
         self._receive_timeout: asyncio.Timeout | None = None
-        """The timeout of the ``receive`` in progress. It expires only when ``close`` triggers it."""
+        """Lets ``close`` interrupt a waiting ``receive``."""
 
     async def receive(self) -> bytes | None:
         async with self._receive_lock:

@@ -46,7 +46,7 @@ class UploadedFile(Upload):
 
     @classmethod
     async def begin(cls, request: web.BaseRequest, timeout_s: float) -> tuple[Pairs, UploadedFile]:
-        """Read the fields before the file. Raises ``ParameterError`` if the body is invalid."""
+        """Read the form fields that precede the file. Raises ``ParameterError`` if the body is invalid."""
         if request.content_type != "multipart/form-data":
             raise ParameterError({}, f"send a file as multipart/form-data, in a part named '{FILE}'")
         pairs: list[tuple[str, str]] = []

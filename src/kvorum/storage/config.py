@@ -42,7 +42,7 @@ _IGNORED_SETTINGS = {
     "maxfiles": "write 'prune-backups keep-last=N' instead",
     "snapshot-as-volume-chain": "snapshots are stored inside the image",
 }
-"""Settings from other products that are ignored, each with a hint for the administrator."""
+"""Kvorum ignores these settings from other products. Each has a hint for the administrator."""
 _VALUE_PARSERS: Mapping[str, tuple[Callable[[str], object], str]] = {
     **dict.fromkeys(BOOLEANS, (flag, "1, 0, or only the key, which means 1")),
     "bwlimit": (

@@ -59,7 +59,7 @@ class DiskName:
         return f"{self.parent}/{self.file}" if self.parent else self.file
 
     def name_as_base(self) -> DiskName:
-        """Returns the name that the disk has as a base: ``base-…`` instead of ``vm-…``."""
+        """Returns this name with the prefix ``base-`` instead of ``vm-``."""
         return replace(self, is_base=True)
 
     def reassigned_name(self, vmid: int, rest: str = "") -> DiskName:

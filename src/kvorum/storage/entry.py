@@ -78,7 +78,7 @@ class StorageEntry:
         return is_on(self.options.get("disable"))
 
     def available_on(self, node: str) -> bool:
-        """Returns whether the storage is enabled and intended for this node."""
+        """Returns whether the storage is enabled and intended for ``node``."""
         return not self.disabled and (not self.nodes or node in self.nodes)
 
 

@@ -28,7 +28,7 @@ class NoVolume(StorageError):
 
 
 class NotADiskImage(StorageError):
-    """The file is not a disk image, or refers to other files. Nothing was written."""
+    """The file is not a self-contained disk image. The failed operation has written nothing."""
 
 
 class UnreadableImage(StorageError):

@@ -56,7 +56,7 @@ def ignore_reservation(volume: VolumeId | None) -> None:
 
 @dataclass(frozen=True, slots=True)
 class NodeResources:
-    """The things that this node provides to its storages when it opens them."""
+    """What a storage gets from this node when the storage is opened."""
 
     password: Callable[[str, str], str]
     """``password(storage_id, setting_name)`` returns a stored secret, or "" if the secret is not set."""
@@ -272,7 +272,7 @@ class StorageKind(ABC):
         raise self._no_snapshots(volume)
 
     async def snapshots(self, volume: VolumeId) -> frozenset[str]:
-        """Returns the names of a volume's snapshots. The volume may be in use."""
+        """Returns the names of a volume's snapshots. This works even while the volume is in use."""
         raise self._no_snapshots(volume)
 
     def _no_snapshots(self, volume: VolumeId) -> StorageError:

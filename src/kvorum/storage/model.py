@@ -13,7 +13,7 @@ import msgspec
 
 
 class SnapshotBy(Enum):
-    """The component that takes the snapshot of a volume while a running guest uses it."""
+    """The component that takes a volume's snapshot while the guest is running."""
 
     QEMU = "qemu"
     """QEMU takes the snapshot, inside the image.

@@ -20,8 +20,7 @@ SECRETS = tuple(_FILES)
 def password_of(store: Store, storage: str, setting: str = "password") -> str:
     """Returns a storage's password, or "" if none is set. ``setting`` selects one of the ``SECRETS``.
 
-    The password comes from the line ``password=…`` of its file. In a file without such a line, the whole
-    first line is the password.
+    A password file normally has a line ``password=…``. Otherwise, the whole first line is the password.
     """
     for path in _paths(storage, setting):
         if (file := store.read(path)) is not None:

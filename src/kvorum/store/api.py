@@ -191,7 +191,7 @@ class Membership(msgspec.Struct, frozen=True):
 
 
 class Store(ABC):
-    """The configuration store, as daemons and commands use it."""
+    """Gives daemons and commands access to the configuration store."""
 
     @property
     @abstractmethod
@@ -201,7 +201,7 @@ class Store(ABC):
     @property
     @abstractmethod
     def version(self) -> int:
-        """The version of the last change in the mirror."""
+        """The version of the last change that this process has received."""
 
     @property
     @abstractmethod

@@ -147,7 +147,7 @@ async def _cancel_and_wait(task: asyncio.Task[None]) -> None:
 def _lock(database: Path) -> int:
     """Lock the database and return the lock's file descriptor.
 
-    The lock keeps two stores from running under the same node name.
+    The lock prevents a second store on this node. Both stores would use the same node name.
     """
     database.parent.mkdir(parents=True, exist_ok=True)
     path = database.with_name(database.name + ".lock")

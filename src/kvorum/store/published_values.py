@@ -1,4 +1,4 @@
-"""Keeps the values that nodes have published. They stay in memory only, until they expire."""
+"""Keeps the values that nodes have published. Each value expires, and is never written to disk."""
 
 from __future__ import annotations
 

@@ -233,7 +233,7 @@ class Systemd:
         return await _send(await self._connected_bus(), _SERVICE, _PATH, _MANAGER, member, signature, body)
 
     async def _connected_bus(self) -> MessageBus:
-        """Returns the connection to the bus, after connecting again if it was lost."""
+        """Returns the connection to the bus. Reconnects first if needed."""
         async with self._bus_lock:
             if self._bus is None:
                 raise SystemdError("not connected to systemd")
@@ -242,7 +242,7 @@ class Systemd:
             return self._bus
 
     async def _end_waits_on_disconnect(self, bus: MessageBus) -> None:
-        """End all waits for jobs when the connection ends, because their results may never arrive."""
+        """Stop waiting for jobs when the connection ends, because the results may never arrive."""
         with suppress(Exception):  # dbus-fast raises whichever error ended the connection
             await bus.wait_for_disconnect()  # type: ignore[no-untyped-call]
         for future in self._jobs.values():

@@ -228,7 +228,7 @@ class TaskRunner:
         return newest_first([*self.running(), *self._recent[:RECENT]])
 
     def ended(self) -> list[TaskRecord]:
-        """Returns all ended tasks from the index files, newest first. Blocks on the disk."""
+        """Returns all ended tasks from the index files, newest first. This call blocks."""
         return newest_first(self._archive.ended())
 
     async def _run(self, upid: Upid, work: Work, file: TaskLogFile) -> None:

@@ -1,7 +1,7 @@
 """Decides which jobs in jobs.cfg are due. Does no I/O.
 
-A run is missed if no node starts it in time, for example because the node was down. To detect missed runs,
-each job's state records the time up to which its schedule has been handled.
+A run is missed if no node starts it in time, for example because the node was down. Each job's state has a
+checkpoint (``handled_until``), so missed runs can be detected later.
 
 A missed run is normally skipped. A job with the option ``repeat-missed`` runs late instead. The argument
 ``repeat_missed=True`` turns this option on for all jobs.
@@ -31,7 +31,7 @@ class JobState(msgspec.Struct, frozen=True):
     """The recorded state of a job."""
 
     handled_until: float = msgspec.field(name="until")
-    """The time up to which all due runs were started or skipped, in Unix seconds."""
+    """A checkpoint in Unix seconds. Every run that was due by then has been started or skipped."""
     schedule: str
     """The job's schedule when this state was recorded.
 

@@ -180,7 +180,7 @@ def _refuse_empty_result(
 
 
 def _valid_properties(name: str, properties: Mapping[str, str], log: Callable[[str], None]) -> dict[str, Any]:
-    """Returns a user's properties, without the email address if it is invalid."""
+    """Returns a user's properties. An invalid email address is logged and left out."""
     valid: dict[str, Any] = dict(properties)
     try:
         names.email(valid.get("email", ""))

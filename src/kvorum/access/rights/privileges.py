@@ -1,4 +1,4 @@
-"""All privileges, grouped by the areas of the web page that use them."""
+"""Lists all privileges, and assigns privileges to each area of the web page."""
 
 from __future__ import annotations
 

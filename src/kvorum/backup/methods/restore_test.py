@@ -43,7 +43,7 @@ class RestoreTestParameters(Parameters):
 @method("POST", "/kvorum/nodes/{node}/restore-test", permission=LoggedIn(), where=Where.NODE,
         protected=True, task=True, commands=(Command("pvesm test-backup", "volume"),))  # fmt: skip
 async def restore_test(ctx: Context, p: RestoreTestParameters) -> Work:
-    """Test a backup: restore it as a VM without a network, start the VM, and remove it."""
+    """Test a backup by restoring it to a temporary VM. The VM boots without a network."""
     if p.volume.startswith("/"):
         raise ParameterError({"volume": f"'{p.volume}' is a path; write STORAGE:backup/FILE"})
     archive = await find_archive(ctx, p.volume)

@@ -111,7 +111,7 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class DiskState(NamedTuple):
-    """Holds a disk's size, and its allocated and changed extents."""
+    """A disk's size, its allocated extents, and its changed extents."""
 
     size: int
     allocated: Iterable[Extent]

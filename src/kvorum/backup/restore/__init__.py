@@ -1,1 +1,1 @@
-"""Restores guests from backups, including those of a Proxmox VE server."""
+"""Restores guests from backups. Backups made by Proxmox VE work too."""

@@ -49,7 +49,7 @@ class LiveRestore:
         self._manager = manager
         self._storages = storages
         self._config = config
-        """The VM's configuration, which has its new volumes and the lock ``create``."""
+        """The VM's configuration. It already contains the new volumes and the lock ``create``."""
         self._scratch = scratch
         self._log = log
         self._socket = manager.starter.files.path(config.vmid, "archive")
@@ -141,7 +141,7 @@ def _can_be_mirrored(config: GuestConfig, key: str) -> bool:
 
 
 def _download(socket: Path, device: str, target: Path) -> None:
-    """Copy a served disk into an empty file. This call blocks."""
+    """Copy a disk from an NBD server into an empty file. This call blocks."""
     with NbdClient(socket, device) as source, target.open("r+b") as file:
         file.truncate(source.size)
         for extent in source.extents():

@@ -61,7 +61,7 @@ _FLAGS = frozenset({"protected", "quiet", "remove", "stdexcludes"})
 _NO_DEFAULTS = frozenset({"all", "exclude", "pool", "stop"})
 """The options that vzdump.conf can't set.
 
-A default for ``stop`` would prevent all backups. The others would change which guests a job backs up.
+``stop`` would make every vzdump call cancel backups. The others would change which guests a job backs up.
 """
 
 

@@ -87,7 +87,7 @@ class Holds:
                 await asyncio.shield(self._end(intent))
 
     def is_held(self, vmid: int) -> bool:
-        """Returns whether this daemon is backing up a guest now."""
+        """Returns whether this daemon is backing up the guest ``vmid`` now."""
         return any(record.vmid == vmid for record in self._intents.in_progress)
 
     async def finish(self) -> None:

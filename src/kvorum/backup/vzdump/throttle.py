@@ -91,7 +91,7 @@ class Throttle:
         return WORK_S if self._periods_since_pause >= PROBE_EVERY else 0.0
 
     def record_pause(self, with_backup: Writes, without_backup: Writes) -> None:
-        """Record the guest's writes during a work period, and during the pause that followed it."""
+        """Record the guest's writes just before a pause of the backup, and during that pause."""
         self.paused_s += without_backup.seconds
         self._rate_with_backup = (
             _DECAY_FACTOR * self._rate_with_backup + with_backup.size / with_backup.seconds

@@ -90,7 +90,10 @@ async def _run(job: Job, result_type: type[R], on_report: OnReport) -> R:
 async def _send_job(
     process: asyncio.subprocess.Process, job: Job, result_type: type[R], on_report: OnReport
 ) -> R:
-    """Send a job to a worker, and wait for a report of type ``result_type``. Raises ``BackupError``."""
+    """Send a job to a worker, and wait for a report of type ``result_type``.
+
+    Raises ``NbdError`` if the worker reports a disk failure, and ``BackupError`` for any other failure.
+    """
     assert process.stdin is not None and process.stdout is not None
     process.stdin.write(msgspec.json.encode(job) + b"\n")
     while line := await process.stdout.readline():
@@ -107,7 +110,7 @@ async def _send_job(
 
 @contextlib.asynccontextmanager
 async def _worker(job: Job) -> AsyncIterator[asyncio.subprocess.Process]:
-    """Start a worker, and kill it with its children at the end of the context."""
+    """Start a worker. When the context ends, kill the worker and its children."""
     process = await asyncio.create_subprocess_exec(
         *_namespace_prefix(job),
         # If the daemon dies while the worker is paused, resume the worker so that it notices and exits.

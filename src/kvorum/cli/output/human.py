@@ -13,7 +13,7 @@ _UNITS = ("B", "KiB", "MiB", "GiB", "TiB", "PiB")
 
 
 def size(value: float) -> str:
-    """Returns bytes with a binary unit: ``1.50 GiB``."""
+    """Formats a number of bytes, for example as ``1.50 GiB``."""
     unit = 0
     while abs(value) >= 1024 and unit < len(_UNITS) - 1:
         value, unit = value / 1024, unit + 1
@@ -31,7 +31,7 @@ def duration(value: float) -> str:
 
 
 def percentage(value: float) -> str:
-    """Returns a fraction of 1 as a percentage: ``12.50%``."""
+    """Formats a ratio as a percentage: 0.125 becomes ``12.50%``."""
     return f"{value * 100:.2f}%"
 
 

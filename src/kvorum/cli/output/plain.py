@@ -12,7 +12,7 @@ def text(value: object, presentation: Presentation) -> str:
 
 
 def nothing(value: object, presentation: Presentation) -> str:
-    """Returns nothing, for commands that are silent if they succeed."""
+    """Returns an empty string. This is the format for commands that print nothing on success."""
     return ""
 
 

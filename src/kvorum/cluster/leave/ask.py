@@ -56,7 +56,7 @@ async def _ask(
 
 
 def removal_message(removed: Removed, cluster: str) -> str:
-    """Returns the message that tells the admin of a removed node what happened and what to do."""
+    """Returns the message that a removed node shows: what happened, and what the admin should do."""
     when = datetime.fromtimestamp(removed.time, UTC).strftime("%Y-%m-%d %H:%M UTC")
     return (
         f"this node was removed from cluster '{cluster}' by {removed.by} at {when}, so its data is "

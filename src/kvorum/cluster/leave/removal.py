@@ -1,4 +1,4 @@
-"""Removes a node, its folder and all references to it from the store, in one transaction."""
+"""Removes a node from the store. One transaction deletes the node's folder and all mentions of the node."""
 
 from __future__ import annotations
 

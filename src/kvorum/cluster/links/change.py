@@ -66,8 +66,7 @@ class Change:
     def next_version(self, config: Configuration) -> Configuration | None:
         """Returns the next version of corosync.conf, or ``None`` if the change is complete.
 
-        To add the link, ``after`` must name exactly the current nodes. Raises ``ValueError`` otherwise, which
-        happens when a node joins or leaves during the change.
+        Raises ``ValueError`` if the link can't be added because a node has joined or left meanwhile.
         """
         if self.is_applied(config):
             return None

@@ -1,10 +1,9 @@
 """Carries out a change of a Corosync link, and undoes the change if it fails.
 
-After checking a change, the module writes one or two new versions of corosync.conf. Then it waits until the
-link connects the nodes. The transaction that writes the first version also records the change as pending.
+A change has three steps: check it, rewrite corosync.conf once or twice, and wait for the link to connect.
 
-The node that began a change finishes it, if necessary after a restart of its daemon. If that node is offline,
-another node finishes the change.
+The first write also records the change as pending. So a node can finish its change after a daemon restart.
+If the node is offline, another node takes over.
 """
 
 from __future__ import annotations
@@ -97,9 +96,9 @@ class Relinker:
             raise Conflict("\n".join(reasons))
 
     async def _probe_new_address(self, change: Readdress) -> set[str]:
-        """Probe a node's new address. Returns ``{node name}`` if the node answers there, else an empty set.
+        """Probe a node's new address. Returns a set with the node's name, or an empty set if nothing answers.
 
-        A node that answers there will fetch the new corosync.conf from the other nodes by itself.
+        A node that answers will fetch the new corosync.conf without help.
         """
         source = change.after.get(self._store.node)
         if source is None or change.removed_node == self._store.node:
@@ -261,7 +260,7 @@ class Relinker:
     async def _apply_versions(
         self, change: Change, who: str, log: Log, *, is_first: bool = False, recovering: bool = False
     ) -> None:
-        """Write the change to corosync.conf, version by version. Wait for the nodes to apply each version.
+        """Write the new versions of corosync.conf, one at a time. Wait for the nodes to apply each version.
 
         With ``is_first``, the first write also records the change as pending.
 

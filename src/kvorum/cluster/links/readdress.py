@@ -1,18 +1,19 @@
 """Plans the change of a node's address on link 0. Does no I/O.
 
-Corosync identifies a node by this address. To change it for node A, Kvorum writes corosync.conf twice:
+Corosync identifies a node by this address. To change the address of node N, Kvorum writes two versions of
+corosync.conf:
 
-1. The first version removes A. As soon as A's store has this version, A stops its Corosync.
-2. The second version adds A again with the new address, and with the same id, votes and addresses on other
-   links. A fetches this version and starts Corosync with it.
+1. The first version removes N. As soon as N's store has this version, N stops its Corosync.
+2. The second version adds N with the new address. Its id, votes and other addresses stay the same. N fetches
+   this version and starts Corosync.
 
-For the few seconds in between, /etc/pve on A is read-only, but the guests on A keep running.
+For the few seconds in between, /etc/pve on N is read-only, but N's guests keep running.
 
 Two invariants hold:
 
-- A and all nodes that are connected to A use the same link 0 address for A.
-- While A is separated from the other nodes, at most one side has quorum. A's own votes are never a majority,
-  and the other nodes' votes don't change. The function ``judge`` checks each version.
+- N and all nodes connected to N agree on N's link 0 address.
+- While N is separated from the other nodes, at most one side has quorum. N alone has no majority, and the
+  other nodes' votes don't change. The function ``judge`` checks each version.
 """
 
 from __future__ import annotations

@@ -64,9 +64,9 @@ async def waiting_for(ctx: Context, p: NoParameters) -> str:
 @method("POST", "/kvorum/cluster/adopt", permission=RootOnly(), protected=True, task=True,
         commands=(Command("pvecm adopt"),))  # fmt: skip
 async def adopt(ctx: Context, p: Adopt) -> Work:
-    """Stop waiting for offline nodes, and make /etc/pve writable again. Use this if a majority of the nodes
-    is online, but /etc/pve is read-only because the offline nodes may have newer changes. Those changes are
-    lost, even if the offline nodes come back.
+    """Stop waiting for offline nodes, and make /etc/pve writable again. Even with a majority online, the
+    cluster waits for nodes that may have newer changes. This call gives up those changes. They stay lost even
+    if the offline nodes come back.
     """
     reason, who, store = _read_only_reason(ctx.store.membership), ctx.identity.name, ctx.store
     if not p.yes:

@@ -117,8 +117,9 @@ async def add_link(ctx: Context, p: Addition) -> Work:
 async def set_link(ctx: Context, p: Move) -> Work:
     """Change a node's addresses on existing links. The links are changed and tested one after another.
 
-    For link 0, run this command on another node. The node that gets the new address drops out of the cluster
-    for a few seconds. Meanwhile, its /etc/pve is read-only, but its guests keep running.
+    A node can't change its own address on link 0, so run that change from another node. The changed node
+    drops out of the cluster for a few seconds. Meanwhile, its /etc/pve is read-only, but its guests keep
+    running.
     """
     relinker = _relinker(ctx)
     links = p.links()

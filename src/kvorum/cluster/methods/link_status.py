@@ -23,7 +23,7 @@ class LinkStatusRow(TypedDict):
     to_address: str
     connected: bool
     latency_us: int
-    """Round trip time, as Corosync's average over at most ten minutes."""
+    """The average round-trip time. Corosync measures it over at most ten minutes."""
     loss_percent: float | None
     """The percentage of the last minute's pings that were lost, or ``None`` if too few were sent."""
     downs: int
@@ -36,7 +36,7 @@ class ClockStatusRow(TypedDict):
     node: str
     to: str
     ahead_ms: float
-    """How far the clock of ``to`` is ahead of the clock of ``node``."""
+    """How far the other node's clock is ahead of the measuring node's clock."""
     unsure_ms: float
     asked: int
 

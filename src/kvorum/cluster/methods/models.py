@@ -279,7 +279,7 @@ class QuorumRow(TypedDict):
     reason: NotRequired[str]
     """Why the store is read-only on this node."""
     refused: NotRequired[dict[str, str]]
-    """Maps each node that has refused an edit of corosync.conf to its reason."""
+    """The nodes that have refused an edit of corosync.conf, each with the reason."""
 
 
 def configuration_of(store: Store) -> Configuration | None:

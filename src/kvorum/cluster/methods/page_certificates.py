@@ -19,8 +19,8 @@ _API_NAMES = {OWN: "custom", FORMER: "former", NODE: "cluster"}
 class PageCertificate(TypedDict):
     """Describes the certificate that a node's web interface uses.
 
-    ``cluster_fingerprint`` identifies the node's certificate from the cluster's CA. After a join,
-    ``pvecm takecert`` switches the web interface to that certificate.
+    The cluster's CA issues a certificate to each node. ``cluster_fingerprint`` identifies that certificate.
+    After a join, run ``pvecm takecert`` to start using it.
     """
 
     shows: str
@@ -38,7 +38,7 @@ class Renewal(OneNode):
 
 
 class Renewed(TypedDict):
-    """The result of the renewal of a node's certificate."""
+    """The result of renewing a node's certificate."""
 
     renewed: bool
     fingerprint: str

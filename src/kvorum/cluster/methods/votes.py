@@ -51,7 +51,7 @@ class Votes(NewVotes):
 
 
 class Forecast(QuorumRow):
-    """The explanation of the quorum as it would be after a node's votes have changed."""
+    """Explains what the quorum would be if a node's votes were changed."""
 
     refusals: list[str]
     """The reasons why the change is refused now."""

@@ -30,7 +30,7 @@ class HostByHand:
         """Do nothing, because the admin has already installed and started QNetd by hand."""
 
     async def sign(self, request: Request) -> Signed:
-        """Returns the signed certificate from the commands' output."""
+        """Returns the signed certificate that the admin has supplied."""
         return self._signed
 
 

@@ -56,7 +56,7 @@ class Bundle:
 
 @dataclass(frozen=True, slots=True)
 class Request:
-    """A cluster's request for a certificate, with its private key (PEM)."""
+    """A cluster's request for a certificate. ``key`` is the private key (PEM)."""
 
     cluster: str
     key: bytes

@@ -13,7 +13,7 @@ _ATTEMPTS = 5
 
 
 async def wait_quorate(store: Store) -> None:
-    """Wait until the store accepts changes, without a time limit."""
+    """Wait until the store accepts changes. There is no time limit."""
     async for membership in store.watch_membership():
         if membership.quorate:
             return

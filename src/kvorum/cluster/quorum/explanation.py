@@ -19,7 +19,7 @@ from kvorum.cluster.quorum.losses import Choice, Sets, losses, restoring_sets
 from kvorum.cluster.quorum.shape import DEVICE, Shape, Voter, has_quorum
 
 _MAX_LISTED_SETS = 8
-"""The maximum number of sets of voters that a sentence lists. The API returns all sets."""
+"""A message lists at most this many sets of voters. The API still returns all sets."""
 
 
 @dataclass(frozen=True, slots=True)

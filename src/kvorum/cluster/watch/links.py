@@ -32,7 +32,7 @@ Key: TypeAlias = tuple[int, int]
 
 @dataclass(frozen=True, slots=True)
 class LinkStats:
-    """Corosync's present statistics of one link to one peer."""
+    """Corosync's current statistics for one peer on one link."""
 
     connected: bool
     latency_us: int

@@ -136,7 +136,7 @@ class Templates(Recoverer):
     async def _finish_conversion(self, vmid: int, log: TaskLog) -> None:
         """Finish an interrupted conversion to a template: turn the remaining disks into base images.
 
-        A failure is logged as a warning. A failure that leaves the guest locked is retried later.
+        An error only causes a warning. If the guest stays locked, the node tries again later.
         """
         only_disk = ""
         try:

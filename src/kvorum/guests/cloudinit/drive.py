@@ -112,7 +112,7 @@ class CloudInit:
 
 
 def drive_of(config: GuestConfig) -> str | None:
-    """Returns the key of the guest's cloud-init drive. Raises ``GuestError`` if it has two."""
+    """Returns the key of the guest's cloud-init drive. Raises ``GuestError`` if there are several."""
     keys = [key for key, disk in config.bus_disks.items() if is_cloudinit(disk)]
     if len(keys) > 1:
         raise GuestError(f"VM {config.vmid} has two cloud-init drives, {' and '.join(keys)}; delete one")

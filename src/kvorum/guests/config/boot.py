@@ -14,7 +14,7 @@ def boot_order_for_new_disk(config: GuestConfig, changes: Mapping[str, str]) -> 
     The result is a pair: a mapping with the new ``boot`` setting, and a line for the task's log. Either can
     be empty. Both are empty if ``changes`` already sets ``boot``.
 
-    A guest's first disk goes to the front of the boot order, unless a user has chosen that order. Adding
+    A guest's first disk goes to the front of the boot order, unless a user has set another order. Adding
     more disks does not change which disk the guest boots from.
     """
     before = config.edit(config.pending.changes)

@@ -29,7 +29,7 @@ _NON_DISK_CONTENT = {
     "snippets": "a snippet, not a disk; choose a disk image",
     "vztmpl": "a container template, not a disk; choose a disk image",
 }
-"""Maps each content type that is not a disk image to the end of its error message."""
+"""The content types that can't serve as a disk. Each text completes the error message "'VOLUME' is …"."""
 
 
 def is_disk_key(key: str) -> bool:

@@ -82,7 +82,7 @@ class GuestConfig:
         return self.with_document(self.document.edit(changes, delete))
 
     def with_document(self, document: Document) -> GuestConfig:
-        """Returns a configuration for the same guest whose settings are read from ``document``."""
+        """Returns a new configuration for this guest, with the settings from ``document``."""
         return GuestConfig._of(self.vmid, document, self.version)
 
     @property

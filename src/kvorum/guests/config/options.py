@@ -195,7 +195,7 @@ _FLAGS = frozenset({
     "guest-fsfreeze", "hidden", "iothread", "legacy-igd", "link_down", "pcie", "pre-enrolled-keys",
     "replicate", "ro", "rombar", "scsiblock", "shared", "snapshot", "ssd", "usb3", "x-vga",
 })  # fmt: skip
-"""The keys in property strings whose values are booleans."""
+"""In a property string, these keys take a boolean value."""
 
 
 def _boolean(text: str) -> int:

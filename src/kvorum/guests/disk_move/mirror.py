@@ -33,7 +33,7 @@ def job_of(key: str) -> str:
 
 
 async def jobs(monitor: Monitor) -> dict[str, Mapping[str, Any]]:
-    """Returns the block jobs that move disks, by the disks' keys."""
+    """Returns the block job of each disk that is being moved, indexed by disk key, such as ``scsi0``."""
     all_jobs = await monitor.execute("query-block-jobs")
     prefix = job_of("")
     return {job["device"].removeprefix(prefix): job for job in all_jobs if job["device"].startswith(prefix)}

@@ -1,1 +1,1 @@
-"""Hibernates guests: saves their memory to a volume and ends QEMU, and later resumes them."""
+"""Hibernates and resumes guests. Hibernation saves a guest's memory to a volume and ends QEMU."""

@@ -108,7 +108,7 @@ class GuestManager:
         return guest
 
     def agent(self, vmid: int) -> AgentChannel:
-        """Returns the channel to a running guest's agent. Raises ``GuestError`` if it has none."""
+        """Returns a guest's agent channel. Raises ``GuestError`` if the guest is off or has no agent."""
         guest = self.require_running(vmid)
         if not guest.config.agent.enabled:
             raise GuestError(
@@ -144,7 +144,7 @@ class GuestManager:
         return self._records.rows()
 
     def exclusive(self, vmid: int, purpose: str) -> contextlib.AbstractAsyncContextManager[None]:
-        """Acquire a guest's mutex for one operation. Raises ``GuestLocked`` after waiting for 10 s."""
+        """Acquire a guest's mutex for one operation. Raises ``GuestLocked`` if the wait exceeds 10 s."""
         return self._mutexes.exclusive(vmid, purpose)
 
     def is_held(self, vmid: int) -> bool:

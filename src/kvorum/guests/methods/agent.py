@@ -204,7 +204,7 @@ async def execute(ctx: Context, p: ExecParameters) -> Answer:
         where=Where.NODE, protected=True,
         commands=(Command("qm guest exec-status", "vmid", "pid"),))  # fmt: skip
 async def execute_status(ctx: Context, p: PidParameters) -> Answer:
-    """Tell whether a program started in the guest has ended, and get its exit code and output."""
+    """Check whether a program in the guest has ended. If so, get its exit code and output."""
     return await _status(ctx, p.vmid, p.pid)
 
 

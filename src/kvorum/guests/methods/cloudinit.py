@@ -27,7 +27,7 @@ class DumpParameters(GuestPath):
 @method("GET", _PATH, permission=_AUDIT, where=Where.NODE,
         commands=(Command("qm cloudinit pending", "vmid", output="qm_pending"),))  # fmt: skip
 async def read_pending(ctx: Context, p: GuestPath) -> list[Row]:
-    """List a VM's cloud-init settings: the values on its drive, and changes not yet written."""
+    """List the settings on a VM's cloud-init drive, together with any pending changes."""
     return pending_rows(Registry(ctx.store).config(p.vmid))
 
 

@@ -372,8 +372,8 @@ def require_suspend_to_disk(
 ) -> None:
     """Check that the caller may save a guest's memory to a storage. Raises ``PermissionDenied``.
 
-    Passing ``storage`` without ``to_disk`` raises ``ParameterError``. The error refers to ``storage`` as
-    ``storage_name``, and to ``to_disk`` as ``flag_name``.
+    Passing ``storage`` without ``to_disk`` raises ``ParameterError``. The two ``*_name`` arguments give the
+    API's parameter names for that error.
     """
     if not to_disk:
         if storage is not None:

@@ -307,8 +307,8 @@ async def disconnect_target(monitor: Monitor, keys: Sequence[str], *, memory: bo
 
     If ``memory`` is set, also closes the connection that carries the memory.
 
-    To undo a migration, call this before any other QEMU command. Otherwise a block job may still be waiting
-    for the target, and cancelling that job would hang QEMU's main loop.
+    When you undo a migration, call this before any other QEMU command. QEMU's main loop hangs if you cancel
+    a block job that is waiting for the target.
     """
     await yank.yank_connections(monitor, {_job(key) for key in keys}, migration=memory)
 

@@ -3,9 +3,9 @@
 The module ``sequence`` decides the steps, ``memory`` controls QEMU, and ``handover`` calls the target and
 commits the migration.
 
-If the user cancels a migration, it is undone like a failed one. The final steps (``_WHILE_PAUSED``) can't be
-cancelled. They pause the guest, normally for milliseconds. If the store does not confirm the commit, the
-guest stays paused while this node finds out the result.
+A cancelled migration is undone like a failed one. The final steps (``_WHILE_PAUSED``) can't be cancelled.
+During these steps the guest is paused, normally for milliseconds. If the store does not confirm the commit,
+the pause lasts until this node knows whether the commit succeeded.
 """
 
 from __future__ import annotations
@@ -396,7 +396,7 @@ class Migration:
         secret.remove(secret.folder(self._manager.starter.files.directory, self._options.vmid))
 
     def _sent_keys(self) -> list[str]:
-        """Returns the keys of the disks whose data or changes the guest's QEMU sends to the target."""
+        """Returns the keys of the disks that QEMU sends to the target, in full or incrementally."""
         return [*copied_attached(self._request), *self._request.copies]
 
     def _need_guest_and_answer(self) -> tuple[RunningGuest, Answer]:

@@ -148,7 +148,7 @@ class PointsInTime:
         manager.on_hold(self._release_disks)
 
     def read_purpose(self, vmid: int) -> str:
-        """Returns the purpose for which a guest's disks are being read; empty if they are not."""
+        """Returns why a guest's disks are being read, or "" if nobody is reading them."""
         return self._active[vmid].point.purpose if vmid in self._active else ""
 
     def use_count(self, vmid: int) -> int:
@@ -348,8 +348,10 @@ class PointsInTime:
     async def _release_disks(self, vmid: int, purpose: str) -> None:
         """End the guest's ``PointInTime``, because another operation needs the guest's disks.
 
-        Readers get ``READER_GRACE_S`` seconds to finish. Starting the guest cuts readers off at once.
-        While the guest has the lock ``backup``, the ``PointInTime`` stays open.
+        Readers first get ``READER_GRACE_S`` seconds to finish. There are two exceptions:
+
+        - If the guest is locked for a backup, the ``PointInTime`` stays open.
+        - If the operation starts the guest, readers are cut off at once.
         """
         if purpose in _DISKLESS_PURPOSES or (purpose.startswith(_BEGIN_PREFIX) and vmid in self._active):
             return

@@ -54,7 +54,7 @@ async def size(monitor: Monitor, key: str) -> int:
 async def remove_size_limit(monitor: Monitor, name: str, node: Mapping[str, object]) -> None:
     """Remove the ``size`` option from the raw block node ``name``, so that QEMU can grow the disk.
 
-    The block node then has the size of its file. Pass its original options in ``node``.
+    The block node then has the size of its file. ``node`` holds the block node's original options.
     """
     options = {key: value for key, value in node.items() if key not in ("size", "backing")}
     file_node = name.replace("drive-", "file-", 1)

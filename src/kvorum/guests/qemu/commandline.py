@@ -3,7 +3,7 @@
 Every device has a fixed name and PCI address, because both nodes of a migration must build the same machine.
 The addresses match those in Proxmox VE, so an imported guest keeps the names of its network interfaces.
 
-QEMU needs no permission to create sockets or taps, because it gets their descriptors from the daemon.
+The daemon passes sockets and taps as open descriptors. So QEMU needs no permission to create them.
 
 The tests compare the command lines with golden files.
 """

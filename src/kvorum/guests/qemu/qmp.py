@@ -1,8 +1,8 @@
 """Connects to a guest's QEMU by QMP, using the QEMU project's package ``qemu.qmp``.
 
 A command returns QEMU's answer, or raises a ``QmpError``: ``QmpRefused``, ``QmpLost`` (the connection ended)
-or ``QmpLate`` (a timeout). QEMU may still carry out a command after the timeout. This module then removes
-whatever the command has added, such as a device.
+or ``QmpLate`` (a timeout). QEMU may still carry out a command after the timeout. If that command is in
+``_UNDO_COMMANDS``, such as ``device_add``, this module undoes it.
 
 The connection ends when QEMU exits, when an error occurs, or when ``close`` is called. In all three cases,
 ``closed`` (an ``asyncio.Event``) is set, and all waiting callers get ``QmpLost``.

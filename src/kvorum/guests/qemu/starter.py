@@ -426,5 +426,5 @@ def _direct_io(path: Path, format: str) -> bool | None:
 
 
 def _last_lines(output: str) -> str:
-    """Returns the last three lines of QEMU's output in one line."""
+    """Returns the last three lines of QEMU's output, joined by slashes."""
     return " / ".join(line for line in output.splitlines()[-3:] if line)

@@ -132,7 +132,7 @@ class Disks:
         return [(self._storages.of(volume), volume) for volume in volumes if volume is not None]
 
     def _qemu_drive_key(self, kind: StorageKind, volume: VolumeId) -> str | None:
-        """Returns the drive key of ``volume``, or ``None`` if its snapshots are taken by the storage."""
+        """Returns the volume's drive key if the running QEMU must take the snapshot, otherwise ``None``."""
         taken_by = kind.capabilities.snapshots_of(kind.format(volume), small=True)
         if self._guest is None or taken_by is not SnapshotBy.QEMU:
             return None

@@ -2,11 +2,11 @@
 
 Afterwards, the guest is resumed and its file systems are thawed, even if the operation has failed. If QEMU or
 the guest agent does not answer, the daemon keeps trying to resume or thaw the guest for as long as QEMU runs.
-If the daemon dies meanwhile, the flags ``RunRecord.needs_resume`` and ``RunRecord.needs_thaw`` tell the next
-daemon what is left to do. If the guest migrates, the target node takes over ``needs_thaw``.
 
-The two flags are independent. For example, a user may pause a guest that is running again but still frozen.
-The thaw then waits until the user resumes the guest.
+``RunRecord.needs_resume`` and ``RunRecord.needs_thaw`` tell a restarted daemon what is left to do.
+A migration passes ``needs_thaw`` to the target node.
+
+The two flags are independent. If a user pauses a frozen guest, the thaw waits until the guest runs again.
 """
 
 from __future__ import annotations

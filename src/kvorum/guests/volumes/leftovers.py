@@ -57,7 +57,7 @@ class Leftover(msgspec.Struct, frozen=True, kw_only=True):
     vmid: int = 0
     """The id of the guest that the leftover belongs to; 0 if there is none."""
     volume: str = ""
-    """The volume's id or the file's path; empty if the leftover is neither, such as a lock."""
+    """The volume's id or the file's path. Empty for other leftovers, such as locks."""
     why: str
     """A sentence that tells the user where the leftover comes from and what to do about it."""
 
@@ -71,7 +71,7 @@ class Keeper(ABC):
 
     @abstractmethod
     async def find(self) -> list[Leftover]:
-        """Returns the data that this service keeps, as leftovers."""
+        """Returns a ``Leftover`` for each item that this service keeps."""
 
     @abstractmethod
     async def remove(self, vmid: int, log: TaskLog) -> None:

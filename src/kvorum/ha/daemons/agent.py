@@ -65,7 +65,7 @@ class Guests(Protocol):
         """
 
     async def migrate(self, vmid: int, target: str, log: TaskLog) -> None:
-        """Move a guest to another node, whether it is running or not."""
+        """Move a running or stopped guest to another node."""
 
     async def replicate(self, vmid: int, log: TaskLog) -> None:
         """Bring the guest's replicas up to date, as far as that is possible."""

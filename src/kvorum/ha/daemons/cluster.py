@@ -1,4 +1,4 @@
-"""Reads the cluster's votes, links and shared key from the store for the HA daemons."""
+"""Reads what the HA daemons need from the store: the cluster's votes, links and shared key."""
 
 from __future__ import annotations
 
@@ -81,7 +81,7 @@ class DeviceVote:
         self._version = 0
 
     def update_membership(self, membership: Membership, ballot: Ballot, now: float) -> None:
-        """Update ``since`` after the cluster's membership has changed."""
+        """Recompute the attribute ``since``. Call this whenever the cluster's membership changes."""
         # If a membership was skipped, another partition may have had the device's vote during it.
         missed = membership.version != self._version + 1
         self._version = membership.version

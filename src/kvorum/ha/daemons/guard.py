@@ -70,7 +70,7 @@ class Guard:
             self._reset_node("The lease ended while this daemon was paused.")
 
     def release(self) -> None:
-        """Stop checking the disk, and disarm the watchdog."""
+        """Disarm the watchdog, and pause the system disk's write test."""
         self.disk.pause()
         if self.watchdog is not None:
             self.disarm()

@@ -1,13 +1,13 @@
 """pve-ha-lrm: sends this node's heartbeats, and maintains its lease and its watchdog.
 
-The lease is the node's time-limited right to run HA guests. Once a second, this daemon sends a heartbeat on
-every network link and through the store. The lease is renewed whenever a majority confirms a heartbeat.
+The lease is the node's time-limited right to run HA guests. Each heartbeat that a majority confirms renews
+the lease. Heartbeats normally go out once a second. They use every network link, and also the store.
 
-While the node runs HA guests, this daemon feeds the watchdog, but only as long as the lease is valid (see the
-module ``guard``). So a node that loses its lease is reset before its guests start on another node.
+The lease protects a node that runs HA guests, or is about to:
 
-A node needs a lease if it runs HA guests or is about to run some. On such a node, pvedaemon starts and stops
-HA guests only with this daemon's permission (see ``link.Grant``).
+- This daemon feeds the watchdog only while the lease is valid (see ``guard``). If the lease ends, the node is
+  reset before its guests start elsewhere.
+- pvedaemon needs a time-limited ``link.Grant`` from this daemon to start or stop HA guests.
 
 If the cluster has no HA guests, this daemon sleeps until the store changes.
 """
@@ -79,7 +79,7 @@ class Lrm:
         self._guard = Guard(watchdog, paths.state, clock)
         self._jitter = Jitter()
         self._fast = False
-        """Whether this node uses a short lease and watchdog time."""
+        """Whether this node uses the short timeouts of ``timing=fast``."""
         self._slow_reason = ""
         self._run = run_state.begin(paths.state, paths.run)
         self._needs_lease = self._runs_guests = self._run.needs_lease

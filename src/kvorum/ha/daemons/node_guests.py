@@ -25,7 +25,7 @@ STOP_S = 60
 """The shutdown timeout in seconds for guests whose ``startup`` option has no ``down`` value."""
 
 REPLICATE_S = 300.0
-"""The timeout in seconds for each final replication of a guest when its node shuts down."""
+"""The timeout in seconds for each replication job that HA runs during a node's shutdown."""
 
 
 class NodeGuests:

@@ -36,8 +36,8 @@ class PowerSwitch:
     def reconcile(self, fencing_records: Mapping[str, Record], lost: Collection[str]) -> None:
         """Switch off the nodes in ``lost``, and switch them on again when they leave ``lost``.
 
-        A node stays in ``lost`` until other nodes have taken over its guests. ``fencing_records`` maps node
-        names to their records.
+        A node leaves ``lost`` when its guests have been taken over, or when it comes back. The keys of
+        ``fencing_records`` are node names.
         """
         for node in [node for node in self._tasks if node not in fencing_records]:
             self._tasks.pop(node).cancel()  # its fencing record is gone, so the node is back

@@ -24,7 +24,7 @@ from kvorum.store.group.qdevice_settling import failure_detection_seconds, of_co
 
 
 def refusals(store: Store, storages: StorageConfig, files: Draft, sid: str, owner: str) -> list[str]:
-    """Returns why HA could not start a guest on another node, as sentences."""
+    """Returns a message for each problem that would keep HA from starting a guest on another node."""
     nodes, vmid = store.membership.nodes, int(sid.partition(":")[2])
     rules = files.constraints(nodes)
     if conflicts := contradictions(
@@ -53,7 +53,7 @@ def check_rules(store: Store, before: Draft, after: Draft) -> None:
 
 
 def warnings(store: Store, files: Draft, sid: str, owner: str) -> list[str]:
-    """Returns warnings about situations in which HA could not recover a resource, as sentences."""
+    """Returns a warning for each problem that could keep HA from recovering a resource."""
     nodes = store.membership.nodes
     messages = _quorum_warnings(store)
     if not targets(sid, owner, files.constraints(nodes), nodes):

@@ -189,7 +189,7 @@ def _of_groups(files: Draft) -> dict[str, Section]:
 
 
 def _refuse_group(files: Draft, rule: str, advice: str) -> None:
-    """Raise ``Conflict`` if ``rule`` refers to an HA group, as ``ha-group-fast`` does.
+    """Raise ``Conflict`` if the rule is really an HA group. Such rules have names like ``ha-group-fast``.
 
     The error message ends with ``advice``, where ``{}`` stands for the group's name.
     """

@@ -59,9 +59,9 @@ class Disks:
                         )
 
     def copies(self, sid: str) -> dict[str, float]:
-        """Returns the time of each usable replica of the guest, by node. Only working nodes count.
+        """Returns when each usable replica of the guest was made, by node. Only working nodes count.
 
-        For a guest in ``waiting``, the original disks on the lost node also count, with the time ``inf``.
+        While the guest is in ``self.waiting``, its original disks count too. Their time is infinity.
         """
         needs, times = Needs(sid, {"scsi0": self.volumes[sid]}), {}
         for name, host in self._world.hosts.items():

@@ -69,7 +69,7 @@ class Fields:
         return number(f"{self.label}: '{name}'", value)
 
     def flag(self, name: str, *, default: bool = False) -> bool:
-        """Returns whether a field is set: true, 1 or "1"."""
+        """Returns a field as a boolean. The field may also be written as a number, such as 1 or "1"."""
         return bool(self.number(name, float(default)))
 
     def part(self, name: str) -> Fields:

@@ -130,7 +130,7 @@ class Host:
         self.stop_daemons()
 
     def begin_reboot(self) -> None:
-        """Begin an orderly reboot. The node goes off when its LRM has nothing left to do."""
+        """Begin an orderly reboot. The node shuts down when its LRM has nothing left to do."""
         if self.agent is not None and self.agent.leaving is None:
             self.agent = lrm.leave(self.agent, Leaving.REBOOT, Policy.CONDITIONAL)
             self._status, self.world.changed_at = None, self.world.now
@@ -389,7 +389,7 @@ class Host:
         )
 
     def _switch_off_lost(self, files: StoredState) -> None:
-        """Switch lost nodes off with fence agents, and on again once their guests are recovered."""
+        """Power off lost nodes with fence agents. Power them on after their guests have been recovered."""
         power, world = self.power_of_others, self.world
         lost = {name for name, state in files.status.nodes.items() if state is NodeState.FENCE}
         for name, version in power.due(files.records, lost).items():

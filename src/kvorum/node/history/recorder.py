@@ -1,4 +1,4 @@
-"""Adds a sample to the history databases every ten seconds, and saves the databases every half hour.
+"""Adds a sample to the history databases every ten seconds. Copies the databases to disk every half hour.
 
 All database access runs in one dedicated thread, because librrd is not thread-safe and because writing to a
 full disk may block.

@@ -356,10 +356,10 @@ async def revert(ctx: Context, p: NodePath) -> None:
 
 @method("PUT", "/nodes/{node}/network", permission=MODIFY, where=Where.NODE, protected=True, task=True)
 async def reload(ctx: Context, p: Apply) -> Work:
-    """Apply a node's pending changes to /etc/network/interfaces, and load them with ifreload.
+    """Write a node's pending network changes into /etc/network/interfaces, and run ifreload.
 
-    The old file is restored unless the node regains its connections in time. The checks cover the other
-    nodes, the quorum and the default gateway. Only what worked before the change is checked.
+    The change may cut the node off from the quorum, another node or the default gateway. If the connection
+    does not come back in time, the old file is restored.
 
     A remote caller must also confirm the change. To confirm, request the task's status or log, or call
     `confirm`.

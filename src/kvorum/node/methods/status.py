@@ -120,7 +120,7 @@ async def subscription(ctx: Context, p: NodePath) -> Row:
 
 @method("GET", "/nodes/{node}/netstat", permission=AUDIT, where=Where.NODE)
 async def netstat(ctx: Context, p: NodePath) -> list[Row]:
-    """List the bytes that each network card of a node's running VMs has received and sent."""
+    """List the network cards of a node's running VMs, with the bytes received and sent."""
     rows: list[Row] = []
     for name, counters in sorted(psutil.net_io_counters(pernic=True).items()):
         if match := _TAP.fullmatch(name):

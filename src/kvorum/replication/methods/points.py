@@ -106,7 +106,7 @@ async def roll_back(ctx: Context, p: RollbackParameters) -> Work:
     commands=(Command("pvesr clone", "id", "newid"),),
 )
 async def clone_point(ctx: Context, p: CloneParameters) -> Work:
-    """Create a VM from a restore point on this node. The new VM has no network access."""
+    """Create a VM from one of this node's restore points. The new VM has no network access."""
     vmid = p.id.partition("-")[0]
     ctx.require(f"/vms/{vmid}", "VM.Clone")
     manager, storages, who = ctx.service(GuestManager), ctx.service(Storages), ctx.identity.name

@@ -98,7 +98,7 @@ async def index(ctx: Context, p: NodeJob) -> list[Row]:
 
 @method("GET", f"{_PATH}/{{id}}/status", permission=LoggedIn(), where=Where.NODE, protected=True)
 async def job_status(ctx: Context, p: NodeJob) -> Row:
-    """Get a replication job's settings, the result of its last run, and its next run's time."""
+    """Get a replication job's settings, the result of its last run, and the time of its next run."""
     return {**job_row(ctx, p.id), "vmtype": "qemu", **ctx.service(Runner).status(p.id)}
 
 
@@ -226,7 +226,7 @@ async def boot_test(ctx: Context, p: NodeJob) -> Work:
 
 
 def _boot_test_fields(result: Result | None) -> Row:
-    """Returns the fields that show the result of the last boot test in a job's status row."""
+    """Returns the boot test's fields for a job's status row."""
     if result is None:
         return {}
     return {"boot_tested": int(result.at), "boot_ok": result.ok, "boot_text": result.text}

@@ -224,9 +224,8 @@ class SpiceProxy:
 async def _read_head(reader: asyncio.StreamReader, status: int, message: str) -> bytes:
     """Read the header of an HTTP request or response, and return it without the final blank line.
 
-    Raises ``Refused`` if the header is late, incomplete or too long. ``status`` and ``message`` describe a
-    timeout. Pass the status 408 when reading from a client. If the client disconnects without sending
-    anything, the function raises ``asyncio.IncompleteReadError``.
+    Raises ``Refused`` if the header is late, incomplete or too long. ``status`` and ``message`` are the
+    defaults for that error. Raises ``asyncio.IncompleteReadError`` if a client disconnects before sending.
     """
     try:
         async with asyncio.timeout(HANDSHAKE_DEADLINE_S):
@@ -236,6 +235,7 @@ async def _read_head(reader: asyncio.StreamReader, status: int, message: str) ->
     except asyncio.LimitOverrunError:
         raise Refused(400, f"a request can have at most {MAX_HEAD_BYTES} bytes") from None
     except asyncio.IncompleteReadError as error:
+        # The status 408 means that the peer is a client. A client that left without a word gets no answer.
         if error.partial or status != 408:
             raise Refused(400 if status == 408 else status, message) from None
         raise

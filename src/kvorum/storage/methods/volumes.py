@@ -170,7 +170,7 @@ async def allocate(ctx: Context, p: AllocateParameters) -> str:
     protected=True,
 )
 async def volume_attributes(ctx: Context, p: VolumePath) -> Row:
-    """Get a volume's path, format and size, and a backup's notes, protection and test result."""
+    """Get a volume's path, format and size. A backup also has notes, protection and a test result."""
     volume = p.volume_id()
     if not is_visible(ctx, volume.storage):
         raise PermissionDenied(f"Permission check failed (/storage/{volume.storage}, Datastore.Audit)")

@@ -31,7 +31,7 @@ class Launcher:
         self._control: socket.socket | None = None
 
     def connect(self) -> socket.socket:
-        """Returns the connection to a new worker. Closing it ends the worker. Raises ``OSError``."""
+        """Returns a socket to a new worker. Closing the socket ends the worker. Raises ``OSError``."""
         daemon_end, child_end = socket.socketpair()
         with child_end, self._lock:
             try:

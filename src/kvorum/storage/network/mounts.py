@@ -37,7 +37,7 @@ _OCTAL = re.compile(r"\\([0-7]{3})")
 
 
 class Run(Protocol):
-    """The signature of ``programs.run``, which tests replace."""
+    """The signature of ``programs.run``. A test can pass a fake instead."""
 
     def __call__(
         self,

@@ -12,7 +12,7 @@ _SERVER = re.compile(r"[A-Za-z0-9]([A-Za-z0-9._-]*[A-Za-z0-9])?|\[?[0-9A-Fa-f:]*
 
 
 def server_error(entry: StorageEntry) -> InvalidSetting | None:
-    """Checks the setting ``server``. Returns the error, or ``None`` if it is valid."""
+    """Returns an error if the setting ``server`` is invalid, and ``None`` otherwise."""
     server = entry.options.get("server", "")
     if _SERVER.fullmatch(server):
         return None

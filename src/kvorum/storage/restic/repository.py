@@ -145,9 +145,9 @@ class Repository(msgspec.Struct, frozen=True, kw_only=True):
                         await process.wait()
 
     def remove_stale_locks(self) -> None:
-        """Remove the locks that killed restic processes have left. This call blocks. Raises ``StorageError``.
+        """Remove the locks of dead restic processes. This call blocks. Raises ``StorageError``.
 
-        Does nothing while another program has the pid of a lock's former owner.
+        Does nothing if the pid in a lock now belongs to another program.
         """
         for name in self.run("list", "locks", "--no-lock").split():
             try:

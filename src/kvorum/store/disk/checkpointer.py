@@ -83,7 +83,7 @@ class Checkpointer:
         self._journal_allocated = False
         self._queued: Batch = []
         self._last_queued_at = 0.0
-        """When the last record arrived, by the event loop's clock."""
+        """The arrival time of the latest record, by the event loop's clock."""
         self._pause_timer_running = False
         self._idle_timer: asyncio.TimerHandle | None = None
         self._queue: queue.SimpleQueue[Batch | Settled | _Close | _Idle] = queue.SimpleQueue()

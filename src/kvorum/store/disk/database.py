@@ -161,10 +161,9 @@ def _unapplied_entries(scan: journal.Scan, meta: Mapping[str, object]) -> list[E
 
 
 def _with_before(connection: sqlite3.Connection, entries: list[Entry]) -> list[Entry]:
-    """Returns the entries with each record's ``before`` field rebuilt. The journal omits that field.
+    """Returns the entries with ``Record.before`` filled in. The journal does not store that field.
 
-    ``before`` holds the old version of each file that the record changes. That version comes from an earlier
-    entry, or else from the database.
+    A file's old version comes from an earlier entry, or else from the database.
     """
     latest: dict[str, File | None] = {}
 

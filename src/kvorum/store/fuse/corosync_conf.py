@@ -47,7 +47,7 @@ class CorosyncConfValidator:
         self._driver = driver
         self._membership = membership
         self._refused_at_version = 0
-        """This node clears its ``REFUSED`` message when Corosync runs a ``config_version`` above this one."""
+        """The ``config_version`` that Corosync must exceed before this node clears ``REFUSED``."""
 
     def on_published(self, published: Published) -> None:
         """Clear this node's ``REFUSED`` message once its Corosync runs a newer version of corosync.conf.
@@ -120,7 +120,8 @@ class CorosyncConfValidator:
     def _current_configuration(self) -> Configuration | None:
         """Returns the current corosync.conf, or ``None`` if no usable copy exists.
 
-        The store has one copy, and /etc/corosync has a local one. The copy with the higher version wins.
+        The store has one copy, and /etc/corosync has a local one. If both are usable, the higher version
+        wins.
         """
         texts = []
         file = self._driver.tree.read(PATH)

@@ -97,7 +97,7 @@ class Filesystem(pyfuse3.Operations):
         self._unsubscribe = driver.listen(self._on_event)
 
     async def finish(self) -> None:
-        """Refuse new changes, and wait briefly until all data written to open files is committed."""
+        """Refuse new changes, and wait briefly until all pending writes are committed."""
         await self._files.finish()
 
     def close(self) -> None:

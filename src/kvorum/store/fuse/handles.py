@@ -50,7 +50,7 @@ class Handle:
     committing: bool = False
     """Whether a commit is in progress. Data that is written in the meantime needs another commit."""
     sole_writer: bool = False
-    """Whether all of the file's content was written through this handle, and so passed through the kernel.
+    """Whether this handle wrote the file's whole content. If so, the kernel has seen all of the data.
 
     The flag is set when a write-only open(2) creates or truncates a file that nobody else has open. Another
     open(2) or a commit clears the flag.

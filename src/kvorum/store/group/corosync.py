@@ -98,9 +98,9 @@ class CorosyncGroup:
         self._settling_timer: asyncio.TimerHandle | None = None
         self._settled_file = settled_file
         self._settled_before = ""
-        """The ``_membership_key`` that the previous store process saved when the QDevice's vote settled.
+        """The ``_membership_key`` that the store saved before its restart.
 
-        If the membership is unchanged, the vote need not settle again.
+        If the key still matches, the QDevice's vote counts without the usual wait.
         """
         if settled_file is not None and settled_file.exists():
             self._settled_before = settled_file.read_text()

@@ -12,9 +12,9 @@ until the old one has certainly stopped using the vote. In general, this wait is
 The wait can be shorter with QNetd's ffsplit algorithm (see ``of_configuration``). The default timeouts come
 from corosync.conf(5) and corosync-qdevice(8). docs/design/cluster.md has an example.
 
-A restarted store skips the wait if its group and Corosync's ring (membership) are unchanged. This is safe:
-all other partitions lost quorum before this ring first used the vote. To write again, they would need a
-member of this partition.
+A restarted store need not repeat the wait if the partition is unchanged: same Corosync ring, same group of
+stores. This is safe because all other partitions lost quorum before this partition first used the vote. To
+write again, they would need one of its members.
 """
 
 from __future__ import annotations

@@ -49,7 +49,7 @@ class PublishValue(msgspec.Struct, frozen=True, array_like=True, tag=3):
 
 
 class Adopt(msgspec.Struct, frozen=True, array_like=True, tag=4):
-    """Requests ``pvecm adopt``. The answer is ``Reply``."""
+    """Tells the store to continue without the missing nodes (``pvecm adopt``). The answer is ``Reply``."""
 
     id: int
 
@@ -129,7 +129,7 @@ class Reply(msgspec.Struct, frozen=True, array_like=True, tag=6):
 
 
 class Revision(msgspec.Struct, frozen=True, array_like=True):
-    """One change of a file. This node's database keeps it for some days."""
+    """One change to a file. This node's database keeps revisions for some days."""
 
     number: int
     """Identifies the revision on this node."""
@@ -180,7 +180,7 @@ ERRORS: dict[str, Callable[[str], KvorumError]] = {
     "parameter": lambda text: ParameterError({}, text),
     "error": KvorumError,
 }
-"""Maps the error names in ``Reply`` to their exceptions. Only append to it."""
+"""The exception for each error name in a ``Reply``. New names may be added, but old ones must not change."""
 
 
 class Unknown(msgspec.Struct, frozen=True):

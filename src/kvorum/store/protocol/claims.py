@@ -26,7 +26,7 @@ class _Pending:
 
 
 class Claims:
-    """The claims of this replica that are not answered yet."""
+    """Tracks this node's requests for leases until they are answered."""
 
     def __init__(self, state: MemberState) -> None:
         self._state = state

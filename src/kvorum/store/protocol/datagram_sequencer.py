@@ -54,12 +54,9 @@ class DatagramSequencer(Sequencer):
             yield retained.message
 
     def _send(self, to: tuple[int, ...], message: Append | Propose) -> bool:
-        """Send a message to the members in ``to``; returns whether it was sent as a datagram.
-
-        The message is multicast if any recipient has not yet sent an acknowledgement in this view, or if
-        ``MulticastFallback`` requires multicast for any recipient.
-        """
+        """Send a message as a datagram if possible, or else by multicast. Returns true for a datagram."""
         seqno = self._buffer.seqno
+        # A member gets datagrams only after its first acknowledgement in this view.
         if all(self._acked[member] >= 0 and self._fallback.uses_datagrams(member, seqno) for member in to):
             return self._outbox.send_datagram(to, message)
         self._outbox.send(message)

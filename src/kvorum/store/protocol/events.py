@@ -250,7 +250,7 @@ class Status(msgspec.Struct, frozen=True):
 
     writable: bool
     changing: bool
-    """Whether a view change is running or about to start, so that ``writable`` may change soon."""
+    """Whether a view change is running or about to start. If so, ``writable`` may change soon."""
     reason: str
     members: frozenset[int]
     adoptable: bool = False

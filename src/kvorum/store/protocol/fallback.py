@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 FALLBACK_LENGTH = 8
-"""The length of a member's first multicast period, in sequence numbers."""
+"""After its first lost datagram, a member gets multicast for this many sequence numbers."""
 FALLBACK_MAX = 1024
 """A member gets multicast for at most this many sequence numbers before datagrams are tried again.
 
@@ -32,7 +32,7 @@ class MulticastFallback:
         """Start by using datagrams for the members in ``datagram_members``, and multicast for all others."""
         self._datagram_members = frozenset(datagram_members)
         self._periods: dict[int, tuple[int, int]] = {}
-        """Maps a member to its latest multicast period, as (last sequence number, length)."""
+        """Each member's latest fallback to multicast, as (end, length). Both are in sequence numbers."""
 
     def uses_datagrams(self, member: int, seqno: int) -> bool:
         """Returns whether to use a datagram for ``member`` at the sequence number ``seqno``."""

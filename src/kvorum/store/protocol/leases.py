@@ -14,8 +14,8 @@ are connected to each other. Three rules protect the invariant:
 - If two claims compete, only the first succeeds. All members receive the claims in the same order. Each grant
   gets a number. A claim must name the number of the grant that it replaces, or 0 if there is none.
 
-When a new view begins, all members copy the leases from one member, the leader. The leader is the member
-with the newest history, so it knows every lease from its previous view.
+When a new view begins, all members copy the leases from one member, the leader. The leader took part in
+the most recent earlier view, and so knows that view's leases.
 
 In two cases the leader may not know all leases: it has restarted, or an administrator has run
 ``pvecm adopt``. No lease is then granted or renewed until the longest possible lease has expired.

@@ -38,7 +38,7 @@ class Ballot(msgspec.Struct, frozen=True, array_like=True):
     settled: bool = False
     """Whether this partition has held the QDevice's vote for the whole settling time.
 
-    After that time, no other partition still counts the vote.
+    By then, every other partition has stopped using that vote.
     """
     adopt: bool = False
     """Whether an administrator has allowed this partition to continue without the missing nodes (``pvecm
@@ -181,7 +181,7 @@ class Ack(msgspec.Struct, frozen=True, array_like=True, tag=7):
 
 
 class Publish(msgspec.Struct, frozen=True, array_like=True, tag=8):
-    """Publishes a value under the sender's name. It is kept in memory only."""
+    """Publishes a value under the sender's name. The value is kept in memory only."""
 
     name: str
     key: str

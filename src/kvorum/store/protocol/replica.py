@@ -1,6 +1,7 @@
 """Implements one replica of the store as a pure state machine.
 
-A *view* is a set of connected nodes, its *members*. A new view is formed whenever a node joins or drops out.
+A *view* is a set of connected nodes. These nodes are called *members*. A new view is formed whenever a node
+joins or drops out.
 
 Invariant: a request is answered with ``DONE`` only after every member of the current view has written the
 request to disk. Every later view then has the request in its history of changes.

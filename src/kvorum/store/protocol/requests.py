@@ -1,10 +1,10 @@
 """Tracks this node's requests until they are answered. Each request is answered exactly once.
 
-A request is queued, sent to the sequencer, and applied. The sequencer is the member that puts all messages in
-order. The answer comes once every member has the request on disk. Requests keep their order.
+A request is queued, sent to the sequencer, and applied. The sequencer is the node that puts all messages in
+order. The answer comes once every member of the group has the request on disk. Requests keep their order.
 
-A *view* lasts from one membership change to the next. A new view sends the unanswered requests again, except
-those that the cluster has already processed (see ``Origin``).
+Each membership change begins a new *view*. This node then resends the requests that the cluster has not
+processed yet (see ``Origin``).
 
 There are two counters:
 
@@ -92,7 +92,7 @@ class Requests:
         self._unsent.append(self._request_number)
 
     def take(self, view: int) -> Iterator[InFlightMessage]:
-        """Yields the messages to send now, each with as many requests as fit. Marks them as sent."""
+        """Yields the next messages to send. Each holds a batch of requests, which now count as sent."""
         while self._unsent and len(self._in_flight) < MAX_IN_FLIGHT:
             changes: list[Change] = []
             size = 0

@@ -21,7 +21,7 @@ from kvorum.store.protocol.requests import MAX_IN_FLIGHT
 
 @dataclass(slots=True)
 class RetainedMessage:
-    """A numbered message that the sequencer keeps in case it has to resend it."""
+    """A numbered message that the sequencer keeps for resending."""
 
     message: Append
     multicast: bool = False

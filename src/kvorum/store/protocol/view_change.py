@@ -90,7 +90,7 @@ class ViewChange:
         self._ballot = ballot
         self._ballots: dict[int, Ballot] = {}
         self._kept_quorum = False
-        """Whether this node took part in the newest view that it knows, and has had quorum ever since."""
+        """Whether this node took part in its newest known view, and has had quorum ever since."""
         self._endpoint = b""
         """This node's datagram address and encryption key, valid until the next membership change."""
         self._now = 0.0

@@ -96,7 +96,7 @@ def leader(states: Mapping[int, State]) -> int:
 
 
 def foreign_cluster_errors(states: Mapping[int, State], ballots: Mapping[int, Ballot]) -> dict[int, str]:
-    """Returns an error message for each member whose data comes from another cluster, by node id.
+    """Finds the members whose data comes from another cluster. Maps their node ids to error messages.
 
     Each cluster gives its history a unique name, and the members are grouped by that name. The group with the
     most votes counts as this cluster. On a tie, the group with the lowest node id wins.

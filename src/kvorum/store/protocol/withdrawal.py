@@ -48,10 +48,12 @@ class Withdrawal:
             self._view_change.persist_connected()
 
     def leave(self, reason: str, *, refuse_after: float = REFUSE_AFTER, changing: bool = False) -> None:
-        """Leave the group temporarily. This node may rejoin once all pending records are on disk.
+        """Leave the group temporarily. This node may rejoin once its disk has caught up.
 
-        Requests to the store wait for ``refuse_after`` seconds, and are then refused. ``reason`` and
-        ``changing`` go into the node's ``Status``. Set ``changing`` if the group is about to form again.
+        Requests wait meanwhile. After ``refuse_after`` seconds, the store refuses them.
+
+        Pass ``changing=True`` if the group is about to form again. The node's ``Status`` shows this flag and
+        ``reason``.
         """
         if self._permanent:
             return

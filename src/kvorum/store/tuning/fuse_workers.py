@@ -67,7 +67,7 @@ class FuseWorkers:
         self._closing = False
 
     def install(self) -> None:
-        """Patch pyfuse3, so that this object runs its workers from now on."""
+        """Patch pyfuse3, so that this object runs the workers from now on."""
         replacements: dict[str, object] = {
             "wait_readable": self.wait_readable,
             "notify_closing": self.notify_closing,

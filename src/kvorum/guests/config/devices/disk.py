@@ -252,7 +252,7 @@ def parse_size(text: str) -> int:
 
 
 def render_size(size_bytes: int) -> str:
-    """Formats a size with the largest unit that divides it evenly, such as ``4G`` or ``1536M``."""
+    """Formats a size as ``4G`` or ``1536M``, for example. Uses the largest unit that gives a whole number."""
     for unit in ("T", "G", "M", "K"):
         if size_bytes and size_bytes % _UNITS[unit] == 0:
             return f"{size_bytes // _UNITS[unit]}{unit}"

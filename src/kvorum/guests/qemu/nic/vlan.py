@@ -21,7 +21,7 @@ FIRST_VLAN, LAST_VLAN = 1, 4094
 DEFAULT_VLAN = 1
 """The VLAN that Linux bridges use for untagged frames (ip-link(8), vlan_default_pvid)."""
 NAME_MAX = 15
-"""The longest name of a network interface (IFNAMSIZ)."""
+"""The maximum length of a network interface's name (see IFNAMSIZ)."""
 MIN_RATE_BYTES_S, MAX_RATE_BYTES_S = 1000, 4_294_000_000
 """The lowest and the highest rate limit. Other rates overflow the 32-bit fields of the kernel's request."""
 _GUEST_INTERFACE = re.compile(r"(tap|veth|fwbr|fwpr|fwln)\d+.*")
@@ -71,7 +71,8 @@ class Cable:
 def cable(key: str, nic: Nic, bridge: Bridge) -> Cable:
     """Returns a plan for connecting a network card to a bridge.
 
-    Raises ``GuestError`` if the card's MTU or VLAN settings don't work with this bridge.
+    Raises ``GuestError`` if the card's MTU or VLAN settings don't work with this bridge, or if the rate limit
+    is out of range.
     """
     tag, trunks = nic.tag, nic.trunks
     mtu, card_mtu = bridge.mtu, int(nic.options.get("mtu", "0"))
