@@ -205,7 +205,7 @@ def _check(ctx: Context, type: str, options: Mapping[str, str]) -> None:
     rule.
     """
     for other, names in _SETTINGS_BY_TYPE.items():
-        if other != type and (foreign := sorted(options.keys() & set(names))):
+        if foreign := sorted(options.keys() & set(names) - set(_SETTINGS_BY_TYPE.get(type, ()))):
             raise ParameterError(dict.fromkeys(foreign, f"it belongs to rules of type '{other}'"))
     check_nodes(ctx.store, options)
     check_guests(ctx.store, split_list(options.get("resources", "")), "resources")
