@@ -117,11 +117,10 @@ class AuditLog(Auditor):
             log.error("can't write a change by %s to the audit log: %s", identity.name, error.strerror)
 
     def _rate_limit(self, identity: Identity, status: int) -> int | None:
-        """Rate-limit the log lines for failed, unauthenticated calls.
+        """Limit how often failed, unauthenticated calls are logged. For any other call, returns 0.
 
-        Returns ``None`` if this call must not be logged. Otherwise, returns the value for the field ``more``:
-        how many failures from the caller's network were skipped since the last logged one. For a call that is
-        authenticated or successful, the result is always 0.
+        Returns ``None`` if the call must be skipped. Otherwise, returns how many calls from the same network
+        were skipped since that network's last log line.
         """
         if identity.user != NOBODY.user or status == HTTPStatus.OK:
             return 0

@@ -1,4 +1,4 @@
-"""Reads, edits and writes the files of users, realms and secrets in one transaction of the store.
+"""Edits the files that hold users, realms and secrets. Each edit is one store transaction.
 
 Typical use:
 

@@ -176,7 +176,7 @@ def parameters_signature(
 ) -> str:
     """Returns a signature for the parameters of a call to another node.
 
-    ``ticket`` is the node's ticket for that call. ``nonce`` lets the receiver detect a replay.
+    The signature also covers the call's ``ticket`` and ``nonce``. The nonce lets the receiver detect replays.
     """
     return sign(key, f"parameters:{nonce}", f"{ticket}\0{_digest(parameters)}")
 

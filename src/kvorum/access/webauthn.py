@@ -1,8 +1,8 @@
 """Registers and checks security keys and passkeys (WebAuthn), using Yubico's fido2 library.
 
 The browser binds each key to a domain, which WebAuthn calls the relying party id. The option ``webauthn`` in
-datacenter.cfg sets this domain (``id=…``). To answer a challenge, a key signs the challenge together with the
-address of the web page. So an answer that was given to another site is useless here.
+datacenter.cfg sets this domain (``id=…``). A key's answer to a challenge is valid only for the web page that
+asked, so an answer given to another site is useless here.
 
 Kvorum does not store pending challenges. A node signs each challenge, and the client sends the challenge back
 with the answer. So any node can verify the answer. A registration challenge is signed with the CSRF secret. A

@@ -181,8 +181,7 @@ def _value(method: MethodEntry, name: str, rest: list[str], command: str) -> str
 def _store_value(parsed: ParsedArguments, parameter: Parameter, name: str, value: str) -> None:
     """Store the value of an option.
 
-    If an option is repeated, the new value is appended for a list or an array. For all other types, it
-    replaces the earlier value.
+    Lists and arrays collect the values of a repeated option. Other types keep only the last value.
     """
     if parameter.type == "boolean":
         value = "1" if value.lower() in _TRUE else "0" if value.lower() in _FALSE else value

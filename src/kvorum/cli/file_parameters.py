@@ -34,9 +34,10 @@ _IMPORT = re.compile(r"(?<![^,])import-from=(?P<source>[^,]+)")
 
 
 def resolve_files(program: str, parameters: Mapping[str, str | list[str]]) -> dict[str, str | list[str]]:
-    """Returns the parameters with each file name replaced by its absolute path or by the file's content.
+    """Returns the parameters with their file paths made absolute.
 
-    Raises ``UsageFailure`` if a file can't be read.
+    A parameter in ``_FROM_FILE`` gets the file's content instead. Raises ``UsageFailure`` if that file can't
+    be read.
     """
     result = dict(parameters)
     for name, value in parameters.items():

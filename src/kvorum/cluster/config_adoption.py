@@ -48,10 +48,10 @@ def config_to_adopt(
 def replacement_for_refused(running: Configuration, refused: Configuration) -> Configuration | None:
     """Returns a replacement for a configuration that Corosync would refuse to load.
 
-    The replacement is the running configuration with a higher version number. Removed nodes stay removed.
+    The replacement is a copy of ``running`` with a higher version, minus the nodes that ``refused`` removes.
 
-    Returns ``None`` if a removal is the only change to the node list. The caller then keeps the refused
-    configuration.
+    Returns ``None`` if ``refused`` removes nodes and leaves the other nodes unchanged. The caller then keeps
+    ``refused``.
     """
     # Leave the removed nodes out, or the cluster would wait for their votes.
     dropped = [node.name for node in running.nodes if refused.node(node.name) is None]
@@ -84,13 +84,10 @@ class AutoVersionRecord:
     def next(cls, stored: int, new: int, published: Mapping[str, bytes]) -> AutoVersionRecord | None:
         """Returns the record to publish when Kvorum replaces version ``stored`` with version ``new``.
 
-        A record counts how many versions in a row Kvorum has written automatically. ``published`` maps each
-        node to its last record. If a node has a record for version ``stored``, Kvorum wrote that version too,
-        and the count goes up by one. Otherwise, an admin wrote that version, and the count starts again at 1.
-
-        Returns ``None`` if Kvorum has already written ``MAX_IN_A_ROW`` versions in a row.
+        Returns ``None`` if Kvorum has already written ``MAX_IN_A_ROW`` versions in a row. ``published`` maps
+        each node to its last record.
         """
-        counts = [0]
+        counts = [0]  # if no node has a record for the stored version, an admin wrote it, so count anew
         for value in published.values():
             version, _, count = value.decode("ascii", "replace").partition(" ")
             if version == str(stored) and count.isdigit():

@@ -33,7 +33,7 @@ A new version is on trial until the node decides to keep it or to roll it back.
 CUT_OFF_S = 10.0
 """Seconds without quorum before a node asks its peers for a newer corosync.conf.
 
-The delay only applies while the node's Corosync is running.
+If the node's Corosync has exited, the node asks without this delay.
 """
 ASK_S = 3.0
 CONFIG_API_PATH = "/kvorum/cluster/configuration"

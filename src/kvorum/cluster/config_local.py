@@ -55,9 +55,9 @@ class LocalConfiguration:
         return running.find_matching([local, *(readable(text) for text in texts)])
 
     def reload_if_behind(self) -> bool:
-        """Make Corosync load the file on disk if that file is newer. Returns whether Corosync reloaded.
+        """Make Corosync reload corosync.conf if the file on disk is newer. Returns whether Corosync reloaded.
 
-        The file must match the store's copy or be on trial. Call this again after an interrupted reload.
+        A hand-edited file is ignored. Call this again after an interrupted reload.
         """
         local, running = self.on_disk(), self._corosync.version()
         if local is None or running is None or running >= local.config_version:

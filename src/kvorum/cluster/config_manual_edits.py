@@ -1,10 +1,9 @@
-"""Handles a corosync.conf that an admin has edited on the nodes and activated by restarting Corosync.
+"""Brings the store and Corosync back in line after an admin has edited corosync.conf by hand.
 
-If all online nodes run the edited file, this module writes the file to the cluster's store. The module
-``config_adoption`` decides what to write.
+If Corosync uses the edited file on all online nodes, the store adopts the edit (see ``config_adoption``).
 
-If only this node runs the edited file, the node may have to switch to the store's file. See
-``ManualEdits._switch_to_stored``.
+If only this node uses the edited file, and the store's file has the same version number, the node switches to
+the store's file.
 """
 
 from __future__ import annotations

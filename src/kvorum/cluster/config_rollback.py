@@ -24,15 +24,14 @@ from kvorum.corosync import Configuration
 ROLLBACK_AFTER_S = 20.0
 """A node rolls a new corosync.conf back after it has waited this many seconds for quorum."""
 JOIN_S = 90.0
-"""Seconds to wait for quorum if the new corosync.conf adds a node. Replaces ``ROLLBACK_AFTER_S``.
+"""If the new corosync.conf adds a node, the cluster waits this many seconds for quorum before a rollback.
 
 Within this time, the new node either starts its Corosync or withdraws its join.
 """
 SETTLE_S = 5.0
-"""The minimum time from Corosync's reload until a new corosync.conf is confirmed, in seconds.
+"""A node writes a new corosync.conf to disk, then waits at least this many seconds before confirming it.
 
-A version is only confirmed if the cluster has quorum. The delay gives Corosync time to notice a node that
-died during the reload.
+This gives Corosync time to notice if a node dies while the file is reloaded.
 """
 
 
@@ -73,7 +72,7 @@ class Verdict(Enum):
 def decide(trial: Trial, state: CorosyncState, waited_s: float) -> Verdict:
     """Returns whether to confirm a new version of corosync.conf, roll it back, or wait longer.
 
-    ``waited_s`` is the time since Corosync's reload, or since the daemon's restart if that was later.
+    ``waited_s`` is the time since this node wrote the new file. Restarting pvedaemon resets this time.
     """
     if trial.taken_back or state.version is None or state.version < trial.version:
         return Verdict.WAIT

@@ -112,9 +112,8 @@ class CorosyncConfiguration:
     async def follow(self) -> None:
         """Apply the store's corosync.conf now and after each change, until cancelled.
 
-        At regular intervals, this method also publishes which version of corosync.conf this node's Corosync
-        uses. The published number expires unless it is renewed, so it also shows the other nodes that this
-        node is alive.
+        Also publish Corosync's config_version regularly. The published value expires, so the other nodes can
+        use it as a sign of life.
         """
         changes = self._store.watch(CONFIGURATION)
         pending = asyncio.ensure_future(anext(changes))
@@ -147,10 +146,8 @@ class CorosyncConfiguration:
     async def _await_acknowledgement(self) -> None:
         """Wait until all nodes have saved the store's latest change to corosync.conf.
 
-        The store shows a write before all nodes have saved it, and the client that wrote the file may still
-        be waiting for the store's answer. Corosync must not reload during this time. If the new file adds a
-        node, the reload can cost the cluster its quorum, and the store could then no longer answer the
-        client.
+        The change is visible earlier, but Corosync must not reload yet. A reload that adds a node can end
+        quorum. The client that made the change would then get no answer from the store.
         """
         try:
             await self._store.transact((), who="corosync.conf follows")

@@ -36,12 +36,9 @@ def missing_address(paths: Paths, node: str) -> str:
 
 
 def missing_address_message(configuration: Configuration, node: str, local_ips: Collection[str]) -> str:
-    """Returns a message if the node lacks one of its addresses from corosync.conf, else "".
+    """Returns a message if corosync.conf lists an IP address for ``node`` that is not in ``local_ips``.
 
-    ``local_ips`` contains the addresses of the node's interfaces. Host names in corosync.conf are skipped,
-    because Corosync checks them.
-
-    Does no I/O.
+    Otherwise returns "". Host names are skipped, because Corosync checks them. Does no I/O.
     """
     entry = configuration.node(node)
     if entry is None:

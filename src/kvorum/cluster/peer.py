@@ -107,9 +107,9 @@ class RemotePeer:
     def __init__(
         self, remote: RemoteNode, node: str, parameters: Mapping[str, str], secret: str | None = None
     ) -> None:
-        """Prepare the API calls that ``node`` makes over ``remote`` to join the cluster.
+        """``remote`` is the connection to the peer. ``node`` is the name of the joining node.
 
-        ``secret`` is the secret of a join token. If it is ``None``, ``remote`` must be logged in.
+        ``secret`` is the secret of a join token. Without a secret, ``remote`` must be logged in.
         """
         self._remote, self._node, self._parameters = remote, node, parameters
         self._secret = secret

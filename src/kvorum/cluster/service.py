@@ -124,8 +124,7 @@ async def finish(cluster: Cluster, renaming: Renaming | None = None) -> bool:
 async def _send_pending_withdrawals(cluster: Cluster, log: Callable[[str], None]) -> bool:
     """Withdraw this node's failed joins. Returns whether a withdrawal is still pending.
 
-    Stops as soon as this node begins a create, join, leave or rename. Otherwise, an old withdrawal could
-    cancel a new join.
+    Sending stops when this node begins a cluster change, so that an old withdrawal can't cancel a new join.
     """
     cluster.change_started.clear()
     sending = asyncio.ensure_future(cluster.withdrawals.send_pending(_send_withdrawal, log))

@@ -1,8 +1,8 @@
-"""Retries the withdrawal of a failed join until the admitting node (the peer) has received it.
+"""Withdraws this node's failed joins, and retries if necessary.
 
-After a failed join, this node is standalone again, but the peer may still list it and wait for its votes. A
-withdrawal asks the peer to remove this node from its node list. If the peer can't be reached, this node saves
-the withdrawal on disk, and resends it until the peer answers.
+After a failed join, the admitting node (the peer) may still count this node as a voting member. A withdrawal
+asks the peer to remove this node. If the peer is unreachable, this node saves the withdrawal on disk and
+resends it for up to ``RETRY_FOR_S`` seconds.
 """
 
 from __future__ import annotations
@@ -24,10 +24,10 @@ RETRY_FOR_S = 86_400.0
 The admitting node keeps the join's secret at least this long.
 """
 MAX_QUEUED_S = 150.0
-"""How many seconds a join request may wait behind other joins on the admitting node.
+"""How many seconds a join request may wait in the admitting node's queue.
 
-During that wait, the admitting node rejects the withdrawal as unknown. So the withdrawal of an unanswered
-join is retried for this long, even after a rejection.
+A queued join can't be withdrawn yet. So if a join got no answer, this node retries a rejected withdrawal for
+this many seconds.
 """
 
 

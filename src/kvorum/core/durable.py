@@ -1,8 +1,7 @@
 """Writes small files atomically and durably: a power failure leaves the old content or the new one.
 
-This module syncs both the file and its directory, because syncing a file does not make its directory entry
-durable (fsync(2)). Without the second sync, a new file could vanish in a power failure. For example, an
-interrupted operation could lose the record that is needed to undo it.
+Undo records need this guarantee, for example. This module syncs both the file and its directory. If only the
+file were synced, a new file could vanish in a power failure (fsync(2)).
 """
 
 from __future__ import annotations
@@ -24,16 +23,15 @@ If a power failure leaves such a file behind, the file is safe to remove.
 
 
 async def in_thread(function: Callable[P, T], /, *arguments: P.args, **keywords: P.kwargs) -> T:
-    """Run ``function`` in a thread. Unlike ``asyncio.to_thread``, this waits for the thread when cancelled.
+    """Run ``function`` in a thread. If the caller is cancelled, wait until the thread ends.
 
-    A thread can't be cancelled. If the caller did not wait, its clean-up could remove a file, and the thread
-    could then create that file again. Use this function only for local disks, because a network share can
-    hang.
+    Use this only for local disks, because a network share can hang.
     """
     future = asyncio.ensure_future(asyncio.to_thread(function, *arguments, **keywords))
     try:
         return await asyncio.shield(future)
     except asyncio.CancelledError:
+        # A thread can't be cancelled. It could recreate a file that the caller's clean-up has just removed.
         await asyncio.gather(future, return_exceptions=True)
         raise
 

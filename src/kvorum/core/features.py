@@ -1,7 +1,7 @@
 """Tracks which formats and protocols each node supports, so that a cluster can mix versions. Does no I/O.
 
-If you add a format or protocol that an older version can't read, add a ``Feature`` to ``FEATURES`` and check
-it before the first use. ``kvorum.store.node_versions`` reads the nodes' features from the store::
+If older versions can't read your new format or protocol, add a ``Feature`` to ``FEATURES``. Before you use
+the feature, check the nodes with ``kvorum.store.node_versions``::
 
     versions = node_versions(store)
     if not versions.all_have(HIGH_AVAILABILITY):

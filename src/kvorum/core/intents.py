@@ -1,4 +1,4 @@
-"""Records operations on disk before they change anything (an intent log). Each operation has a small file.
+"""Keeps an intent log: each operation writes a small record file before changing anything.
 
 After a crash or a power cut, the restarted daemon finds the records, and finishes or undoes the operations.
 Typical use, with ``Recovery`` for interrupted operations::

@@ -23,10 +23,10 @@ _UTF16 = {
     "\ufeff\u2063\u2063": (codecs.BOM_UTF16_LE, "utf-16-le"),
     "\ufeff\u2064\u2064": (codecs.BOM_UTF16_BE, "utf-16-be"),
 }
-"""Maps each UTF-16 marker to a pair: the file's byte-order mark, and the name of its encoding.
+"""The markers for UTF-16 text, each with the file's first bytes (the BOM) and the encoding's name.
 
-A marker is U+FEFF followed by two zero-width characters. ``decode`` puts it in front of the text of a UTF-16
-file, so that ``encode`` can restore UTF-16 in the same byte order.
+``decode`` prepends a marker to the text of a UTF-16 file. The marker tells ``encode`` to write UTF-16 in the
+same byte order. Each marker is U+FEFF followed by two zero-width characters.
 """
 
 _ZERO_WIDTH = (0xAD, 0x180E, *range(0x200B, 0x2010), *range(0x202A, 0x202F), *range(0x2060, 0x206A), 0xFEFF)
@@ -39,7 +39,7 @@ _LONE_SURROGATE = re.compile(r"[\ud800-\udc7f\udd00-\udfff]")
 
 
 def decode(data: bytes) -> str:
-    """Returns the text of a file. ``encode`` turns it back into the same bytes.
+    """Decodes a file's bytes. ``encode`` can restore the exact bytes from the result.
 
     Bytes that are not valid UTF-8 become surrogates. UTF-16 with a byte-order mark ("Unicode" in Windows
     editors) is also supported.

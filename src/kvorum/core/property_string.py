@@ -1,8 +1,10 @@
 """Property strings: ``value,key=value,key=value``, the small format inside many configuration values.
 
 A format may have a default key, whose value is written without ``key=``, as in
-``local:100/disk.qcow2,size=4G``. Empty parts, keys without a value, and invisible characters around keys and
-values are ignored. Duplicate keys are errors. The order is preserved.
+``local:100/disk.qcow2,size=4G``.
+
+The parser keeps the order and rejects duplicate keys. It skips parts whose value is empty, and strips
+invisible characters from both ends of each key and value.
 """
 
 from __future__ import annotations

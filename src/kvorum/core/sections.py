@@ -134,10 +134,10 @@ class SectionFile:
     def parse(cls, text: str, types: Collection[str] = (), keys: Collection[str] = ()) -> SectionFile:
         """Parse the text of a file. This never fails.
 
-        ``types`` and ``keys`` may list the known section types and option keys, which help to read badly
-        indented files. A line that starts with a known type begins a section, even if it is indented. A line
-        that starts with a known key is an option of the section above, even if it is not indented. Any other
-        unindented line begins a section. If that line is not a valid header, the section has no name.
+        An unindented line normally begins a section. A section with an invalid header has no name.
+
+        Two exceptions allow for bad indentation. A line that starts with one of ``types`` always begins a
+        section. A line that starts with one of ``keys`` is an option of the section above.
         """
         top: list[str] = []
         problems: list[Problem] = []

@@ -47,7 +47,7 @@ class Running:
         return cls(version, tuple(sorted(nodes, key=lambda node: node.nodeid)))
 
     def digest(self) -> str:
-        """Returns a short string with the version and a hash of the node list.
+        """Returns a short string with two parts: the ``config_version``, and a hash of the node list.
 
         Nodes compare these strings to find out whether they run the same configuration.
         """

@@ -213,10 +213,9 @@ class Changes:
                 guest.config = after
 
     async def catch_up(self, guest: RunningGuest) -> None:
-        """Apply the pending changes that were waiting for the guest to release a device.
+        """Finish the changes that were waiting for a slow guest to let go of a device.
 
-        A guest can take a long time to release a device. If the configuration now asks for that device, this
-        method plugs it back in. Raises ``KvorumError``.
+        If the user has added the device again in the meantime, it is plugged back in. Raises ``KvorumError``.
         """
         if not _pending_or_unplugging(self._registry.config(guest.vmid), guest):
             return
@@ -316,10 +315,9 @@ def _check_protection(config: GuestConfig, options: ConfigChange) -> None:
 
 
 def _check_revert(config: GuestConfig, unplugging: Set[str]) -> None:
-    """Raise ``ParameterError`` if it is too late to revert a pending change.
+    """Raise ``ParameterError`` if a key in ``unplugging`` has a pending change.
 
-    ``unplugging`` contains the keys to revert whose devices are already being unplugged. A request to unplug
-    a device can't be withdrawn.
+    It is too late to revert such a change, because a request to unplug a device can't be withdrawn.
     """
     errors = {
         key: "can't revert: the guest was asked to release the device, and may still do so until it reboots; "
@@ -391,10 +389,10 @@ def reverted(config: GuestConfig, keys: Set[str]) -> GuestConfig:
 
 
 def with_dropped_as_unused(before: GuestConfig, after: GuestConfig) -> GuestConfig:
-    """Returns the configuration ``after``, with an ``unused`` entry for each pending disk that was dropped.
+    """Returns the configuration ``after``, with an ``unused`` entry for each leftover volume.
 
-    For example, a user adds a disk to a running guest, and then reverts that pending change. Only the guest's
-    own volumes get an entry.
+    A volume is left over if it is pending in ``before`` and missing from ``after``. Only the guest's own
+    volumes get an entry.
     """
     old_pending = before.pending.changes
     used_files = {disk.file for disk in (*after.disks.values(), *after.unused.values())}

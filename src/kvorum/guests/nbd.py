@@ -178,15 +178,12 @@ class NbdClient:
     def write_behind(self, offset: int, data: bytes | memoryview) -> None:
         """Send a write without waiting for its answer. ``flush`` reports errors.
 
-        Before ``flush``, the server may write the ranges in any order, so they must not overlap.
+        Writes between two flushes must not overlap, because the server may reorder them.
         """
         self._send_async(_WRITE, offset, len(data), data)
 
     def zero_behind(self, offset: int, length: int) -> None:
-        """Like ``write_zeroes``, but do not wait for the answer. ``flush`` reports errors.
-
-        Before ``flush``, the server may write the ranges in any order, so they must not overlap.
-        """
+        """Like ``write_behind``, but fill the range with zeroes."""
         self._send_async(_WRITE_ZEROES, offset, length)
 
     def write_zeroes(self, offset: int, length: int) -> None:

@@ -139,10 +139,10 @@ class Registry:
         return config
 
     async def replace(self, before: GuestConfig, after: GuestConfig, *, who: str, digest: str = "") -> None:
-        """Replace the configuration ``before`` with ``after``.
+        """Replace the old configuration (``before``) with a new one (``after``).
 
-        This registry must have read or written ``before``. Raises ``Conflict`` if ``before`` or the optional
-        ``digest`` is out of date.
+        The old configuration must be one that this registry has read or written. Raises ``Conflict`` if that
+        configuration or ``digest`` is out of date.
         """
         file = self.file(before.vmid)
         written, version = self._written.get(before.vmid, (None, None))

@@ -147,10 +147,10 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
 async def _end_earlier_operations(
     manager: GuestManager, hibernator: Hibernator, points: PointsInTime
 ) -> None:
-    """Clean up the running QEMUs after a restart of pvedaemon, which may have interrupted operations.
+    """Clean up the operations that pvedaemon's restart interrupted in running guests.
 
     Removes point-in-time exports, cancels the mirror jobs of clones, and resumes guests that were left
-    paused. If a guest's QEMU does not answer, ``_recover_guest`` cleans it up later.
+    paused. ``_recover_guest`` deals with unresponsive guests later.
     """
     responsive = [guest for guest in manager.all_running() if guest.responsive.is_set()]
     for guest in responsive:

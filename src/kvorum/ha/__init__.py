@@ -8,6 +8,8 @@ and each node's local resource manager (LRM).
     decisions = decide(status, facts)                      # the CRM, for the whole cluster
     agent, jobs = plan(agent, status, resources, running)  # the LRM, for its node
 
-``kvorum ha simulate`` runs the same code with simulated nodes. ``methods`` has the API, ``changes`` writes
-the HA files, and ``reports`` defines what the daemons publish about themselves.
+The command ``kvorum ha simulate`` runs the same code with simulated nodes.
+
+The API is in the package ``methods``. The module ``changes`` writes the HA files. The module ``reports``
+defines what the daemons publish about themselves.
 """

@@ -72,9 +72,9 @@ def _order(round: Round, best: _Candidate) -> None:
 
 
 def _bundle(round: Round, leader: str) -> list[str]:
-    """Returns the ids of ``leader`` and of the started resources that must move with it.
+    """Returns the ids of a bundle: ``leader`` and the started resources that must move with it.
 
-    They must all run on one node, and ``leader`` must be the smallest id. Otherwise, the list is empty.
+    The list is empty if the bundle is spread over several nodes, or if ``leader`` is not its smallest id.
     """
     together = round.facts.constraints.together.get(leader, frozenset((leader,)))
     members = sorted(sid for sid in together if sid in round.statuses)

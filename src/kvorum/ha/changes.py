@@ -1,4 +1,4 @@
-"""Reads, edits and writes the HA configuration files, each change in one transaction of the store.
+"""Edits the HA configuration files. Each edit is one store transaction.
 
     def edit(files: Draft) -> None:
         files.resources = files.resources.removed("vm:100")

@@ -82,12 +82,10 @@ class Echoes:
     ) -> None:
         """Begin tracking the heartbeats of the nodes in ``others``.
 
-        ``records`` maps each node that is being fenced to the version of its fencing record. This node does
-        not confirm the heartbeats of such a node. The caller must read the records from the store before it
-        sends its first heartbeat.
+        ``records`` maps each node that is being fenced to the version of its fencing record. The heartbeats
+        of these nodes are not confirmed. Read the records from the store before sending the first heartbeat.
 
-        If a node's heartbeats are no longer confirmed, its watchdog resets it within a certain time
-        (``Timing.fenced``). Heartbeats normally announce this time. If they don't, ``default_wait`` is used.
+        ``default_wait`` replaces ``Beat.fenced`` for a node that has not announced that value.
         """
         self._default_wait = default_wait
         self._reset_deadlines = dict.fromkeys(others, now + default_wait)

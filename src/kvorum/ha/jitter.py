@@ -23,16 +23,16 @@ With short timeouts, the lease lasts 2 s, and heartbeats are sent every 0.5 s. E
 the lease is renewed in time, after at most 0.5 + 0.5 + 0.7 = 1.7 s.
 """
 OUTAGE_S = 5.0
-"""If a heartbeat's echo is more than this many seconds late, the delay counts as an outage and is ignored.
+"""Echo delays above this many seconds count as outages, and are ignored.
 
-An outage is no reason to avoid short HA timeouts, because the default timeouts would expire too.
+In an outage, the default HA timeouts would expire just like the short ones.
 """
 
 
 class Jitter:
-    """Tracks how late a majority echoes this node's heartbeats.
+    """Tracks the longest echo delay in each of the last ``MINUTES`` minutes.
 
-    It keeps the longest delay in each of the last ``MINUTES`` minutes.
+    The delay ends when a majority has echoed this node's heartbeat.
     """
 
     def __init__(self) -> None:

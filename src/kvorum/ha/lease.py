@@ -97,11 +97,10 @@ class Lease:
         return not self._ballots.majority(self._confirming(self.number - 2))
 
     def confirm_by_device(self, number: int) -> None:
-        """Record that the quorum device has confirmed heartbeat ``number`` and all earlier heartbeats.
+        """Count the quorum device's vote for heartbeat ``number`` and all earlier heartbeats.
 
-        The device does not answer heartbeats, so a store transaction serves as its confirmation. The caller
-        must send this transaction after heartbeat ``number``, and call this method only when the store has
-        acknowledged it. The transaction must require that this node has no fencing record.
+        Send the heartbeat first, then a store transaction. Call this method once the store has acknowledged
+        the transaction. The transaction must require that this node has no fencing record.
         """
         if number > self._by_device:
             self._by_device = number

@@ -30,10 +30,9 @@ from kvorum.ha.timing import Timing
 
 
 class Question(NamedTuple):
-    """A request that the LRM send an empty transaction to the store.
+    """Tells the LRM to send an empty transaction to the store. The fields say why.
 
-    When the store acknowledges this transaction, all earlier changes in the store are final. The fields say
-    why the LRM needs the acknowledgement.
+    When the store acknowledges this transaction, all earlier changes in the store are final.
     """
 
     gaps: int
@@ -54,9 +53,8 @@ class Question(NamedTuple):
     beat: int = 0
     """The number of a heartbeat that needs the quorum device's vote, or 0 if none does.
 
-    If the number is not 0, the transaction must have the precondition that this node has no fencing record.
-    When the store acknowledges the transaction, this heartbeat and all earlier ones count as confirmed by the
-    quorum device.
+    The store's acknowledgement counts as the device's vote for all heartbeats up to this one. To get this
+    vote, the transaction must check that this node has no fencing record.
     """
 
 
@@ -183,10 +181,9 @@ class Liveness:
 
         - The node has a lease.
         - The store has acknowledged a transaction at ``version`` or later, so the data is final.
-        - The store has acknowledged a transaction since the daemon was last paused or without a lease.
+        - The store has acknowledged a transaction since the last gap (a pause, or a time without a lease).
 
-        If an acknowledgement is missing, the daemon gets one by sending an empty transaction to the store.
-        The property ``question`` tells the daemon when to do so.
+        If an acknowledgement is missing, ``question`` tells the daemon to send an empty transaction.
         """
         if version > self._proven_version:
             self._version = version

@@ -54,9 +54,9 @@ def decide(status: ManagerStatus, facts: Facts) -> Decisions:
 
 
 def survey(status: ManagerStatus, facts: Facts) -> tuple[Board, Mapping[str, Status]]:
-    """Returns a ``Board`` and the status of each resource, without moving, starting or stopping anything.
+    """Returns each online node's resources as a ``Board``, and the status of each resource.
 
-    While HA is armed, ``decide`` begins with the same data. The board shows each online node's resources.
+    This repeats the first steps that ``decide`` takes while HA is armed. It moves, starts and stops nothing.
     """
     round = Round(status, facts)
     _update_nodes(round)

@@ -234,16 +234,15 @@ class Node:
     silent: bool = False
     """Whether the node counts as lost (see ``fencing.Judge.silent``).
 
-    A lost node is outside the quorate partition, and has reported no running HA guest for
-    ``Timing.silence`` seconds.
+    A lost node is outside the quorate partition. For ``Timing.silence`` seconds, its heartbeats have been
+    missing or have said that its HA guests are stopped.
     """
     fenced: bool = False
     """Whether all guests that HA protected on this node have certainly stopped (see ``fencing``)."""
     off: bool = False
-    """Whether none of the node's guests can still be running.
+    """Whether all of the node's guests have certainly stopped.
 
-    This is the case if a fence agent has switched the node off, or if the node has rebooted since it was
-    lost.
+    This is true if a fence agent has switched the node off, or if the lost node has rebooted.
     """
     mode: Mode = Mode.ACTIVE
     results: Mapping[str, Result] = field(default_factory=dict)

@@ -5,12 +5,12 @@
         power.ended(node, version, switched_off=await run_the_fence_agents(node))
     observe_node(node, stored, ..., powered_off=power.off.get(node, 0))
 
-A *fencing record* is an entry in the cluster's store which says that a node is being fenced. The caller
-must confirm the record with an empty transaction before running a fence agent. Only the quorate partition can
-complete a transaction, so two nodes never switch each other off.
+A *fencing record* is an entry in the cluster's store. It says that a node is being fenced.
 
-A power-off counts only for the fencing record that caused it. If the node comes back and is lost again, it
-gets a new record and must be switched off again.
+Before running a fence agent, the caller must complete a transaction that only checks this record. A
+transaction needs quorum, so two nodes never switch each other off.
+
+If a node comes back and is lost again, it gets a new record and must be switched off again.
 """
 
 from __future__ import annotations
@@ -36,8 +36,8 @@ class Power:
     def due(self, records: Mapping[str, Record], lost: Collection[str]) -> dict[str, int]:
         """Returns the nodes to switch off now, each with the version of its fencing record.
 
-        ``lost`` contains the nodes that are being fenced. Once a node has been returned, later calls skip it
-        until the caller reports the outcome with ``ended``.
+        ``lost`` contains the nodes that are being fenced. Each node in the result counts as in progress until
+        you call ``ended`` for it. Later calls skip the nodes that are in progress.
         """
         versions = {node: record.version for node, record in records.items()}
         self.off = {node: version for node, version in self.off.items() if versions.get(node) == version}

@@ -1,4 +1,4 @@
-"""Predicts what would happen if a node failed now, using the store and the nodes' reports.
+"""Predicts what would happen if a node failed now.
 
     prospects = Prospects(store)
     for outlook in prospects.outlooks():

@@ -1,7 +1,6 @@
-"""Holds the state of one round of the HA manager's decisions.
+"""Holds the data for one round of the HA manager.
 
-The state consists of the round's input (``Facts``), a working copy of the manager's record, and the decisions
-made so far.
+In each round, the manager reads the ``Facts``, updates a copy of its ``ManagerStatus``, and makes decisions.
 """
 
 from __future__ import annotations
@@ -181,10 +180,7 @@ class Round:
         return member and node in self.maintenance and self.nodes.get(node) is NodeState.MAINTENANCE
 
     def result(self, status: Status) -> Result | None:
-        """Returns the result of the action that a resource's node was last ordered to carry out.
-
-        Returns ``None`` if the node has not reported a result yet.
-        """
+        """Returns the result of a resource's latest order, or ``None`` until the node reports one."""
         node = self.facts.nodes.get(status.node)
         return node.results.get(status.uid) if node else None
 

@@ -177,7 +177,7 @@ class Upload(Protocol):
     """A file that a client is uploading. Its content is streamed as it arrives."""
 
     def chunks(self) -> AsyncIterator[bytes]:
-        """Yields the content of the file once, in pieces of at most 64 KiB.
+        """Yields the file's content in pieces of at most 64 KiB. The content can be read only once.
 
         Raises ``ParameterError`` if the upload is incomplete or stalls.
         """
@@ -253,9 +253,9 @@ class TaskLog(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Work:
-    """The work that a method returns to be run as a task. ``type`` and ``id`` become part of the UPID.
+    """Describes a task that an API method wants to start. ``type`` and ``id`` become part of the UPID.
 
-    ``run`` may be cancelled at any await, when the user stops the task. It must then clean up.
+    If the user stops the task, ``run`` may be cancelled at any await, and must then clean up.
     """
 
     type: str

@@ -107,17 +107,10 @@ class Decoder:
         self._empty_parameters = model() if not model.model_fields else None
 
     def decode(self, path_values: Mapping[str, str], pairs: Pairs = ()) -> Parameters:
-        """Build the parameter model from the values in the URL's path and the query or body (``pairs``).
+        """Build the parameter model from the values in the URL's path and in the query or body (``pairs``).
 
-        An empty optional parameter counts as omitted in two cases:
-
-        - The parameter must not be empty, for example because it is a number.
-        - The parameter defaults to ``None``, and the method is not a PUT (``clears``).
-
-        The ``_SELECTIONS`` are exempt from this rule. So is every method with a ``delete`` parameter.
-
-        Raises ``ParameterError`` with a message for each parameter that is unknown, missing, wrong, or given
-        twice with different values.
+        Raises ``ParameterError`` with a message for each parameter that is unknown, missing, invalid, or
+        given twice with different values.
         """
         if self._empty_parameters is not None and not pairs and not path_values:
             return self._empty_parameters
@@ -135,6 +128,7 @@ class Decoder:
         }
         if other_errors or not blank or self._has_delete:
             raise ParameterError(_error_messages(other_errors) | (delete_hints if self._has_delete else {}))
+        # The only errors are empty values of optional parameters, such as numbers. Treat these as omitted.
         return self.decode(path_values, [(name, text) for name, text in pairs if name not in blank])
 
     def _gather(self, path_values: Mapping[str, str], pairs: Iterable[tuple[str, str]]) -> dict[str, object]:

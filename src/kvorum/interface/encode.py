@@ -123,10 +123,9 @@ def _object(value: Mapping[str, object]) -> dict[str, object]:
 
 
 def to_json(value: object) -> bytes:
-    """Encode the result of ``plain`` as JSON in UTF-8.
+    """Encode a value as JSON in UTF-8. Convert the value with ``plain()`` first.
 
-    A string may contain bytes that were read from a file and are not valid UTF-8. These bytes are interpreted
-    as Windows-1252.
+    Text read from a file can contain bytes that are invalid in UTF-8. These bytes are read as Windows-1252.
     """
     try:
         return _encoder.encode(value)

@@ -1,7 +1,7 @@
 """Derives the JSON schema of a method's answer from its annotated result type. Does no I/O.
 
-The schema describes the output of ``encode.plain``, in which booleans are 0 and 1, and ``None`` inside an
-object is left out. No library generates schemas with these rules.
+The schema follows two rules of ``encode.plain``: booleans become 0 or 1, and objects omit fields whose value
+is ``None``. No library generates schemas with these rules.
 """
 
 from __future__ import annotations
@@ -34,9 +34,9 @@ UPID: Schema = {"type": "string", "pattern": "^UPID:", "description": "The id of
 
 
 def result_schema(result: Any) -> Schema:
-    """Returns the schema of ``data`` for a method with this return type.
+    """Returns the schema of the ``data`` field in a method's answer.
 
-    The schema is empty if the result can be anything.
+    ``result`` is the method's return type. The schema is empty if the method can return anything.
     """
     if result is Work:
         return dict(UPID)

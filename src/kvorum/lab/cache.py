@@ -52,9 +52,9 @@ def hold(folder: Path) -> bool:
 
 
 def remove(folder: Path) -> bool:
-    """Remove ``folder`` unless a process holds it, and return whether it was removed.
+    """Remove ``folder`` unless a process has locked it with ``hold``. Returns whether the folder was removed.
 
-    The caller must have the cache's exclusive lock (``exclusive_lock``).
+    Call this only inside an ``exclusive_lock`` block.
     """
     descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
@@ -71,11 +71,10 @@ def remove(folder: Path) -> bool:
 
 @contextmanager
 def exclusive_lock(folder: Path, log: Callable[[str], None]) -> Iterator[None]:
-    """Hold the exclusive lock of the cache at ``folder`` during the ``with`` block.
+    """Lock the whole cache at ``folder`` during the ``with`` block.
 
-    Once it has the lock, this function deletes the temporary folders that interrupted builds and removals
-    left in ``folder``. So a build must hold this lock while it has temporary files in ``folder``. Otherwise,
-    another process could delete them.
+    Taking the lock deletes all temporary folders in the cache, to clean up after interrupted builds and
+    removals. So a build must keep the lock for as long as the build needs its temporary folders.
     """
     folder.mkdir(parents=True, exist_ok=True)
     with (folder / "lock").open("w") as file:

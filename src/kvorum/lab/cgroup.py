@@ -65,15 +65,12 @@ class Cgroup:
             return
 
     def set_frozen(self, frozen: bool, deadline_s: float = 10.0) -> bool:
-        """Freeze or thaw every process in the group. Returns whether that succeeded within the deadline.
-
-        The group also counts as frozen if none of its threads is running, even if the kernel does not report
-        it as frozen. This case arises when a process is blocked in the kernel, waiting for a FUSE daemon that
-        is already frozen (fuse(4)).
-        """
+        """Freeze or thaw every process in the group. Returns whether that succeeded within the deadline."""
         (self.path / "cgroup.freeze").write_text("1" if frozen else "0")
         if self._wait("frozen", int(frozen), min(_FAST_FREEZE_S, deadline_s)):
             return True
+        # A process may be blocked in the kernel, waiting for a FUSE daemon that is already frozen (fuse(4)).
+        # The kernel then never reports the group as frozen, so accept a group whose threads are all idle.
         if frozen and self._all_threads_idle():
             return True
         return self._wait("frozen", int(frozen), deadline_s - _FAST_FREEZE_S)

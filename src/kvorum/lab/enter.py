@@ -66,10 +66,10 @@ class NotEntered(Exception):
 def start(
     init: int, group: Cgroup | None, argv: Sequence[str], stdin: Stream, stdout: Stream, stderr: Stream
 ) -> subprocess.Popen[bytes]:
-    """Start ``argv`` in the namespaces of the process that the pidfd ``init`` refers to.
+    """Start the command ``argv`` in a machine. ``init`` is a pidfd of the machine's init.
 
     With a ``group``, the command joins that control group, enters all the machine's namespaces, and runs in
-    /root. Without a ``group``, it only enters the network namespace. Raises ``NotEntered`` or ``OSError``.
+    /root. Otherwise the command enters only the network namespace. Raises ``NotEntered`` or ``OSError``.
     """
     if group is None:
         try:

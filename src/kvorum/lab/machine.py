@@ -44,9 +44,9 @@ class MachineRuntime:
         cgroup: Cgroup,
         reset: Callable[[], Awaitable[None]],
     ) -> None:
-        """Set up a machine that is off.
+        """The machine begins in the state ``off``.
 
-        The machine's watchdog calls ``reset`` on expiry. ``reset`` must cut the power and boot the machine.
+        ``reset`` is called when the machine's watchdog expires, and must cut the power and boot the machine.
         """
         self.machine = machine
         self.leader: int | None = None
@@ -327,7 +327,7 @@ class MachineRuntime:
 async def run(*argv: str, text: Sequence[str] | None = None) -> None:
     """Run a program on the host, with the lines of ``text`` as its input.
 
-    If it fails, ``KvorumError`` is raised with its output.
+    Raises ``KvorumError`` if the program fails. The error contains the program's output.
     """
     process = await asyncio.create_subprocess_exec(
         *argv,

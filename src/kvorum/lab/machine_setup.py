@@ -28,7 +28,7 @@ WATCHDOG = Path("/var/lib/lab-watchdog/device")
 
 
 def nspawn_argv(machine: Machine, places: Places, *, lossy: bool, devices: tuple[str, ...]) -> list[str]:
-    """Returns the command that boots a machine. ``devices`` lists the host's devices that it may use.
+    """Returns the command that boots a machine. The machine may use the host devices in ``devices``.
 
     The machine does not get CAP_SYS_TIME. The kernel has only one clock, so ``date -s`` in a node would set
     the host's clock too.
@@ -114,9 +114,9 @@ class File:
 
 
 def machine_files(machine: Machine, plan: Plan, password_hash: str, machine_id: str) -> Mapping[str, File]:
-    """Returns the files that are specific to this machine, such as etc/hostname, by their paths.
+    """Returns this machine's own files. The keys are paths such as etc/hostname.
 
-    The caller writes them over the cached root file system, and sets root's password in /etc/shadow.
+    The caller lays these files over the cached root file system, and sets root's password in /etc/shadow.
     ``password_hash`` is in the format of crypt(3), and ``machine_id`` has 32 hex digits (machine-id(5)).
     """
     files = {

@@ -97,10 +97,9 @@ def _cached_folder(kind: str, key: str, make: Callable[[Path], None], log: Log) 
 
 
 def _fill(kind: str, folder: Path, make: Callable[[Path], None]) -> None:
-    """Create a cache folder with ``make`` if it is missing, and lock it against removal.
+    """If ``folder`` is missing, build it with ``make``. Lock the folder against removal.
 
-    Old folders of the same kind are removed. The caller must have the cache's exclusive lock
-    (``exclusive_lock``).
+    Old folders of the same kind are removed. Call this only inside an ``exclusive_lock`` block.
     """
     images = folder.parent
     if not folder.is_dir():

@@ -34,7 +34,7 @@ IFRELOAD = "ifreload"
 LOCKS = Path("/run/network")
 """The directory of ifupdown2's lock file.
 
-It is normally created by networking.service, but that service may not have run yet.
+The directory may be missing until networking.service has run.
 """
 _ERROR = re.compile(r"error: (?P<name>[^\s:]+(?::\d+)?): ?(?P<reason>.*)")
 LOCKED_TRIES = 60
@@ -54,7 +54,7 @@ class NetworkChange:
         self._confirmed: asyncio.Event | None = None
 
     def record_confirmation(self) -> bool:
-        """Record that the client has reached this node, which confirms the change that is being applied.
+        """Confirm the current network change, because the client has reached this node.
 
         Returns whether a change was waiting for confirmation.
         """
@@ -161,14 +161,7 @@ class NetworkChange:
             )
 
     async def _restore(self, old: str, command: str | None, log: TaskLog) -> None:
-        """Restore the old file and load it. Raises ``KvorumError``.
-
-        The backup, interfaces.before, is removed last, so that a restarted daemon can repeat an interrupted
-        restore.
-
-        If ifreload fails, an administrator has to repair the network by hand. A repeated restore would
-        overwrite those repairs, so the backup is removed in this case too.
-        """
+        """Restore the old interfaces file, load it, and remove the backup. Raises ``KvorumError``."""
         try:
             if await asyncio.to_thread(self._files.read, CURRENT) != old:
                 await durable.in_thread(self._files.write, CURRENT, old)
@@ -181,10 +174,13 @@ class NetworkChange:
             if command is not None:
                 await _run(command, log, Interfaces.parse(old).names())
         except (KvorumError, OSError) as error:
+            # An administrator must now repair the network by hand. If the backup stayed, a restarted daemon
+            # would restore it and overwrite the repairs.
             await durable.in_thread(self._files.remove, BACKUP_FILE)
             raise KvorumError(
                 f"the old file was restored, but could not be loaded: {error}; run 'ifreload -a' on the node"
             ) from error
+        # Remove the backup last, so that a restarted daemon can repeat an interrupted restore.
         await durable.in_thread(self._files.remove, BACKUP_FILE)
 
     def _commit(self, new_text: str | None) -> None:

@@ -281,9 +281,9 @@ def _type(name: str, row: Row) -> str:
 
 
 def merged(configured: Mapping[str, Row], kernel_rows: Iterable[Row]) -> list[Row]:
-    """Returns one row per interface, which combines its configuration with its state in the kernel.
+    """Merge the configured interfaces with the kernel's interfaces, and return one row per interface.
 
-    An interface is listed even if it is only configured, or only exists in the kernel.
+    An interface is listed even if only one of the two sources has it.
     """
     kernel = {str(row["iface"]): row for row in kernel_rows}
     rows = []

@@ -16,8 +16,8 @@ CONFIRM_S = 60
 SETTLE_S = 5.0
 """For how many seconds all reachability checks must pass before a new network configuration is kept.
 
-Corosync detects a dead node after three seconds, so five are enough to notice a broken link. If this node
-could reach no other node before the change, it skips the wait.
+Corosync detects a dead node after three seconds, so five are enough to notice a broken link. The wait applies
+only if another node was reachable before the change.
 """
 
 

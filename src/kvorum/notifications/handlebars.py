@@ -26,9 +26,9 @@ Helper = Callable[..., object]
 MAX_CHARACTERS = 1 << 20
 """The maximum length of a result, so that no template can fill the memory."""
 _COST = 50
-"""The cost of each variable and each loop iteration, counted as characters against ``MAX_CHARACTERS``.
+"""Each variable and each loop iteration uses up this many characters of ``MAX_CHARACTERS``.
 
-This way, the length limit also limits the run time of a template that produces little text.
+This limits the run time of a template that produces little text.
 """
 _TAG = re.compile(
     r"\{\{!--.*?--~?\}\}|\{\{\{(?P<raw>[^{}]*)\}\}\}|\{\{(?P<left>~?)(?P<tag>[^{}]*?)(?P<right>~?)\}\}",

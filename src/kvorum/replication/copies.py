@@ -31,9 +31,9 @@ FEW_BYTES = 16 * MIB
 If more than this is left after a replication run, the job runs again, up to ``RUNS`` times in total.
 """
 MAX_BYTES = 64 * MIB
-"""The limit for the changes that a migration sends to the replica while the guest is paused.
+"""A migration reuses the replica only if it expects at most this many bytes of unreplicated changes.
 
-If the guest is expected to write more than this during the migration, its disks are copied completely.
+The limit exists because the guest is paused while these changes are sent.
 """
 MEMORY_MIB_S = 100
 """The assumed speed at which a migration copies memory, in MiB/s.

@@ -82,7 +82,7 @@ class Replica(msgspec.Struct, frozen=True, kw_only=True):
     all_volumes: tuple[str, ...] = msgspec.field(default=(), name="made")
     """The ids of all volumes of this replica.
 
-    An id is recorded before its volume is created, so a listed volume may not exist.
+    A listed volume can be missing, because each id is recorded before its volume is created.
     """
     points: tuple[Point, ...] = ()
     """The restore points, the oldest first."""

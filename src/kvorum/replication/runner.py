@@ -70,7 +70,7 @@ class Runner:
     """Runs the replication jobs of this node."""
 
     on_arrived: Callable[[Job], Awaitable[None]] | None = None
-    """The callback that cleans up after a guest has moved to this node, where its replica was kept.
+    """The callback that cleans up a guest's replica on this node, once the guest itself has moved here.
 
     Without this callback, the runner just removes the replica.
     """
@@ -127,8 +127,8 @@ class Runner:
     async def run(self, id: str, on_line: Callable[[str], None]) -> None:
         """Make a restore point of the guest's disks as they are now, and pass the job's log to ``on_line``.
 
-        A run that is already in progress copies an earlier state of the disks. In that case, this call waits
-        for the following run. Raises ``KvorumError``.
+        If the job is already running, this call waits for the next run, because the current run copies an
+        older state. Raises ``KvorumError``.
         """
         next_run = self._next_runs.setdefault(id, asyncio.get_running_loop().create_future())
         self.run_now(id)

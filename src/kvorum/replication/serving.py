@@ -123,15 +123,11 @@ async def serve(
     control: socket.socket | None = None,
     synced: Collection[str] = (),
 ) -> Endpoint:
-    """Serve disks by NBD to another node, until ``stack`` is closed.
+    """Serve disks to another node over NBD, until ``stack`` is closed. The server is a qemu-storage-daemon.
 
-    ``tls`` is the directory in which the TLS key is stored, or ``None`` for a connection without TLS.
-
-    The NBD server is a qemu-storage-daemon. If the socket ``control`` is given, the server accepts QMP
-    commands on it.
-
-    ``synced`` lists the disks that this node flushes itself. The returned ``Endpoint`` tells the other node
-    that it need not flush them.
+    - ``tls`` is the directory for the TLS key. ``None`` turns TLS off.
+    - ``control`` is a socket on which the server accepts QMP commands.
+    - ``synced`` lists the disks that this node flushes itself. The other node need not flush them.
     """
     server = socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET)
     stack.enter_context(server)

@@ -76,8 +76,8 @@ class Sender:
     async def run(self, job: Job, log: TaskLog, *, keep_point: str = "") -> Sent:
         """Copy the guest's disks to the job's target, and make a restore point there.
 
-        ``keep_point`` names a restore point that a rollback needs. This run does not let it expire. While the
-        guest is locked for a rollback, only runs with ``keep_point`` work. Others raise ``GuestLocked``.
+        A rollback passes ``keep_point``, the restore point that must survive this run. Any other run raises
+        ``GuestLocked`` while the guest is locked for a rollback.
 
         Raises ``KvorumError`` if the run fails. A failure does not stop the guest.
         """

@@ -189,7 +189,7 @@ class Api:
     async def _forward_token_request(
         self, request: web.BaseRequest, creds: Credentials, daemon: DaemonForwarder
     ) -> web.StreamResponse:
-        """Let pvedaemon handle a request with an API token, because only root may read token secrets.
+        """Forward a request that carries an API token to pvedaemon. Only root may read token secrets.
 
         Raises ``AuthenticationError`` if the token does not exist.
         """
@@ -216,9 +216,9 @@ class Api:
     def _access_rechecker(
         self, creds: Credentials, match: Match, identity: Identity | None, parameters: Pairs
     ) -> Callable[[], None]:
-        """Returns a function that checks the caller's login and permissions again, for an open websocket.
+        """Returns a callback that checks whether an open websocket's user is still logged in and authorised.
 
-        The function raises the same errors as ``Caller.authorise``.
+        The callback raises the same errors as ``Caller.authorise``.
         """
 
         def recheck() -> None:
@@ -337,7 +337,7 @@ class Api:
 
 
 async def _read_anonymous_body(request: web.BaseRequest) -> bytes:
-    """Read the body of a client that is not logged in.
+    """Read the request body from a client that is not logged in.
 
     Raises ``HTTPRequestEntityTooLarge`` if the body exceeds ``MAX_ANONYMOUS_BODY_BYTES``, and
     ``ParameterError`` if it does not arrive in time.

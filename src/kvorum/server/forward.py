@@ -41,11 +41,11 @@ after 1.3 s. aiohttp may then retry once, which fails after another 1.5 s (``CON
 limit, the client would wait two minutes for the response to time out.
 """
 IDLE_TIMEOUT_S = 2.0
-"""Seconds for which an idle connection to another node is kept. This must be less than a reboot takes.
+"""How long an idle connection to another node stays open, in seconds.
 
-Suppose that node A has an idle connection to node B, and B loses power, so the connection is never closed. If
-A sent a request on that connection after B's reboot, B would reset the connection. A could not tell whether
-the request had arrived, and some requests must not be repeated.
+The time must be shorter than a reboot. After a power failure, the other node would answer a request on the
+old connection with a TCP reset. This node could not tell whether the request had arrived, and some requests
+must not be repeated.
 """
 ANSWER_TIMEOUT_S = 120.0
 PORT = 8006

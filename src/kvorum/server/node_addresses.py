@@ -9,8 +9,7 @@ from kvorum.store import Store
 def listed_nodes(store: Store) -> dict[str, str]:
     """Maps each node's name to its address.
 
-    The addresses normally come from the store's list of members. That list is empty while Corosync is not
-    running on this node, so they are then read from corosync.conf.
+    While Corosync is stopped on this node, the store lists no members, so corosync.conf is used instead.
     """
     if members := store.membership.members:
         return {member.name: member.address for member in members}

@@ -183,7 +183,7 @@ class BtrfsStorage(DirectoryStorage):
         return super().path(volume).with_suffix("")
 
     async def _call(self, volume: VolumeId, operation: Callable[[], None]) -> None:
-        """Run a blocking operation on a disk's subvolumes in a thread.
+        """Run a blocking subvolume operation in a thread.
 
         The operation completes even if the caller is cancelled. Raises ``StorageError``.
         """

@@ -92,10 +92,8 @@ class Datasets:
             zfs.run("snapshot", f"{base}@{BASE}")
 
     def destroy(self, dataset: str) -> bool:
-        """Destroy a disk or a snapshot. Returns whether it existed.
-
-        A restart of the daemon may have left temporary clones of it behind. These are destroyed first.
-        """
+        """Destroy a disk or a snapshot, and return whether it existed."""
+        # First destroy the dataset's temporary clones that an earlier run of the daemon left behind.
         for name, properties in zfs.properties(("origin",), self.pool, with_children=True).items():
             basename = name.rpartition("/")[2]
             if (

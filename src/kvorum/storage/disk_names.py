@@ -76,10 +76,10 @@ class DiskName:
         return replace(self, folder=vmid, vmid=vmid_in_name, rest=rest or self.rest)
 
     def with_backing_file(self, backing_file: str) -> DiskName:
-        """Returns a copy of this name, with ``parent`` set according to the image's backing file.
+        """Returns a copy of this name whose ``parent`` is the template's disk at the path ``backing_file``.
 
-        ``backing_file`` comes from the image's qcow2 header. If that file is a template's disk on the same
-        storage, ``parent`` is the name of the template's disk. Otherwise ``parent`` is empty.
+        The path comes from a qcow2 header. Only a template's disk on the same storage is recognized. For any
+        other path, ``parent`` is empty.
         """
         match = _BACKING.fullmatch(backing_file)
         return replace(self, parent=match["base"] if match else "")

@@ -43,10 +43,10 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 OnReserve: TypeAlias = Callable[[VolumeId | None], None]
-"""A callback that lets an operation record a volume's id just before the volume is created.
+"""A callback that receives a volume's id just before the volume is created, so the id can be saved.
 
-If another operation takes the id first, a second call passes ``None``. The callback must then drop the
-record, because the volume belongs to the other operation. The callback runs in a thread and may block.
+If another operation creates that volume first, the callback is called again with ``None``. It must then
+forget the id. The callback runs in a thread and may block.
 """
 
 

@@ -25,8 +25,8 @@ log = logging.getLogger(__name__)
 async def running(services: Services, store: Store, paths: Paths) -> AsyncIterator[None]:
     """Register the services ``Storages`` and ``IncompleteVolumes``, and keep publishing the storages' state.
 
-    After a restart of the daemon, the package ``guests`` does the clean-up. That package first ends leftover
-    processes, and then removes incomplete volumes and files.
+    After a daemon restart, the package ``guests`` removes incomplete volumes and files. That package ends
+    leftover processes first.
     """
     storages = Storages(store, paths)
     services.add(Storages, storages)

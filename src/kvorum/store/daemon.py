@@ -46,12 +46,10 @@ async def running_store(
     corosync: bool,
     in_namespace: Callable[[], AbstractContextManager[None]] = contextlib.nullcontext,
 ) -> AsyncIterator[ReplicaDriver]:
-    """Run the store while the context is open: the replica, the socket and, with ``fuse``, the file system.
+    """Run the store's replica and socket during the ``with`` block. ``fuse`` also mounts the file system.
 
-    If ``corosync`` is true, the store joins the cluster and reads its node id from corosync.conf.
-
-    ``in_namespace`` is for tests, which use it to connect to Corosync from within a network namespace. It
-    returns a context manager, and the store connects inside that context.
+    With ``corosync``, the store joins the cluster, using the node id from corosync.conf. The store connects
+    to Corosync inside ``with in_namespace()``, so that tests can choose the network namespace.
 
     Raises ``KvorumError`` if another store uses the database, or if corosync.conf does not list this node.
     """
@@ -85,6 +83,8 @@ async def running_store(
         await stack.enter_async_context(server.running())
         replica_task = asyncio.get_running_loop().create_task(driver.run())
         stack.push_async_callback(_cancel_and_wait, replica_task)
+        # If the replica fails, the whole store must stop, or it would keep reporting an outdated status.
+        # ``_cancel_and_wait`` then raises the replica's error.
         stack.enter_context(_interrupted_by_end_of(replica_task))
         mkdir_task = asyncio.get_running_loop().create_task(_create_node_directories(driver))
         stack.push_async_callback(_cancel_and_wait, mkdir_task)
@@ -119,12 +119,7 @@ async def _create_node_directories(driver: ReplicaDriver) -> None:
 
 @contextlib.contextmanager
 def _interrupted_by_end_of(task: asyncio.Task[None]) -> Iterator[None]:
-    """Cancel the caller's task if ``task`` ends while the context is open.
-
-    ``task`` runs the replica. Without a replica, the store would keep reporting an outdated status to its
-    clients, so the whole store must stop. During the clean-up, ``_cancel_and_wait`` raises the error that
-    ended ``task``.
-    """
+    """Interrupt the ``with`` block by cancellation if ``task`` ends."""
     owner = asyncio.current_task()
     assert owner is not None
 

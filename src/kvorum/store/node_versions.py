@@ -96,9 +96,9 @@ async def update_version_files(store: Store) -> None:
 
 
 def _published(store: Store) -> dict[str, Advertised]:
-    """Returns a mapping from each online node's name to its published version and features.
+    """Returns the version and features that each online node has published, by node name.
 
-    The local node's entry comes from the running program instead.
+    For the local node, the values come directly from the running program.
     """
     records = store.published(NODE_RECORD_KEY)
     by_node = {

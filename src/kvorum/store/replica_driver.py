@@ -141,7 +141,7 @@ class ReplicaDriver:
         return self._replica.status
 
     def listen(self, listener: Callable[[ListenerEvent], None]) -> Callable[[], None]:
-        """Call ``listener`` for each event in ``ListenerEvent``, such as a change or a new status.
+        """Call ``listener`` whenever a ``ListenerEvent`` occurs, such as a change or a new status.
 
         Returns a function that removes the listener.
         """
@@ -175,7 +175,7 @@ class ReplicaDriver:
     def listen_at(self, address: str) -> None:
         """Receive datagrams at ``address``, the address of this node's first link in corosync.conf.
 
-        If the address has changed, the node rejoins the group to announce it.
+        A new address makes the node rejoin the group, so that the other nodes learn the address.
         """
         if self._group.listen_at(address):
             reason = f"the address of this node is now {address}, so it is joining its group again"
@@ -227,9 +227,9 @@ class ReplicaDriver:
             del self._waiting[request_id]
 
     def _watch_oldest(self, oldest: int, seconds: float) -> None:
-        """Send ``RequestOverdue`` to the replica if the request ``oldest`` is still unanswered.
+        """Check for an overdue request, tell the replica if there is one, and schedule the next check.
 
-        Then schedule the next check. The interval doubles each time that the same request is still waiting.
+        ``oldest`` is the id of the request that was first in line ``seconds`` ago.
         """
         waiting = next(iter(self._waiting), None)
         if waiting is None:
@@ -237,7 +237,7 @@ class ReplicaDriver:
             return
         if waiting == oldest:
             self.feed(RequestOverdue())
-            seconds *= 2
+            seconds *= 2  # back off while the same request stays unanswered
         else:
             seconds = OVERDUE_SECONDS
         self._loop.call_later(seconds, self._watch_oldest, waiting, seconds)

@@ -130,8 +130,8 @@ def _require_no_more_than_own(
 ) -> None:
     """Raise ``PermissionDenied`` if the caller may not grant or revoke ``roles`` on ``path``.
 
-    Permissions.Modify on the path allows any role. Other callers must hold all of a role's privileges on the
-    path. If the grant propagates, the caller's own privileges must propagate too.
+    The caller needs either Permissions.Modify on the path, or every privilege of these roles. In the second
+    case, a propagating grant requires propagating privileges.
 
     An empty role, such as ``NoAccess``, always requires Permissions.Modify.
     """

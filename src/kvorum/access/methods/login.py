@@ -42,9 +42,9 @@ from kvorum.interface import (
 from kvorum.store import ClusterLog, Severity
 
 _TICKET_PREFIX = "PVE:"
-"""The prefix that tells a ticket from a password.
+"""The prefix that distinguishes a ticket from a password.
 
-To renew a ticket, a client logs in with the ticket in place of the password.
+To renew a ticket, a client sends the ticket as its password.
 """
 
 

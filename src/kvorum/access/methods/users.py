@@ -128,7 +128,7 @@ class UserRow(TypedDict):
 
 
 def require_root_for_root(ctx: Context, user: str) -> None:
-    """Raise ``PermissionDenied`` if another user or any API token tries to change root's account.
+    """Ensure that only root changes root's account. Raises ``PermissionDenied``, even for root's API tokens.
 
     Call this before changing the account or credentials of ``user``. Without this check, everyone who manages
     users could become root.

@@ -1,7 +1,6 @@
-"""Carries the data of an unfinished login to the OpenID Connect provider and back.
+"""Encrypts the data of an unfinished login into OpenID Connect's ``state`` parameter.
 
-The data is encrypted and sent in the ``state`` parameter, which the provider returns. So nothing has to be
-stored, and any node can finish the login.
+The provider sends this parameter back. So nothing has to be stored, and any node can finish the login.
 """
 
 from __future__ import annotations

@@ -4,15 +4,12 @@ For example, a job runs daily at 21:00, and a guest's last good backup started o
 run is due on Tuesday at 21:00. After a grace period of 12 hours, on Wednesday at 09:00, the backup is
 overdue.
 
-The cluster-wide file ``backup-state.json`` records when a guest's last good backup started, and when a job
-began to cover the guest. The later timestamp is the *reference time*. A backup is overdue if both of these
-conditions hold:
+The grace period is needed because a run may back up other guests first. It is half of the interval between
+the missed run and the next one, but at most 12 hours. Also, a backup is never overdue while it is younger
+than the shortest interval between the job's runs.
 
-- The job's first run after the reference time was due more than a grace period ago.
-- Since the reference time, more time has passed than the shortest interval between the job's runs.
-
-The grace period is needed because a run may back up other guests first. Its length is half of the interval
-between the missed run and the next one, but at most 12 hours.
+If a job began to cover the guest after the last good backup, that moment counts as the backup's time. The
+cluster-wide file ``backup-state.json`` records both times.
 """
 
 from __future__ import annotations

@@ -143,11 +143,10 @@ def _check_vm(ctx: Context, options: RestoreOptions) -> None:
 
 
 def check_content(ctx: Context, prepared: Prepared, vmid: int) -> None:
-    """Check that the caller may use the settings in the backup, and the storages for the new volumes.
+    """Check that the caller may use the target storages and the backup's settings.
 
-    The settings need a check because somebody else may have written the backup. If the restore overwrites a
-    guest, the caller needs no privilege for the bridges and cloud-init snippets that this guest already uses.
-    Raises ``PermissionDenied``.
+    The settings need a check because somebody else may have written the backup. When overwriting a guest, the
+    caller may reuse that guest's bridges and cloud-init snippets. Raises ``PermissionDenied``.
     """
     registry = ctx.service(GuestManager).registry
     existing = registry.config(vmid) if registry.exists(vmid) else None

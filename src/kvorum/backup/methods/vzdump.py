@@ -151,7 +151,7 @@ async def start_job(services: Services, store: Store, job: Section) -> None:
 
 @method("GET", "/nodes/{node}/vzdump/defaults", permission=LoggedIn(), where=Where.NODE, protected=True)
 async def defaults(ctx: Context, p: DefaultsParameters) -> BackupDefaults:
-    """Get the options that a backup on a node uses if its request doesn't set them.
+    """Get a node's default backup options.
     They come from the storage's retention rules, /etc/vzdump.conf and Kvorum's built-in values.
     """
     options = await merged_options(ctx, {"storage": p.storage} if p.storage else {})

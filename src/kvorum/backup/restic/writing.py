@@ -91,7 +91,7 @@ def save(job: Save, report: SendReport) -> Packed:
 class _Source:
     """Reads pieces from the guest's disks, and remembers their checksums.
 
-    A piece is a part of a disk that restic sees as one file.
+    Each disk is split into pieces. restic sees each piece as one file.
 
     During a backup, QEMU saves a block's old data to a scratch file before the guest overwrites the block. To
     avoid needless copies, this class tells QEMU which pieces the backup no longer needs.
@@ -112,9 +112,9 @@ class _Source:
                 start = end
 
     def fetch(self, piece: Piece) -> bytes:
-        """Read a piece, and tell QEMU that the backup no longer needs it. Raises ``NbdError``.
+        """Read a piece from its disk. Raises ``NbdError``.
 
-        Each piece can therefore be fetched only once.
+        Each piece can be fetched only once, because QEMU is then told to stop preserving the piece.
         """
         client = self._clients[piece.device]
         data = client.read(piece.offset, piece.size)

@@ -54,7 +54,8 @@ class Hold:
 class Holds:
     """Locks guests for their backups, and cleans up afterwards.
 
-    The clean-up unlocks the guest, restarts it if the backup has shut it down, and removes the partial file.
+    The clean-up unlocks the guest and removes any unfinished archive. A guest that was shut down for the
+    backup is started again.
     """
 
     def __init__(self, manager: GuestManager, storages: Storages, directory: Path) -> None:

@@ -30,7 +30,7 @@ The backup runs for one work period. The throttle then decides whether to pause 
 BUSY = 0.2
 """A guest counts as busy if it spends at least this fraction of the time on writes and flushes.
 
-A less busy guest has idle time in which to catch up, so the backup is not paused for it.
+The backup pauses only for a busy guest. Other guests can catch up in their idle time.
 """
 ALLOWED_LOSS = 0.05
 """The fraction of its write rate that a guest may lose to the backup."""
@@ -43,10 +43,10 @@ period counts only if the guest is busy.
 """
 MAX_PAUSED_S = 1800.0
 MAX_SCRATCH_BYTES = 1 << 30
-"""The size of the scratch files at which the throttle stops pausing the backup.
+"""Once the scratch files reach this size, the backup runs without pauses.
 
-The scratch files hold the old content of blocks that the guest has overwritten during the backup. A second
-limit, ``MAX_PAUSED_S``, applies to the total length of the pauses. Beyond either limit, finishing the backup
+The scratch files hold the old content of blocks that the guest has overwritten during the backup.
+``MAX_PAUSED_S`` limits the total pause time in the same way. Beyond either limit, finishing the backup
 matters more than the guest's speed.
 """
 _DECAY_FACTOR = 0.8

@@ -106,10 +106,8 @@ def _write_disk(number: int, client: NbdClient, extents: ExtentWriter, parts: Pa
 def _clusters(client: NbdClient) -> Iterator[bytes | None]:
     """Yield a disk's data in order, one archive cluster at a time. An empty cluster yields ``None``.
 
-    During a backup, QEMU copies a block's old data to a scratch file before the guest overwrites the block.
-    To avoid needless copies, this function tells QEMU which ranges the backup no longer needs
-    (``NbdClient.forget``). It first releases all ranges that QEMU reports as empty. It then reads the other
-    ranges, and releases each one right after reading it.
+    During a backup, QEMU copies a block to a scratch file before the guest overwrites the block. To avoid
+    needless copies, this function calls ``NbdClient.forget`` on each range as early as possible.
     """
     offset = 0
     for start, end in _parts_with_data(client):

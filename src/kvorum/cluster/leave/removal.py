@@ -142,7 +142,7 @@ def _drop_secrets(store: Store, before: str, after: str, notes: list[str]) -> li
     """Returns the operations that delete the secrets of removed storages.
 
     ``before`` and ``after`` are the old and the new text of storage.cfg. The password of a restic repository
-    is kept, because it may be the only key to the backups of the node's guests.
+    is kept, because the backups can't be read without it.
     """
     remaining = {entry.id for entry in StorageConfig.parse(after).entries}
     operations: list[Operation] = []

@@ -113,9 +113,8 @@ async def recover_leave(cluster: Cluster, log: Log) -> None:
 async def _wait_until_removed(cluster: Cluster) -> None:
     """Wait for confirmation that this node was removed from corosync.conf.
 
-    Raises ``Conflict`` if this node is still a member, and ``DeadlineExceeded`` if no confirmation arrives in
-    time. A timeout changes nothing on this node. If the node was removed after all, it finds out as soon as
-    it reaches another node.
+    Raises ``Conflict`` if the removal has certainly failed, and ``DeadlineExceeded`` if the outcome stays
+    unknown. A timeout is harmless: a removed node finds out as soon as it reaches another node.
     """
     store = cluster.store
     loop = asyncio.get_running_loop()

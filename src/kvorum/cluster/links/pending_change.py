@@ -1,10 +1,7 @@
-"""Defines the record of an unfinished change to Corosync's links. It allows recovery after an interruption.
+"""Defines the record of an unfinished change to Corosync's links. Does no I/O.
 
-The record is kept in the cluster's store, not on the node that began the change. So if that node is off,
-another node can finish the change. Don't alter the record's fields, because later versions of Kvorum must be
-able to read the record.
-
-Does no I/O.
+The record is kept in the cluster's store, so that any node can finish an interrupted change. Keep the
+record's format stable, because later versions of Kvorum must be able to read it.
 """
 
 from __future__ import annotations

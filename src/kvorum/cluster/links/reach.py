@@ -1,4 +1,4 @@
-"""Checks whether nodes reach each other at new addresses, before Corosync uses them.
+"""Tests new addresses before Corosync uses them, by checking that the nodes reach each other.
 
 Each node opens TLS connections to the other nodes, using the addresses under test at both ends. A different
 machine may answer at such an address, so the node checks that each certificate belongs to the expected node.

@@ -51,12 +51,11 @@ class Adopt(Parameters):
 
 @method("GET", "/kvorum/cluster/adopt", permission=RootOnly(), protected=True)
 async def waiting_for(ctx: Context, p: NoParameters) -> str:
-    """Get a sentence that says which offline nodes this node is waiting for.
+    """Get a sentence that says which offline nodes this node is waiting for, and when they were last seen.
 
-    Those nodes may have newer changes, so this node stays read-only even with a majority. The sentence also
-    gives the time of the last contact. If there was never any contact, the names and the time are left out.
+    If the online nodes have never met the offline nodes, the sentence has no names and no time.
 
-    The call fails if /etc/pve is writable, or is read-only for another reason.
+    The call works only while this node is read-only because offline nodes may have newer changes.
     """
     return _read_only_reason(ctx.store.membership)
 
@@ -101,12 +100,12 @@ async def adopt(ctx: Context, p: Adopt) -> Work:
 
 
 def _read_only_reason(membership: Membership) -> str:
-    """Returns why the node is read-only, without the advice that normally follows the reason.
+    """Returns why the node is read-only.
 
-    Raises ``Conflict`` if the node is writable, or if ``pvecm adopt`` would not make it writable.
+    Raises ``Conflict`` if the node is writable, or if ``pvecm adopt`` would not help.
     """
     if membership.quorate:
         raise Conflict("nothing to adopt: this node waits for no other node, and changes are possible")
     if not membership.adoptable:
         raise Conflict(f"'pvecm adopt' does not help here: {membership.reason}")
-    return membership.reason.partition(";")[0]
+    return membership.reason.partition(";")[0]  # drop the advice that follows the semicolon

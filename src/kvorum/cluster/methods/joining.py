@@ -51,8 +51,10 @@ from kvorum.store import Store
     commands=(Command("pvecm create", "clustername"),),
 )
 async def create_cluster(ctx: Context, p: Create) -> Work:
-    """Create a cluster with this node as its only member. Without a link parameter, link 0 uses the address
-    that the node's name resolves to, or else the node's only address.
+    """Create a cluster with this node as its only member.
+
+    By default, the cluster has only link 0. The node finds its address for that link by resolving its own
+    name. A node with only one address uses that address.
     """
     cluster = ctx.service(Cluster)
     check_no_cluster_change(cluster)
@@ -80,9 +82,10 @@ async def create_cluster(ctx: Context, p: Create) -> Work:
     commands=(Command("pvecm add", "hostname"),),
 )
 async def join_cluster(ctx: Context, p: Join) -> Work:
-    """Join this node to an existing cluster. Give this node's address for each link of the cluster. If the
-    cluster has only link 0, the address is optional. The default is the local address that the node's name
-    resolves to, or else the node's only address.
+    """Join this node to an existing cluster. Give this node's address for each link of the cluster.
+
+    You can omit the address if the cluster has only link 0. The node then finds its address by resolving its
+    own name. A node with only one address uses that address.
     """
     cluster = ctx.service(Cluster)
     check_no_cluster_change(cluster)
@@ -146,8 +149,9 @@ async def join_cluster(ctx: Context, p: Join) -> Work:
 
 @method("GET", "/kvorum/cluster/fingerprint", permission=RootOnly(), protected=True)
 async def certificate_fingerprint(ctx: Context, p: Peer) -> str:
-    """Connect to another node and get the SHA-256 fingerprint of its certificate. Before you join that node's
-    cluster, check that the same fingerprint is shown locally on that node.
+    """Get the SHA-256 fingerprint of another node's certificate.
+
+    Before you join that node's cluster, log in to that node and check that it shows the same fingerprint.
     """
     return await peer_fingerprint(p.hostname)
 

@@ -40,7 +40,7 @@ async def renew(ctx: Context, p: NoParameters) -> Renewed:
     """Renew the cluster's CA, the nodes' certificates and the keys that sign login tickets. All users must
     log in again.
 
-    Use this if somebody else may have the old keys, because a node was given away or a disk was stolen.
+    Use this if the old keys might have leaked, for example through a stolen disk or a discarded node.
     """
     return {"nodes": await renew_keys(ctx.store, ctx.identity.name)}
 

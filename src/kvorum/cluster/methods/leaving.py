@@ -75,8 +75,8 @@ class RemovedRow(TypedDict):
     commands=(Command("pvecm delnode", "node"),),
 )
 async def delnode(ctx: Context, p: Removal) -> None:
-    """Remove an offline node from the cluster, along with its folder in /etc/pve. To remove a node that is
-    online, run 'pvecm leave' on it.
+    """Remove an offline node from the cluster, and delete the node's folder in /etc/pve. If the node is
+    online, run 'pvecm leave' on that node instead.
     """
     store = ctx.store
     _, old = configured(store)
@@ -115,8 +115,8 @@ async def delnode(ctx: Context, p: Removal) -> None:
 async def leave_cluster(ctx: Context, p: NoParameters) -> Work:
     """Make this node leave its cluster. The node then works alone, and can join a cluster again.
 
-    The last node of a cluster keeps its configuration. A node that was removed while offline also needs this
-    command to become standalone.
+    If this is the cluster's last node, it keeps its guests and settings. Also run this command on a node that
+    was removed while it was offline.
     """
     cluster, store = ctx.service(Cluster), ctx.store
     check_no_cluster_change(cluster)

@@ -19,8 +19,8 @@ _API_NAMES = {OWN: "custom", FORMER: "former", NODE: "cluster"}
 class PageCertificate(TypedDict):
     """Describes the certificate that a node's web interface uses.
 
-    The cluster's CA issues a certificate to each node. ``cluster_fingerprint`` identifies that certificate.
-    After a join, run ``pvecm takecert`` to start using it.
+    ``cluster_fingerprint`` identifies the certificate that the cluster's CA has issued to the node. After a
+    join, ``pvecm takecert`` switches the web interface to the certificate from the CA.
     """
 
     shows: str

@@ -138,10 +138,9 @@ class LocalDevice:
         former.rename(self.database)
 
     def forget(self) -> None:
-        """Remove the certificate database if ``import_bundle`` made it.
+        """Remove the certificate database that ``import_bundle`` made, if there is one.
 
-        Also forget where ``import_bundle`` has moved an earlier database, so that ``restore`` can no longer
-        put that database back.
+        After this call, ``restore`` does nothing.
         """
         self._remove_imported()
         durable.remove(self._backup_record)

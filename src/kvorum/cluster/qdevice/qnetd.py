@@ -110,8 +110,7 @@ class QnetdHost:
     async def _check_running(self, database_created: bool) -> None:
         """Check QNetd on a host without systemd, where Kvorum can't start or restart it.
 
-        Raises ``KvorumError`` if QNetd is stopped. Also raises it if the certificate database was just
-        created (``database_created``), because QNetd then needs a restart.
+        Raises ``KvorumError`` if QNetd is stopped, or if a new certificate database requires a restart.
         """
         address = self._shell.address
         if not await self._is_running():

@@ -1,6 +1,6 @@
-"""Finds which voters must fail to end quorum, and which must return to restore quorum. Does no I/O.
+"""Finds the sets of voters that can end quorum by failing, or restore it by returning. Does no I/O.
 
-Only the smallest sets of voters are listed. Interchangeable voters, such as nodes with equal votes, form a
+Only the smallest sets are listed. Interchangeable voters, such as nodes with equal votes, form a
 group. For example, the single result "any 16 of 32" stands for 600 million sets.
 """
 

@@ -76,10 +76,9 @@ class Trouble:
 
 
 def with_sample(samples: tuple[Sample, ...], new: Sample) -> tuple[Sample, ...]:
-    """Returns the samples with ``new`` appended and outdated ones dropped, the oldest first.
+    """Returns the samples of the last ``WINDOW_S`` seconds, in time order and ending with ``new``.
 
-    The result has the samples of the last ``WINDOW_S`` seconds, and one older sample as the starting point
-    for counting loss.
+    One older sample is kept as the starting point for counting loss.
     """
     recent = [sample for sample in samples if new.at - sample.at < WINDOW_S]
     older = samples[: len(samples) - len(recent)][-1:]

@@ -136,8 +136,8 @@ class Watcher:
     def _log_changes(self, report: Report) -> None:
         """Log the beginning and the end of each fault once.
 
-        Every node that sees a fault logs it locally. Only an affected node writes to the cluster's log. If
-        the fault affects two nodes, the first in name order does so.
+        Every node that sees a fault logs it locally. Only one node writes to the cluster's log: the affected
+        node whose name sorts first.
         """
         current = {
             (warning.kind, warning.nodes, warning.link): warning.message for warning in report.warnings

@@ -105,10 +105,9 @@ def cloudinit_drives(config: GuestConfig, snapshot: str) -> dict[str, Disk]:
 
 
 def clone_of(config: GuestConfig, options: CloneOptions, file: str) -> GuestConfig:
-    """Returns the clone's initial configuration. It still refers to the original's disks, so it is locked.
+    """Returns the clone's initial configuration.
 
-    The clone gets new MAC addresses. It also gets a new SMBIOS UUID and a new ``vmgenid``, if the original
-    has them.
+    The clone gets new MAC addresses. An existing SMBIOS UUID or ``vmgenid`` is replaced too.
     """
     settings = {
         key: value
@@ -123,7 +122,7 @@ def clone_of(config: GuestConfig, options: CloneOptions, file: str) -> GuestConf
     if len(settings.get("vmgenid", "")) > 1:
         settings["vmgenid"] = str(uuid.uuid4())
     settings["name"] = options.name or f"Copy-of-VM-{settings.get('name', config.vmid)}"
-    settings["lock"] = LOCK
+    settings["lock"] = LOCK  # the clone still refers to the original's disks
     if notes := options.description or config.document.description:
         settings["description"] = notes
     drives(config, options.snapshot)

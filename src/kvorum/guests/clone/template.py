@@ -32,9 +32,9 @@ from kvorum.storage import Storages
 
 
 class Conversion(msgspec.Struct, frozen=True):
-    """The record of a conversion to a template in which only one disk becomes a base image.
+    """The content of a file that limits a template's conversion to one disk.
 
-    The record is kept in a file. If a template has no such record, all its disks are converted.
+    Without this file, all disks become base images.
     """
 
     disk: str
@@ -134,9 +134,9 @@ class Templates(Recoverer):
         return config.template and config.lock == plan.LOCK
 
     async def _finish_conversion(self, vmid: int, log: TaskLog) -> None:
-        """Finish an interrupted conversion to a template: turn the remaining disks into base images.
+        """Finish an interrupted conversion: turn the template's remaining disks into base images.
 
-        An error only causes a warning. If the guest stays locked, the node tries again later.
+        Errors are logged as warnings. The node retries as long as the guest has ``lock: clone``.
         """
         only_disk = ""
         try:

@@ -69,8 +69,7 @@ def owner(volume: VolumeId) -> int | None:
     The id is taken from the folder (``100/disk.raw``), or from the file name if there is no folder
     (``vm-100-disk-0``). Returns ``None`` if the volume is not a guest's image, for example an ISO image.
 
-    There may be no guest with the returned id. The Kubernetes CSI plugin, for example, names its volumes
-    after an id that no guest has.
+    The guest might not exist: the Kubernetes CSI plugin, for example, names its volumes after an unused id.
     """
     name = _own_name(volume)
     match = _FOLDER.fullmatch(name) or _FILE.fullmatch(name)

@@ -8,8 +8,7 @@ A move has these steps:
 4. One write to the store puts the new volume into the configuration. This write commits the move.
 5. If the guest is running, QEMU switches to the new volume.
 
-If the daemon is killed during a move, the guest keeps the volume that the configuration names. But if QEMU
-can no longer switch to the new volume, ``reconcile`` puts the old volume back into the configuration.
+If the daemon is killed during a move, the module ``reconcile`` later completes or undoes the move.
 """
 
 from __future__ import annotations
@@ -105,8 +104,8 @@ class Mover:
     def _format(self, options: DiskMoveOptions, current: str) -> str:
         """Returns the new volume's format.
 
-        A format that the user has requested always wins. Otherwise the disk keeps the format
-        ``current``. If the target storage does not support that format, the storage's first format is used.
+        Unless the user requests a format, the disk keeps its current one. If the target storage does not
+        support the current format, the disk gets the storage's default format.
         """
         formats = self._storages.get(options.storage).capabilities.formats
         if not formats:

@@ -25,8 +25,7 @@ _VOLUME = re.compile(r"([A-Za-z][\w.-]*:)(?=([\w./-]+))")
 def rescanned(config: GuestConfig, volumes: Iterable[Volume]) -> tuple[GuestConfig, list[str]]:
     """Returns a guest's corrected configuration, and a log line for each correction. Does no I/O.
 
-    Wrong disk sizes are replaced by the real ones. Volumes of the guest that the configuration does not name
-    are added as ``unused``.
+    Corrects wrong disk sizes, and adds the guest's unlisted volumes as ``unused``.
     """
     images = {volume.volid: volume for volume in volumes if volume.content == "images"}
     lines = []

@@ -163,9 +163,9 @@ class Hibernator(Recoverer):
     async def resume_left_paused(self, guests: Iterable[RunningGuest]) -> None:
         """Resume and thaw the guests that were left paused or frozen when the daemon restarted.
 
-        A guest stays paused if its configuration may already mark it as hibernated. The guests are handled
-        concurrently, so that a slow guest agent does not delay the other guests.
+        Skips guests whose hibernation might already be committed.
         """
+        # Run concurrently, so that a slow guest agent does not delay the other guests.
         await asyncio.gather(
             *(
                 warn_on_error(resume_if_left_paused(self._manager, guest), DaemonLog())

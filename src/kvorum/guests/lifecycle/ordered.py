@@ -56,11 +56,10 @@ async def shut_down_in_order(
     """Shut down guests in reverse start order.
 
     Each guest's time limit is the ``down`` value in its ``startup`` setting, and defaults to ``timeout_s``.
-    If ``force`` is set, a guest that is still running after its time limit is stopped.
+    With ``force``, a guest that exceeds its limit is powered off.
 
-    Set ``host_shutdown`` if the host is shutting down. This has two effects. Locks and missing quorum are
-    ignored. And if a guest is busy with another operation, the shutdown is retried until the guest's time
-    limit has passed.
+    Set ``host_shutdown`` if the host is shutting down. The function then skips the checks for locks and
+    quorum. It also waits for a guest that is busy with another operation, up to that guest's time limit.
     """
 
     async def shut_down(vmid: int, log: TaskLog) -> None:
@@ -95,7 +94,7 @@ async def walk_groups(steps: Sequence[Group], workers: int, action: GuestAction,
 async def walk(vmids: Sequence[int], workers: int, action: GuestAction, log: TaskLog) -> None:
     """Call ``action`` for each guest. At most ``workers`` calls run at once.
 
-    If the action raises ``KvorumError``, logs a warning and continues with the other guests.
+    A ``KvorumError`` from one call is logged as a warning. The other calls continue.
     """
     slots, done = asyncio.Semaphore(workers), 0
 

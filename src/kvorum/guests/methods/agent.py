@@ -150,9 +150,8 @@ async def _run_command(ctx: Context, vmid: int, command: str) -> Answer:
 async def _send_power_command(agent: AgentChannel, guest: RunningGuest, command: str) -> None:
     """Send the agent a command that suspends or shuts down the guest.
 
-    The agent answers such a command only if it fails. So this function waits a few seconds, until either the
-    agent reports an error or QEMU reports the suspend or shutdown. Raises ``GuestError`` if the agent is not
-    reachable or refuses the command.
+    The agent does not confirm success. So this function waits a few seconds for an error from the agent, or
+    for a power event from QEMU. Raises ``GuestError`` if the agent is unreachable or refuses the command.
     """
     async with guest.monitor.listen(*_POWER_EVENTS) as events:
         sending, power_event = (

@@ -41,9 +41,9 @@ async def update(ctx: Context, p: GuestPath) -> None:
 @method("GET", f"{_PATH}/dump", permission=_AUDIT, where=Where.NODE, protected=True,
         commands=(Command("qm cloudinit dump", "vmid", "type", output="text"),))  # fmt: skip
 async def dump(ctx: Context, p: DumpParameters) -> str:
-    """Get the user, network or meta data that a VM's settings produce for cloud-init.
+    """Get one of the cloud-init files that are generated from a VM's settings.
 
-    The hash of ``cipassword`` is masked. If ``cicustom`` names a file for the requested ``type`` of data, you
+    The hash of ``cipassword`` is masked. If ``cicustom`` names a custom file for the requested ``type``, you
     get that file instead.
     """
     config = masked(ctx.service(GuestManager).registry.config(p.vmid))

@@ -200,8 +200,8 @@ async def wait_guest_task(ctx: Context, p: WaitTaskParameters) -> str | None:
 def _request_to_ha(ctx: Context, p: GuestTaskParameters) -> Work | None:
     """Returns a task that asks HA to carry out a bulk action for one guest.
 
-    Returns ``None`` if HA does not manage the guest, or if the guest is to be suspended or resumed, which HA
-    does not offer. This node then carries out the action directly.
+    Returns ``None`` if this node must carry out the action itself. HA acts only on the guests that it
+    manages, and it can't suspend or resume them.
     """
     running = ctx.service(GuestManager).running(p.vmid)
     if p.action == "suspend" or (p.action == "start" and running is not None and running.status == "paused"):

@@ -4,8 +4,8 @@ A drive may use one of the guest's own volumes, or an ISO image as a CD. To atta
 caller needs ``VM.Config.Disk`` on that guest. To copy the volume, the caller needs ``VM.Clone``.
 ``Datastore.Allocate`` on the storage permits both.
 
-Some programs, such as the Kubernetes CSI plugin, put a VM id that no guest has into the names of their
-volumes. These programs need ``Datastore.Allocate`` to use their volumes.
+Some programs, such as the Kubernetes CSI plugin, name their volumes after an unused VM id. These programs
+need ``Datastore.Allocate``.
 """
 
 from __future__ import annotations

@@ -46,9 +46,8 @@ async def recover_stopped(manager: GuestManager) -> None:
 
     Such a guest either was stopped all along, or lost its QEMU when the node went down.
 
-    The transaction that hands the guest over to the target may still be on its way to the store. Unlocking is
-    safe nevertheless, because the store accepts either that transaction or the unlock, never both. If the
-    target is still waiting for the guest, it sees that the lock is gone, and gives up.
+    Unlocking is safe even if the handover is still on its way to the store: the store accepts either the
+    handover or the unlock, never both. A waiting target node gives up when the lock disappears.
     """
     store, registry = manager.store, manager.registry
     async for membership in store.watch_membership():
@@ -124,9 +123,8 @@ async def _stop_sending(guest: RunningGuest) -> None:
 async def _was_handed_over(manager: GuestManager, vmid: int, version: int) -> bool:
     """Returns whether an interrupted migration has moved the guest's configuration to the target node.
 
-    The request to move it may still be on its way. So before this function returns false, it ensures that the
-    request can no longer succeed. ``version`` is the store version of the locked configuration, as the caller
-    read it.
+    The answer is final, because this function blocks any move that is still on its way to the store.
+    ``version`` is the configuration's store version from before the move.
     """
     while True:
         try:

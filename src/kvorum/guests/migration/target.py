@@ -274,11 +274,10 @@ class Incoming:
     # Resuming the guest
 
     async def _resume(self, session: Session, *, memory_sent: bool) -> None:
-        """Resume the guest and clean up. Does nothing if another call has already resumed the guest.
+        """Resume the guest and clean up. The guest's configuration must already be on this node.
 
-        The guest's configuration must already be on this node. If several calls overlap, the later ones wait
-        until the first has resumed the guest. Set ``memory_sent`` if the source has certainly sent all
-        memory. After a live migration, the clean-up runs in the background.
+        Repeated or overlapping calls resume the guest only once. Set ``memory_sent`` if the source has
+        certainly sent all memory. After a live migration, the clean-up runs in the background.
         """
         async with session.resuming:
             if session.resumed:

@@ -152,9 +152,9 @@ class PointsInTime:
         return self._active[vmid].point.purpose if vmid in self._active else ""
 
     def use_count(self, vmid: int) -> int:
-        """Returns how many operations have needed a guest's disks since the daemon started.
+        """Returns the number of operations on a guest's disks since the daemon started.
 
-        Starting the guest counts as such an operation. Reading the disks through ``take`` does not.
+        Starting the guest counts as one. A call of ``take`` does not count.
         """
         return self._uses[vmid]
 

@@ -1,11 +1,10 @@
 """Gives QEMU access to files that the guest does not own: CD images, other guests' volumes, and host paths.
 
-QEMU runs with the guest's own uid, which might lack access to these files. Their owner and mode must not
-change. So the daemon opens each file, and passes the descriptor to QEMU in an fd set with a fixed number
-(``-add-fd``). If the drive is read-only, the file is opened only for reading.
+These files must keep their owner and mode, so QEMU might be unable to open them under the guest's uid. The
+daemon therefore opens each file, and passes the descriptor to QEMU (``-add-fd``). Each drive's fd set has a
+fixed number.
 
-The guest's own volumes don't need this, because they are chowned to its uid
-(``HostResources.chown_volume_to_guest``).
+For the guest's own volumes, see ``HostResources.chown_volume_to_guest``.
 """
 
 from __future__ import annotations

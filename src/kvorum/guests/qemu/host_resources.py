@@ -191,7 +191,7 @@ class SystemHostResources(HostResources):
     def __init__(self, systemd: Systemd) -> None:
         self._systemd = systemd
         self._one_way = False
-        """Whether this kernel can limit only the traffic that a guest receives, not the traffic it sends.
+        """Whether rate limits work in only one direction on this kernel: towards the guest.
 
         This is detected when a network card with a rate limit is opened or changed.
         """

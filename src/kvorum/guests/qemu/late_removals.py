@@ -34,9 +34,9 @@ class LateRemovals:
         manager.on_adopt(self.follow)
 
     def follow(self, guest: RunningGuest) -> None:
-        """Start watching a guest, and apply its pending changes whenever it releases a device.
+        """Start watching a guest. Whenever the guest releases a device, its pending changes are applied.
 
-        This includes devices that the guest released while the daemon was not running.
+        The watch also catches up on devices that were released while the daemon was down.
         """
         start_task(self._follow(guest), keep_in=self._tasks, name=f"late removals of VM {guest.vmid}")
 

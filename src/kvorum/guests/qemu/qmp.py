@@ -35,7 +35,8 @@ DEADLINE_S = 10.0
 GRACE_PERIOD_S = 30.0
 """How long QEMU gets to catch up after a command has timed out, in seconds.
 
-While an answer is overdue, ``execute`` can extend a new command's deadline to the end of this period.
+While an answer is overdue, a new command's deadline is no earlier than the end of this period. Out-of-band
+commands get no extra time, and neither do commands with a deadline below ``DEADLINE_S``.
 """
 MAX_UNANSWERED = 6
 """The maximum number of commands in flight, not counting out-of-band ones.

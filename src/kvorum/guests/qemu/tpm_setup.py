@@ -1,8 +1,9 @@
-"""Creates the endorsement keys and certificates of a new TPM, which identify the TPM in attestation.
+"""Creates the endorsement keys and certificates that identify a new TPM in attestation.
 
-Before the guest's first start, swtpm_setup(8) writes the keys and certificates into the TPM's volume. A small
-certificate authority on this node signs the certificates. Without Debian's package swtpm-tools, which
-provides swtpm_setup, the TPM still works, but can't be used for attestation.
+Before the guest's first start, swtpm_setup(8) writes them into the TPM's volume. A small certificate
+authority on this node signs the certificates.
+
+swtpm_setup comes with Debian's package swtpm-tools. If the package is missing, only attestation fails.
 """
 
 from __future__ import annotations

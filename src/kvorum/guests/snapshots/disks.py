@@ -65,7 +65,7 @@ class Disks:
     def needs_quiesce(self, disks: Mapping[str, Disk]) -> bool:
         """Returns whether the guest must be paused while its disks are snapshotted.
 
-        No pause is needed if QEMU takes all the snapshots. It is needed if a storage takes any of them.
+        The guest can keep running only if QEMU itself takes all the snapshots.
         """
         return any(self._qemu_drive_key(kind, volume) is None for kind, volume in self._volumes(disks))
 

@@ -186,11 +186,10 @@ class Snapshots(Recoverer):
     async def roll_back(self, vmid: int, name: str, *, who: str, log: TaskLog) -> None:
         """Roll a guest back to the snapshot ``name``. A running guest is stopped first.
 
-        If the snapshot includes saved memory, the guest then resumes from that memory. The guest stays off if
-        there is no saved memory, or if the snapshot left out a drive that the guest does not own.
+        The guest resumes only if the snapshot has saved memory and includes all of the guest's disks.
 
-        Raises ``KvorumError`` if the rollback fails. The rollback is first recorded in the configuration.
-        From then on, it is never undone: if a step fails, the node retries until the rollback is complete.
+        Raises ``KvorumError`` on failure. A rollback is never undone once the configuration records it. If a
+        step fails, the node retries until the rollback is complete.
         """
         async with self._manager.exclusive(vmid, f"rollback to '{name}'"):
             config, snapshot = await self.check_rollback(vmid, name)

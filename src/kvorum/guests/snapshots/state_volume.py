@@ -35,9 +35,9 @@ async def make_state(
     log: TaskLog,
     storage: str = "",
 ) -> tuple[VolumeId, Path]:
-    """Create a volume to which the guest's QEMU can save its memory. Returns the volume's id and path.
+    """Create a volume for saving the guest's memory. Returns the volume's id and path.
 
-    The volume is created on ``storage``. If that is empty, ``default_state_storage`` chooses the storage.
+    ``storage`` defaults to the result of ``default_state_storage``.
     """
     vmid, kind = config.vmid, storages.get(storage or default_state_storage(config))
     if not kind.capabilities.owners:
@@ -64,10 +64,7 @@ async def saving(guest: RunningGuest, log: TaskLog) -> AsyncIterator[MemorySaver
 
 
 def state_settings(volume: VolumeId, guest: RunningGuest, config: GuestConfig) -> dict[str, str]:
-    """Returns the settings that describe saved memory.
-
-    They name the memory's volume, and the machine type and CPU model that QEMU needs to load it.
-    """
+    """Returns the settings for loading saved memory: the volume, the machine type and the CPU model."""
     return {
         "vmstate": str(volume),
         "runningmachine": guest.record.machine,
@@ -78,7 +75,7 @@ def state_settings(volume: VolumeId, guest: RunningGuest, config: GuestConfig) -
 async def start_incoming_qemu(
     manager: GuestManager, config: GuestConfig, machine: str, cpu: str
 ) -> RunningGuest:
-    """Start a QEMU that waits for saved memory, with this machine type and CPU.
+    """Start QEMU with the given machine type and CPU. QEMU then waits for the guest's saved memory.
 
     Sets ``RunRecord.needs_resume``, which records that the guest still has to be resumed.
     """

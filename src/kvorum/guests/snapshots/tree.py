@@ -218,9 +218,9 @@ def without_incomplete(config: GuestConfig, name: str) -> GuestConfig:
 
 
 def marked(config: GuestConfig, name: str, step: Step) -> GuestConfig:
-    """Returns the configuration for starting to delete a snapshot or to roll back to it.
+    """Returns the configuration with the guest locked and the snapshot's ``snapstate`` set.
 
-    The operation ``step`` is recorded in the snapshot's ``snapstate`` and in the guest's lock.
+    ``step`` is the operation that is about to begin: a deletion or a rollback.
     """
     target = snapshot(config, name)
     return _with_section(config, name, {**target.settings, "snapstate": step.state}, target.description).edit(
@@ -268,7 +268,7 @@ def rolled_back(config: GuestConfig, name: str, generation: str) -> GuestConfig:
 def deleted(config: GuestConfig, name: str) -> GuestConfig:
     """Returns the configuration after the snapshot ``name`` is deleted.
 
-    Its child snapshots are attached to its parent. Volumes that appeared only in this snapshot become
+    The snapshot's parent inherits the snapshot's children. Volumes that only this snapshot used become
     ``unused``.
     """
     target = snapshot(config, name)

@@ -156,7 +156,7 @@ class VolumeCreator:
         return disk.with_volume(new_volume, size)
 
     async def _with_size(self, disk: Disk, volume: VolumeId) -> Disk:
-        """Returns a CD drive with the option ``size``, which API clients expect.
+        """Returns the CD drive ``disk`` with its ``size`` option filled in. API clients expect this option.
 
         The option is left out if the image's size can't be read, for example because the image is missing.
         """

@@ -192,9 +192,9 @@ class Leftovers:
         return leftovers
 
     def _locks(self) -> list[Leftover]:
-        """Returns a leftover for each guest that is locked although no operation is working on it.
+        """Returns a leftover for each guest lock that no operation holds.
 
-        The lock of a hibernated guest doesn't count, because it is meant to stay until the next start.
+        Hibernated guests are skipped, because they must stay locked until their next start.
         """
         leftovers = []
         for vmid in self._manager.registry.vmids():

@@ -50,8 +50,8 @@ class Recoverer(ABC):
     ) -> None:
         """Call ``recover(vmid)`` for each guest on this node for which ``needs_recovery(vmid)`` is true.
 
-        Skips guests that are busy with another operation. If a recovery raises ``KvorumError``, logs the
-        error and requests a retry by setting the event ``self.needs_recovery``.
+        Skips guests that are busy with another operation. After a ``KvorumError``, this method logs the error
+        and sets the event ``self.needs_recovery`` to request a retry.
         """
         for vmid in self._manager.registry.vmids():
             await asyncio.sleep(0)  # there may be thousands of guests, so let other tasks run

@@ -68,9 +68,10 @@ class Note(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class VolumeOperation:
-    """A running operation that creates or removes a guest's volumes, together with its on-disk record.
+    """An operation that is creating or removing a guest's volumes.
 
-    Before a storage creates a volume, it calls ``record_volume`` to add the volume to the record.
+    The operation lists its volumes in a record on disk. A storage calls ``record_volume`` before it creates a
+    volume.
     """
 
     def __init__(self, intent: Intent[Note], note: Note, check_name: Callable[[VolumeId], None]) -> None:
@@ -84,11 +85,11 @@ class VolumeOperation:
         return bool(self.note.volumes or self.note.reassigned) or self.note.creates_guest
 
     def record_volume(self, volume: VolumeId | None) -> None:
-        """Record a volume before it is created. This call blocks.
+        """Add a volume to the record before the volume is created. This call blocks.
 
-        Passing ``None`` drops the last volume from the record. A storage does this if it finds that somebody
-        else has taken the volume's name first. Raises ``StorageError`` if the name is reserved (see
-        ``Unfinished.check_name``).
+        Raises ``StorageError`` if the volume's name is reserved (see ``Unfinished.check_name``).
+
+        ``None`` undoes the last addition. A storage passes ``None`` if somebody else took the name first.
         """
         if volume is not None:
             self._check_name(volume)

@@ -182,9 +182,10 @@ class GuestAgent:
         await self._report(needed, running - managed)
 
     def _is_final(self) -> bool:
-        """Returns whether the store has confirmed that the current ha/manager_status can't be rolled back.
+        """Returns whether this node's copy of ha/manager_status is known to be final.
 
-        If the confirmation is missing, this method requests it in the background.
+        The store may roll back a recent change. So this method asks the store, in the background, to confirm
+        each new version of the file.
         """
         record = Expect.as_read(MANAGER_STATUS, self._store.read(MANAGER_STATUS))
         if self._confirmed_record != record and (self._confirming is None or self._confirming.done()):
@@ -200,11 +201,8 @@ class GuestAgent:
         self._changed.set()
 
     def _has_grant(self) -> bool:
-        """Returns whether pve-ha-lrm's grant allows the agent to act on guests now.
-
-        The grant must cover the store version that ``_step`` has read. Changes after the grant's version
-        could still be rolled back.
-        """
+        """Returns whether pve-ha-lrm's grant allows the agent to act on guests now."""
+        # The store could still roll back any change that is newer than ``self._grant.version``.
         return time.monotonic() < self._grant.until and self._version <= self._grant.version
 
     def _start_job(self, job: Job, resources: Mapping[str, Resource]) -> None:
@@ -277,7 +275,7 @@ class GuestAgent:
     async def _stop(self, job: Job, log: TaskLog) -> None:
         """Shut a guest down, and force it off after the job's timeout.
 
-        If an order to stop the guest at once arrives meanwhile, the guest is forced off right away.
+        A later order for an immediate stop cuts the shutdown short.
         """
         vmid = vmid_of(job.sid)
         if job.timeout != 0:

@@ -1,8 +1,8 @@
 """Sends heartbeats as encrypted datagrams between the nodes, on every link, without Corosync or pve-cluster.
 
-A datagram consists of a random nonce of 12 bytes and the heartbeat, encrypted with AES-256-GCM. All nodes
-have the key from ``priv/ha.key``. A replayed datagram has no effect, because heartbeats are numbered and a
-node accepts each number only once.
+A datagram is a random 12-byte nonce followed by the encrypted heartbeat. The cipher is AES-256-GCM, and all
+nodes share the key in ``priv/ha.key``. A replayed datagram has no effect, because heartbeats are numbered and
+a node accepts each number only once.
 """
 
 from __future__ import annotations

@@ -40,12 +40,11 @@ class Guard:
         """Why the watchdog can't use the short timeout of ``timing=fast`` (empty if no problem is known)."""
 
     def protect(self, lease: Lease | None, *, needed: bool, fast: bool) -> None:
-        """Feed the watchdog if the lease is valid.
+        """Feed the watchdog if the lease is valid. A disarmed watchdog is armed first if ``needed`` is true.
+
+        ``fast`` says whether the node uses the short timeouts of ``timing=fast``.
 
         Resets the node if the system disk has failed, or if the lease ends during the call.
-
-        Pass ``needed=True`` to arm the watchdog before feeding it. Pass ``fast=True`` if the node uses the
-        short timeouts of ``timing=fast``.
         """
         if lease is None or not lease.holds(self._clock()):
             if self.watchdog is None:

@@ -152,7 +152,7 @@ class Lrm:
             self._guard.disarm()
 
     async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        """Serve one client, pvedaemon or pve-ha-crm, until it disconnects.
+        """Serve one client until it disconnects. The client is pvedaemon or pve-ha-crm.
 
         pvedaemon's last ``Need`` message stays in effect after the connection ends.
         """

@@ -41,10 +41,7 @@ def versions(store: Store) -> dict[str, int]:
 
 
 def records(store: Store) -> dict[str, Record]:
-    """Returns each lost node's fencing record, by node name.
-
-    A ``Record`` holds the file's version and the node's boot number, which grows with each boot.
-    """
+    """Returns each lost node's fencing record, by node name."""
     return {node: Record(file.version, _boot(file)) for node, file in files(store).items()}
 
 

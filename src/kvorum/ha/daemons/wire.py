@@ -17,7 +17,7 @@ class WireBeat(msgspec.Struct, frozen=True, array_like=True):
     """The sender's ``Incarnation``, as (boot number, start number)."""
     number: int
     echoes: Mapping[str, tuple[int, int, int]]
-    """The latest heartbeat that the sender confirms, by peer.
+    """For each peer, the latest heartbeat that the sender confirms.
 
     Each value is (boot, start, number), copied from that heartbeat's ``incarnation`` and ``number``.
     """

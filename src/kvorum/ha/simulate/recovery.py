@@ -18,10 +18,9 @@ By then, every guest that can run must be running.
 
 
 def check_recovery(world: World) -> None:
-    """Raise ``Violation`` if HA has not recovered in time.
+    """Raise ``Violation`` if HA has not recovered within ``RECOVERY_DEADLINE_SECONDS``.
 
-    The deadline is ``RECOVERY_DEADLINE_SECONDS`` after the last failure or repair. By then, every guest
-    that can run must be running. Every guest that can move must have left the nodes in maintenance.
+    Every guest that can run must be running. A node in maintenance must have no movable guests.
     """
     if world.now - world.changed_at < RECOVERY_DEADLINE_SECONDS:
         return

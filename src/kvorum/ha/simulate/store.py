@@ -90,8 +90,8 @@ class Store:
     ) -> None:
         """Send a change to the store. The store answers by calling ``on_answer(committed)``.
 
-        The change stays pending if the sender has no quorum or has lost a member. A pending change shows up
-        at once in the copies of the members in ``reached``.
+        The change stays pending if the sender lacks quorum or has lost contact with another node. ``reached``
+        lists the nodes that receive the pending change anyway. Those nodes show the change at once.
         """
         view = self.views[node]
         if view is not None and view.quorate and node not in self.broken:

@@ -3,9 +3,9 @@
     world = World(random.Random(seed), Shape(nodes=3))
     world.run(600)
 
-``run`` raises ``Violation`` as soon as a guest runs twice, a guest that could run stays off, or a node is
-reset needlessly. Three other modules take part: ``faults`` injects the failures, ``corosync`` decides which
-nodes are members, and ``recovery`` checks that guests restart in time.
+``run`` raises ``Violation`` as soon as a guest runs on two nodes, a guest that could run stays off, or a
+node is reset needlessly. Three other modules take part: ``faults`` injects the failures, ``corosync`` decides
+which nodes are members, and ``recovery`` checks that guests restart in time.
 """
 
 from __future__ import annotations

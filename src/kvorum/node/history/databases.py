@@ -49,7 +49,7 @@ class Databases:
         return self._run_dir / schema.name / name
 
     def load(self) -> None:
-        """Restore the databases that are missing after a reboot from their copies on disk.
+        """Restore each missing database from its copy on disk. This is needed after a reboot.
 
         Unreadable copies are skipped.
         """

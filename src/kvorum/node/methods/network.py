@@ -329,9 +329,9 @@ async def update(ctx: Context, p: ChangedInterface) -> None:
 
 @method("DELETE", "/nodes/{node}/network/{iface}", permission=MODIFY, where=Where.NODE, protected=True)
 async def delete(ctx: Context, p: InterfacePath) -> None:
-    """Remove a network interface's configuration, as a change that is pending until you apply it.
+    """Remove a network interface's configuration. The change is pending until you apply it.
 
-    This is refused while a bridge, bond, VLAN or alias depends on the interface.
+    The removal is refused while a bridge, bond, VLAN or alias depends on the interface.
     """
     files = ctx.service(HostFiles)
     async with files.edit_lock:

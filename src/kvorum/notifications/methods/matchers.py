@@ -104,8 +104,8 @@ async def change(ctx: Context, p: MatcherChange) -> None:
 
 @method("DELETE", f"{_PATH}/{{name}}", permission=MODIFY, protected=True)
 async def delete(ctx: Context, p: Named) -> None:
-    """Delete a custom matcher, or reset a modified built-in matcher to its defaults.
-    An unmodified built-in matcher can only be disabled.
+    """Delete a matcher. A built-in matcher is reset to its defaults instead.
+    The call fails for an unmodified built-in matcher, but you can disable that matcher.
     """
     old = find(configuration(ctx.store).matchers, p.name, MATCHER)
     if old.origin == "builtin":

@@ -24,9 +24,9 @@ USE = AnyOf((MODIFY, AUDIT, Privilege(_ACL_PATH, "Mapping.Use")))
 CONNECT = AllOf(
     (MODIFY, AnyOf((Privilege("/", "Sys.Audit", "Sys.Modify"), Privilege("/", "Sys.AccessNetwork"))))
 )
-"""The permission to create or change a target.
+"""The permission to create or change a notification target.
 
-It requires extra privileges, because a target makes the nodes connect to another server.
+``MODIFY`` alone is not enough, because a target makes the nodes connect to another server.
 """
 
 T = TypeVar("T")

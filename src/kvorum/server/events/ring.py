@@ -1,10 +1,9 @@
 """Keeps the latest events in a ring buffer that all clients share. Does no I/O.
 
-Each client has a cursor into the ring instead of its own queue, so a slow client uses no extra memory. If the
-events at its cursor were overwritten, the client is disconnected.
+Each client has a cursor into the ring instead of its own queue, so a slow client uses no extra memory. A
+client is disconnected when its next event has been overwritten.
 
-A user gets only the events that their permissions allow. These events are selected and joined into a chunk of
-bytes only once, and all clients of that user share the chunk.
+Events are filtered by the user's permissions. The result is cached, and all clients of that user share it.
 """
 
 from __future__ import annotations

@@ -224,8 +224,8 @@ class SpiceProxy:
 async def _read_head(reader: asyncio.StreamReader, status: int, message: str) -> bytes:
     """Read the header of an HTTP request or response, and return it without the final blank line.
 
-    Raises ``Refused`` if the header is late, incomplete or too long. ``status`` and ``message`` are the
-    defaults for that error. Raises ``asyncio.IncompleteReadError`` if a client disconnects before sending.
+    Raises ``Refused`` if the header is late, incomplete or too long. ``status`` and ``message`` describe the
+    error for a late header. Raises ``asyncio.IncompleteReadError`` if a client leaves without sending a byte.
     """
     try:
         async with asyncio.timeout(HANDSHAKE_DEADLINE_S):
@@ -291,14 +291,12 @@ async def _relay_both_ways(*directions: Awaitable[None]) -> None:
 async def _send_final_response(
     response: bytes, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
 ) -> None:
-    """Send a final response, then discard the client's data until it closes the connection.
-
-    Closing with unread data would reset the connection before the client has read the response.
-    """
+    """Send a final response, and wait until the client closes the connection."""
     with contextlib.suppress(OSError, TimeoutError):
         async with asyncio.timeout(CLOSING_S):
             writer.write(response)
             writer.write_eof()
+            # Closing with unread data would reset the connection before the client has read the response.
             while await reader.read(CHUNK_BYTES):
                 pass
 

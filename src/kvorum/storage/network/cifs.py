@@ -1,8 +1,10 @@
 """Implements ``cifs`` storage: a share on an SMB server, such as Windows or Samba.
 
-Only root can access the files on the share, because they can't be owned by a guest's uid. So pvedaemon opens
-each disk and passes the open file to QEMU. This does not work for linked clones, saved memory or TPM state,
-whose files the guest's unprivileged processes must open themselves. These three need another kind of storage.
+A guest's uid can't own files on the share, and only root can access them. So pvedaemon opens each disk and
+passes the open file to QEMU.
+
+Linked clones, saved memory and TPM state need another kind of storage, because the guest's unprivileged
+processes open those files by path.
 """
 
 from __future__ import annotations

@@ -30,10 +30,10 @@ async def call(
     progress: Progress = lambda fraction: None,
     on_reserve: OnReserve = ignore_reservation,
 ) -> Any:
-    """Run a storage method in a new worker process, and return its result or raise its exception.
+    """Run a storage method in a new worker process. Returns the method's result or raises its exception.
 
-    This function has no deadline. Its caller must cancel it when the storage stops answering. The worker then
-    gets ``UNDO_S`` seconds to remove what it has created.
+    There is no timeout, so cancel the call if the storage stops answering. The worker then has ``UNDO_S``
+    seconds to remove what it has created.
     """
     try:
         reader, writer = await asyncio.open_connection(sock=LAUNCHER.connect())

@@ -142,8 +142,7 @@ class MountedDirectory(DirectoryStorage):
     async def read_source(self, volume: VolumeId, snapshot: str | None) -> Source:
         """Returns the ``Source`` from which to copy a volume or its snapshot.
 
-        The daemon calls this instead of ``reading``, because a context manager can't be sent to another
-        process.
+        This wrapper exists because the context manager ``reading`` can't be sent between processes.
         """
         async with self.reading(volume, snapshot) as source:
             return source

@@ -147,7 +147,7 @@ class Repository(msgspec.Struct, frozen=True, kw_only=True):
     def remove_stale_locks(self) -> None:
         """Remove the locks of dead restic processes. This call blocks. Raises ``StorageError``.
 
-        Does nothing if the pid in a lock now belongs to another program.
+        All locks stay in place if another program has reused the pid of any lock.
         """
         for name in self.run("list", "locks", "--no-lock").split():
             try:

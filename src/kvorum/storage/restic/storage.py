@@ -124,12 +124,12 @@ class ResticStorage(StorageKind):
     async def catalog(self, *, create: bool = False) -> Catalog:
         """Returns the catalog of the backups in the repository. Raises ``StorageError``.
 
-        With ``create``, a missing repository is initialized on a server or in an existing empty directory. If
-        the directory itself is missing, nothing is created, because its disk is probably not mounted.
+        ``create`` initializes a missing repository. A local repository needs an existing, empty directory.
         """
         try:
             return await asyncio.to_thread(self._reader.read)
         except RepositoryMissing:
+            # Never create a missing directory: its disk is probably not mounted.
             if not create or (self.repository.directory and not await asyncio.to_thread(self._is_empty)):
                 raise
         await self.connect(create=True)

@@ -67,12 +67,10 @@ class Checkpointer:
     ) -> None:
         """Open the database, and start the thread that commits the journal's records to it.
 
-        The thread first commits any records that the store's previous run left in the journal. The thread
-        reports through three callbacks:
+        The thread first commits any records left over from the store's previous run. It has three callbacks:
 
-        - ``on_committed(sequence, serial)`` is called after each commit. Both numbers belong to the last
-          committed record. ``sequence`` is its number in the journal. ``serial`` restarts at 1 in each run of
-          the store, and is reported as 0 for a record of the previous run.
+        - ``on_committed(sequence, serial)`` reports the last record of each commit. ``sequence`` is the
+          record's number in the journal. ``serial`` is its number in this run, or 0 for a leftover record.
         - ``on_failed(message)`` reports that the thread has stopped with an error.
         - ``on_refused(message)`` reports that the disk temporarily refuses writes.
         """

@@ -93,10 +93,9 @@ class Attributes:
 
         ``prefix`` is the directory's path with a trailing slash, or "" for the root. For a name that no
         longer exists, the file and the attributes are ``None``.
-
-        This is equivalent to calling ``of`` for each name. The cache look-up is inlined, because with
-        thousands of names the calls would take a third of the listing's time.
         """
+        # This loop inlines the cache look-up from ``self.of``. With thousands of names, the method calls
+        # would take a third of the listing's time.
         files, numbers = self._tree.files_by_path, self._inodes.by_path
         cache, dirty_by_inode = self._cache, self._dirty_by_inode
         for name in names:

@@ -60,9 +60,7 @@ class Invalidation:
         counts those that the kernel has processed.
         """
         self._last_awaited = 0
-        """The number of notifications that the kernel must have processed (``_processed_count``) before
-        ``when_processed`` runs a new callback.
-        """
+        """A new ``when_processed`` callback waits until ``_processed_count`` reaches this value."""
         self._last_unawaited = 0
         """The value of ``_queued_count`` after the last call of ``put`` with ``awaited=False``.
 

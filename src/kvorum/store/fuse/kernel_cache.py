@@ -143,17 +143,16 @@ class KernelCache:
             self.notify_entry(change.path)
 
     def _replace_inode_if_needed(self, inode: int, change: Change) -> bool:
-        """Give the changed path a new inode if necessary. Returns whether the path got a new inode.
+        """Give a changed file a new inode if necessary, and return whether that happened.
 
-        If the old inode were changed in place, a reader could get a mix of the old and the new content. This
-        would affect programs that already have the file open, and programs that open it before the kernel has
-        dropped the old content.
+        The new inode prevents readers from getting a mix of old and new content. This protects programs that
+        have the file open, or that open it before the kernel has dropped the old content.
 
-        So a path gets a new inode when all of these conditions hold:
+        The file keeps its inode in any of these cases:
 
-        - The content has changed.
-        - The change did not come through this mount.
-        - No program has the file open for writing.
+        - The content is the same.
+        - The change came through this mount.
+        - A program has the file open for writing.
         """
         old = self.cached_files.get(inode)
         if (

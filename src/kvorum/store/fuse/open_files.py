@@ -257,7 +257,7 @@ class OpenFiles:
 def _only_writes(flags: int) -> bool:
     """Returns whether the file is opened write-only, which rules out writes through mmap(2).
 
-    Only a write-only handle may be a ``Handle.sole_writer``. The code for sole writers expects the kernel to
-    drop a file's cached attributes at each write. After a write through mmap, the kernel may keep them.
+    ``Handle.sole_writer`` requires that the kernel drops the file's cached attributes at each write. A write
+    through mmap does not guarantee that.
     """
     return flags & os.O_ACCMODE == os.O_WRONLY

@@ -12,9 +12,9 @@ until the old one has certainly stopped using the vote. In general, this wait is
 The wait can be shorter with QNetd's ffsplit algorithm (see ``of_configuration``). The default timeouts come
 from corosync.conf(5) and corosync-qdevice(8). docs/design/cluster.md has an example.
 
-A restarted store need not repeat the wait if the partition is unchanged: same Corosync ring, same group of
-stores. This is safe because all other partitions lost quorum before this partition first used the vote. To
-write again, they would need one of its members.
+A restarted store skips the wait if its partition still has the same Corosync ring and the same stores. All
+other partitions lost quorum during the first wait. They can't regain quorum without a member of this
+partition.
 """
 
 from __future__ import annotations

@@ -8,11 +8,12 @@ Invariant: a lease never has two owners at once. This assumes that the nodes' cl
 A node asks for a lease by sending a claim to all members of the view. A view is a numbered set of nodes that
 are connected to each other. Three rules protect the invariant:
 
-- A node owns the lease only after every member has confirmed the claim, and only if the view may write.
+- A node owns the lease only after every member has confirmed the claim. The store must also be writable.
 - The lease always expires first for its owner. The owner counts the duration from the moment when it sent the
   claim or renewal. Every other node counts from the moment when it received that message, and adds a margin.
-- If two claims compete, only the first succeeds. All members receive the claims in the same order. Each grant
-  gets a number. A claim must name the number of the grant that it replaces, or 0 if there is none.
+- If two claims compete, only the first succeeds. All members receive the claims in the same order. A
+  successful claim is a *grant*, and gets a number. Each claim must name the lease's current grant number, or
+  0 if there is none.
 
 When a new view begins, all members copy the leases from one member, the leader. The leader took part in
 the most recent earlier view, and so knows that view's leases.

@@ -33,11 +33,7 @@ class Outbox:
     """
 
     def __init__(self, stalls: stall.StallDetector, wire: Wire) -> None:
-        """Start with no effects.
-
-        The stall detector ``stalls`` is told of every record that goes to the disk. ``wire`` encodes the
-        messages.
-        """
+        """Create an empty outbox. The outbox reports each disk write to ``stalls``."""
         self.effects: list[Effect] = []
         self.status = Status(False, True, "the store is starting", frozenset())
         self.serial = 0

@@ -1,14 +1,13 @@
 """Implements one replica of the store as a pure state machine.
 
-A *view* is a set of connected nodes. These nodes are called *members*. A new view is formed whenever a node
-joins or drops out.
+A *view* is a set of connected nodes, called *members*. Whenever a node joins or drops out, ``ViewChange``
+forms a new view. ``Replication`` then carries out requests in that view.
 
-Invariant: a request is answered with ``DONE`` only after every member of the current view has written the
-request to disk. Every later view then has the request in its history of changes.
+Invariant: a request is answered with ``DONE`` only after every member has written it to disk. Such a request
+stays in the history of all later views.
 
-``ViewChange`` forms a view, and ``Replication`` then carries out the changes in that view. During a view
-change, new and unfinished requests wait. Afterwards, the replica sends those that are missing from the new
-view's history.
+Requests wait while a new view is being formed. Afterwards, the replica sends each waiting request, unless the
+new view's history already contains it.
 """
 
 from __future__ import annotations

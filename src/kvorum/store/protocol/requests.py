@@ -122,10 +122,9 @@ class Requests:
         )
 
     def mark_applied(self, request_number: int, version: int, seqno: int) -> None:
-        """Record that the request ``request_number`` was applied.
+        """Record that a request was applied.
 
-        ``version`` is the store's version after the request. ``seqno`` is the sequence number of the message
-        that carried it.
+        ``version`` is the store's new version. ``seqno`` is the sequence number of the request's message.
         """
         if request_number in self._pending:
             self._pending[request_number].version, self._pending[request_number].seqno = version, seqno

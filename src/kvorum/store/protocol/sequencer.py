@@ -27,7 +27,7 @@ class Sequencer(Protocol):
         ...
 
     def number_and_send(self, sender: int, proposal: Propose) -> Iterable[Append]:
-        """Give a member's proposal the next sequence number, and send it to the other members.
+        """Turn a member's proposal into a numbered message, and send that message to the other members.
 
         Returns the numbered messages. A proposal that arrives early is held back, and is returned together
         with its predecessor. Only the sequencer calls this method.

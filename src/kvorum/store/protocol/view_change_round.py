@@ -78,8 +78,8 @@ class ViewChangeRound:
     def judge(self, ballots: Mapping[int, Ballot]) -> tuple[views.Verdict, str]:
         """Decide whether the members may write to the store, choose the leader, and prepare the new view.
 
-        Call this when every member has sent its ``State`` message. Returns the verdict and the existing
-        name of the cluster's history (``View.history``). The name is empty if the history has none yet.
+        Call this when every member has sent its ``State`` message. Returns the verdict and the cluster's
+        history name (``View.history``). That name is "" if no earlier view has chosen one.
         """
         verdict = views.judge(self.states, ballots)
         self.verdict = verdict

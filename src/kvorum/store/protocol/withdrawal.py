@@ -50,10 +50,8 @@ class Withdrawal:
     def leave(self, reason: str, *, refuse_after: float = REFUSE_AFTER, changing: bool = False) -> None:
         """Leave the group temporarily. This node may rejoin once its disk has caught up.
 
-        Requests wait meanwhile. After ``refuse_after`` seconds, the store refuses them.
-
-        Pass ``changing=True`` if the group is about to form again. The node's ``Status`` shows this flag and
-        ``reason``.
+        Meanwhile, requests wait for up to ``refuse_after`` seconds and are then refused. Set ``changing`` if
+        the node is about to rejoin. The node's ``Status`` shows ``reason`` and ``changing``.
         """
         if self._permanent:
             return

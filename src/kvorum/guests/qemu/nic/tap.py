@@ -73,8 +73,8 @@ async def open_tap(vmid: int, key: str, nic: Nic) -> OpenTap:
 async def change_tap(vmid: int, key: str, old: Nic, new: Nic) -> bool:
     """Change the bridge, VLANs and rate limit of a running guest's tap.
 
-    ``old`` and ``new`` must both name a bridge. If the kernel refuses the change, restores the old settings
-    and raises ``GuestError``.
+    ``old`` and ``new`` must both name a bridge. If the kernel refuses the change, this function restores the
+    old settings and raises ``GuestError``.
 
     Returns true if the new rate limit applies in only one direction (see ``OpenTap.one_way``).
     """
