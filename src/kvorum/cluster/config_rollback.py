@@ -29,7 +29,7 @@ JOIN_S = 90.0
 Within this time, the new node either starts its Corosync or withdraws its join.
 """
 SETTLE_S = 5.0
-"""A node writes a new corosync.conf to disk, then waits at least this many seconds before confirming it.
+"""After Corosync has loaded a new corosync.conf, a node waits this many seconds before confirming it.
 
 This gives Corosync time to notice if a node dies while the file is reloaded.
 """
@@ -72,7 +72,7 @@ class Verdict(Enum):
 def decide(trial: Trial, state: CorosyncState, waited_s: float) -> Verdict:
     """Returns whether to confirm a new version of corosync.conf, roll it back, or wait longer.
 
-    ``waited_s`` is the time since this node wrote the new file. Restarting pvedaemon resets this time.
+    ``waited_s`` is the time since the new file was reloaded. Restarting pvedaemon resets this time.
     """
     if trial.taken_back or state.version is None or state.version < trial.version:
         return Verdict.WAIT

@@ -169,6 +169,7 @@ class CorosyncConfiguration:
             return
         if staged is not None:
             await self._wait_until_staged(staged)
+            self._local.trial_started_at = time.monotonic()  # quorum is only at risk from the reload on
         await self._reload()
 
     async def _publish_running(self) -> None:

@@ -14,7 +14,7 @@ from stand_ins import Everything, Lines
 from kvorum.cluster import config_catch_up, config_sync, local_corosync
 from kvorum.cluster.config_adoption import MAX_IN_A_ROW
 from kvorum.cluster.config_manual_edits import RUNS_KEY
-from kvorum.cluster.config_rollback import ROLLBACK_AFTER_S, CorosyncState
+from kvorum.cluster.config_rollback import ROLLBACK_AFTER_S, SETTLE_S, CorosyncState
 from kvorum.cluster.config_sync import STAGED_KEY, VERSION_KEY, CorosyncConfiguration
 from kvorum.cluster.create_join import Cluster, cluster_on
 from kvorum.cluster.host import Host
@@ -143,6 +143,32 @@ async def test_a_change_is_reloaded_when_every_present_node_has_it_on_disk(
     await CorosyncConfiguration.of(cluster, None).apply_and_publish()
     assert waited == [0, 0, 0] and corosync.reloads == 1
     assert store.published(VERSION_KEY)["n1"] == b"6"
+
+
+@pytest.mark.parametrize("other_node_takes_s", [0, 3, 60])
+async def test_a_version_stays_on_trial_after_the_reload_however_long_the_other_nodes_took(
+    store: MemoryStore, cluster: Cluster, monkeypatch: pytest.MonkeyPatch, other_node_takes_s: int
+) -> None:
+    store._published[VERSION_KEY]["n2"] = (b"5", 1e12)
+    now = began = config_sync.time.monotonic()
+
+    async def wait(seconds: float) -> None:
+        nonlocal now
+        now += 1
+        if now - began >= other_node_takes_s:
+            store._published.setdefault(STAGED_KEY, {})["n2"] = (b"6", 1e12)
+
+    monkeypatch.setattr(config_sync.time, "monotonic", lambda: now)
+    monkeypatch.setattr(config_sync.asyncio, "sleep", wait)
+    follower = CorosyncConfiguration.of(cluster, None)
+    await store.write("corosync.conf", NEW.text)
+    await follower.apply_and_publish()
+    now += SETTLE_S - 0.5
+    await follower.check_trial()
+    assert (cluster.paths.state / "corosync-trial.json").exists()
+    now += 1
+    await follower.check_trial()
+    assert not (cluster.paths.state / "corosync-trial.json").exists()
 
 
 async def test_a_version_without_quorum_is_rolled_back_and_the_rollback_stored(
