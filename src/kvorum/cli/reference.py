@@ -10,7 +10,8 @@ _HEAD = """\
 
 `python -m kvorum.cli.generate` generates this page, so don't edit it. Every command has more
 options: `qm help migrate` shows those of `qm migrate`. A command's name may be shortened as long as
-it is unique. All commands take `--output-format json`.
+it is unique. Nearly all commands take `--output-format json`.
+A few, such as `pvecm status`, always print text.
 
 `pvesh get|set|create|delete PATH` calls any [method of the API](../api/README.md), `pvesh ls PATH`
 lists what is below a path, and `pvesh usage PATH --verbose` explains the parameters.
