@@ -147,7 +147,11 @@ async def test_a_change_is_reloaded_when_every_present_node_has_it_on_disk(
 
 @pytest.mark.parametrize("other_node_takes_s", [0, 3, 60])
 async def test_a_version_stays_on_trial_after_the_reload_however_long_the_other_nodes_took(
-    store: MemoryStore, cluster: Cluster, monkeypatch: pytest.MonkeyPatch, other_node_takes_s: int
+    store: MemoryStore,
+    cluster: Cluster,
+    corosync: Corosync,
+    monkeypatch: pytest.MonkeyPatch,
+    other_node_takes_s: int,
 ) -> None:
     store._published[VERSION_KEY]["n2"] = (b"5", 1e12)
     now = began = config_sync.time.monotonic()
