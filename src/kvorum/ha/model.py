@@ -194,6 +194,12 @@ class Status:
 
     This delay does not apply to a move that an administrator requests.
     """
+    avoided_nodes: tuple[str, ...] = ()
+    """The nodes on which the guest failed to start before it started on another node.
+
+    HA chooses these nodes last, so failback does not return the guest to them. A node leaves this list when
+    it goes offline or into maintenance, or when the guest starts on it. Stopping the guest clears the list.
+    """
 
 
 @dataclass(frozen=True, slots=True)

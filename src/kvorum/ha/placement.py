@@ -121,6 +121,7 @@ class Board:
         self._per_unit = {name: _per_unit(node.capacity) for name, node in self.nodes.items()}
         self._locations: dict[str, tuple[str, ...]] = {}
         self._needs: dict[str, Usage] = {}
+        self._avoided: dict[str, frozenset[str]] = {}
 
     def without(self, node: str) -> Board:
         """Returns a copy of the board without ``node``, as if that node had failed."""
@@ -131,6 +132,7 @@ class Board:
             remaining = {key: value for key, value in getattr(self, name).items() if key != node}
             setattr(board, name, remaining)
         board._locations, board._needs = dict(self._locations), dict(self._needs)
+        board._avoided = dict(self._avoided)
         return board
 
     def place(self, sid: str, status: Status | None) -> None:
@@ -139,6 +141,11 @@ class Board:
         A migrating resource adds to the usage of both its source node and its target node. A resource adds
         nothing if it is stopped or if ``status`` is ``None``.
         """
+        if status is not None and (status.failed_nodes or status.avoided_nodes):
+            destination = status.target or status.node
+            self._avoided[sid] = frozenset(status.failed_nodes + status.avoided_nodes) - {destination}
+        else:
+            self._avoided.pop(sid, None)
         locations, need = _locations(status), self.demand(sid, running=status is not None and status.running)
         before, old = self._locations.get(sid, ()), self._needs.get(sid, need)
         if locations == before and need == old:
@@ -194,8 +201,12 @@ class Board:
         """Returns the nodes that may run the resource, grouped by priority, with the highest first.
 
         A node must be allowed by the resource's node rule, and must have the resource's disks or a replica.
+        A node comes last if the resource or one of its keep-together partners has failed to start there.
         """
         ranks, disk_nodes = self._ranks_of_rule(sid), self.with_disks(sid)
+        if self._avoided:
+            members = self._rules.together.get(sid) or (sid,)
+            ranks = _demoted(ranks, {node for member in members for node in self._avoided.get(member, ())})
         if disk_nodes is None:
             return ranks
         return tuple(usable for rank in ranks if (usable := rank & disk_nodes))
@@ -277,6 +288,8 @@ class Board:
         ranks, current, rules = self.ranks(sid), status.node, self._rules
         if among is not None:
             ranks = tuple(usable for rank in ranks if (usable := rank & among))
+        if prefer is Prefer.NEXT:
+            ranks = _demoted(ranks, set(status.failed_nodes))
         prefers_current = prefer is Prefer.CURRENT
         free_to_stay = prefers_current and ranks and current in ranks[0] and not status.maintenance_node
         if free_to_stay and sid not in rules.together and sid not in rules.apart:
@@ -357,6 +370,12 @@ class Board:
             return round((all_cpus[node] + cpus) * per_cpu + (all_memory[node] + memory) * per_byte, 9)
 
         return score
+
+
+def _demoted(ranks: tuple[frozenset[str], ...], nodes: set[str]) -> tuple[frozenset[str], ...]:
+    """Returns ``ranks`` with ``nodes`` moved behind all other nodes. Both groups keep their order."""
+    reordered = [rank - nodes for rank in ranks] + [rank & nodes for rank in ranks]
+    return tuple(rank for rank in reordered if rank)
 
 
 def _locations(status: Status | None) -> tuple[str, ...]:

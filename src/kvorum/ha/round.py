@@ -214,6 +214,7 @@ class Round:
             retry_at=old.retry_at,
             failed_nodes=old.failed_nodes if failed_nodes is None else failed_nodes,
             maintenance_node=old.maintenance_node if maintenance_node is None else maintenance_node,
+            avoided_nodes=() if state is State.STOPPED else old.avoided_nodes,
         )
         self.put(sid, new)
         if state is not old.state:

@@ -70,6 +70,7 @@ def _resource(sid: str, data: Mapping[str, Any]) -> Status:
         data.get("maintenance_node") or "",
         int(data.get("failed_moves", 0)),
         float(data.get("retry_at", 0)),
+        tuple(data.get("avoided_nodes") or ()),
     )
 
 
@@ -87,6 +88,7 @@ def _status_to_dict(sid: str, status: Status) -> dict[str, Any]:
         "maintenance_node": status.maintenance_node,
         "failed_moves": status.failed_moves,
         "retry_at": status.retry_at,
+        "avoided_nodes": list(status.avoided_nodes),
     }
     fields = {key: value for key, value in data.items() if value or (key == "timeout" and value is not None)}
     return fields if status.seen else fields | {"seen": 0}

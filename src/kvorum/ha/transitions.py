@@ -92,8 +92,20 @@ def _started(round: Round, sid: str, status: Status) -> None:
                     round.log_event(
                         "relocate_succeeded", service=sid, node=status.node, nodes=status.failed_nodes
                     )
-                status = round.amend(sid, running=True, failed_nodes=())
+                avoided = {*status.avoided_nodes, *status.failed_nodes} - {status.node}
+                status = round.amend(sid, running=True, failed_nodes=(), avoided_nodes=tuple(sorted(avoided)))
+            if status.avoided_nodes:
+                status = _prune_avoided_nodes(round, sid, status)
             _stay_or_move(round, sid, status, Prefer.CURRENT)
+
+
+def _prune_avoided_nodes(round: Round, sid: str, status: Status) -> Status:
+    """Stop avoiding the guest's own node, and the nodes that are not online. Return the new status.
+
+    A node that is offline or in maintenance may come back repaired.
+    """
+    avoided = tuple(node for node in status.avoided_nodes if node != status.node and round.online(node))
+    return status if avoided == status.avoided_nodes else round.amend(sid, avoided_nodes=avoided)
 
 
 def _start_failed(round: Round, sid: str, status: Status) -> None:

@@ -19,6 +19,7 @@ def test_the_record_is_read_as_it_was_written() -> None:
             ),
             "ct:101": Status(State.REQUEST_STOP, "n2", "b", timeout=0, order=Stop(5)),
             "vm:102": Status(State.MIGRATE, "n1", "c", "n3", failed_nodes=("n2",), maintenance_node="n2"),
+            "vm:103": Status(State.STARTED, "n2", "d", avoided_nodes=("n1",)),
         },
         {"n1": NodeState.ONLINE, "n2": NodeState.FENCE},
         frozenset({"n3"}),

@@ -20,7 +20,15 @@ MAX_FORMER_NAMES = 100
 _HOST = re.compile(r"[^\s,]+")
 _BY_NODE = ("node_status", "node_request")
 """The JSON fields that hold an object with node names as its keys."""
-_NODE_FIELDS = ("node", "source", "target", "master_node", "maintenance_node", "failed_nodes")
+_NODE_FIELDS = (
+    "node",
+    "source",
+    "target",
+    "master_node",
+    "maintenance_node",
+    "failed_nodes",
+    "avoided_nodes",
+)
 """The JSON fields whose values are node names."""
 
 

@@ -176,6 +176,7 @@ def _status(fields: Fields) -> ManagerStatus:
             running=entry.flag("running"),
             failed_nodes=tuple(entry.list("failed_nodes")),
             maintenance_node=entry.text("maintenance_node", ""),
+            avoided_nodes=tuple(entry.list("avoided_nodes")),
         )
     states = fields.part("node_status")
     nodes = {name: NodeState(states.text(name, choices=tuple(NodeState))) for name in states}
