@@ -51,7 +51,7 @@ class Jitter:
 
     def obstacle(self) -> str:
         """Returns why this node can't safely use short HA timeouts. The text is empty if it can."""
-        if len(self._worst) < 3:
+        if len(self._worst) < 4:  # the first and the last minute may be incomplete
             return "Its heartbeats were measured for less than two minutes."
         worst = max(delay for _, delay in self._worst)
         if worst > MAX_S:

@@ -81,6 +81,17 @@ def test_short_times_need_heartbeats_that_are_confirmed_in_time() -> None:
     assert "up to 1.2 s late" in jitter.obstacle()
 
 
+def test_short_times_need_two_to_three_minutes_of_heartbeats() -> None:
+    for first in range(60):
+        jitter = Jitter()
+        for second in range(120):
+            jitter.record_delay(first + second, 0.1)
+        assert "less than two minutes" in jitter.obstacle(), first
+        for second in range(120, 181):
+            jitter.record_delay(first + second, 0.1)
+        assert jitter.obstacle() == "", first
+
+
 def test_echoes_of_an_earlier_incarnation_renew_no_lease() -> None:
     n1, n2 = start("n1"), start("n2")
     exchange([n1, n2], 1.0)
