@@ -39,8 +39,8 @@ class Maintenance(Parameters):
     node: NodeName = Field(description="The node that enters or leaves maintenance mode.")
     enable: Boolean = Field(
         description=(
-            "Enable maintenance mode, which moves all resources off the node (1), or disable it, which lets "
-            "them return (0)."
+            "Enable maintenance mode, which moves the started HA guests off the node (1), or disable it, "
+            "which lets them return (0)."
         )
     )
 
@@ -123,8 +123,8 @@ async def stop(ctx: Context, p: StopParameters) -> None:
     ),
 )  # fmt: skip
 async def maintenance(ctx: Context, p: Maintenance) -> None:
-    """Enable or disable a node's maintenance mode. HA moves the node's HA guests to other nodes for the
-    maintenance, and moves them back when the maintenance ends.
+    """Enable or disable a node's maintenance mode. HA moves the node's started HA guests to other nodes for
+    the maintenance, and moves them back when the maintenance ends. Stopped guests stay on the node.
     """
     check_node(p.node, ctx.store.membership.nodes)
     require_daemons(ctx.store)
