@@ -5,7 +5,8 @@ and may include data that was never replicated.
 
 Each old disk gets a snapshot and then becomes a volume of the new replica, so replication sends only the
 differences. The snapshot preserves the last state until an administrator removes it. If a disk's format does
-not support snapshots, the disk stays unchanged, and the replica gets a copy of it.
+not support snapshots, the disk stays unchanged, and the replica gets a copy of it. The whole disk is then the
+last state.
 """
 
 from __future__ import annotations
@@ -22,6 +23,7 @@ from kvorum.core import durable
 from kvorum.core.ids import VolumeId
 from kvorum.core.intents import SUFFIX, Intent, read_all
 from kvorum.guests import GuestConfig, GuestManager, config_path
+from kvorum.guests.disk_move.rescan import names_in
 from kvorum.guests.snapshots.disks import Disks
 from kvorum.guests.volumes.leftovers import Keeper, Leftover
 from kvorum.interface import TaskLog
@@ -41,7 +43,7 @@ The run waits inside an API call, so this time must be shorter than the call's t
 
 
 class LastState(msgspec.Struct, frozen=True, kw_only=True):
-    """The record of a VM's last state: the snapshots of its disks as they were when this node failed.
+    """The record of a VM's last state: its disks as they were when this node failed.
 
     It is stored on disk, so fields may only be added.
     """
@@ -51,6 +53,8 @@ class LastState(msgspec.Struct, frozen=True, kw_only=True):
     snapshot: str
     volumes: Mapping[str, str] = {}
     """Maps each disk's key to the id of the volume that holds the disk's snapshot."""
+    unchanged_volumes: Mapping[str, str] = {}
+    """Maps the key of each disk that got no snapshot to the id of its old volume, which is kept unchanged."""
 
 
 class LastStates(Keeper):
@@ -94,7 +98,7 @@ class LastStates(Keeper):
         """Create a replica from the VM's old disks, without losing their content.
 
         A disk that supports snapshots gets a snapshot and becomes a volume of the replica. Any other disk is
-        copied.
+        copied. A disk that the replica can't reuse, such as one of another size, is only recorded.
         """
         replicas, job = self._receiver.replicas, request.job
         await replicas.remove(job)  # an earlier attempt may have left an incomplete replica
@@ -102,11 +106,24 @@ class LastStates(Keeper):
             job=job, vmid=record.vmid, guest=request.guest, uuid=request.uuid, source=request.source
         )
         sizes = {disk.key: disk.size for disk in request.disks}
-        snapshotted, volumes = dict[str, str](), dict[str, str]()
-        for key, old, new in await self._reusable_disks(record, sizes):
-            if self._storages.of(old).format(old) in self._storages.of(old).capabilities.snapshots:
+        reusable = await self._reusable_disks(record, sizes)
+        to_snapshot = {key for key, old, _ in reusable if self._supports_snapshots(old)}
+        unchanged = {
+            key: name
+            for key, name in record.volumes.items()
+            if key not in to_snapshot and await self._exists(VolumeId.parse(name))
+        }
+        # An earlier attempt may have renamed some disks. Their snapshots must stay in the record.
+        snapshotted = {
+            key: str(new) for key, old, new in reusable if key in to_snapshot and not await self._exists(old)
+        }
+        if unchanged:
+            await durable.in_thread(self._write_record, record, snapshotted, unchanged)
+        volumes = dict[str, str]()
+        for key, old, new in reusable:
+            if key in to_snapshot:
                 snapshotted[key] = volumes[key] = str(new)
-                await durable.in_thread(self._write_record, record, snapshotted)
+                await durable.in_thread(self._write_record, record, snapshotted, unchanged)
                 await self._snapshot_and_rename(record.vmid, old, new, _snapshot(record))
             else:
                 volumes[key] = await self._copy(old, new, sizes[key], replica, volumes)
@@ -163,6 +180,10 @@ class LastStates(Keeper):
         await asyncio.to_thread(make_durable, kind.path(made))
         return str(made)
 
+    def _supports_snapshots(self, volume: VolumeId) -> bool:
+        kind = self._storages.of(volume)
+        return kind.format(volume) in kind.capabilities.snapshots
+
     async def _exists(self, volume: VolumeId) -> bool:
         try:
             await self._storages.of(volume).size(volume)
@@ -187,18 +208,25 @@ class LastStates(Keeper):
 
         ``qm disk leftovers`` lists these volumes.
         """
-        return [
-            Leftover(
-                kind="last-state", vmid=state.vmid, volume=volume,
-                why=f"'{volume}' has the last state of {key} of VM {state.vmid} before this node failed, as "
-                f"snapshot '{state.snapshot}'; to remove it: qm disk cleanup --last-state {state.vmid}",
+        leftovers = []
+        for state in await asyncio.to_thread(self._read):
+            forms = (
+                (state.volumes, f"as snapshot '{state.snapshot}'"),
+                (state.unchanged_volumes, "including any data that was not replicated"),
             )
-            for state in await asyncio.to_thread(self._read)
-            for key, volume in state.volumes.items()
-        ]  # fmt: skip
+            leftovers += [
+                Leftover(
+                    kind="last-state", vmid=state.vmid, volume=volume,
+                    why=f"'{volume}' has the last state of {key} of VM {state.vmid} before this node failed, "
+                    f"{form}; to remove it: qm disk cleanup --last-state {state.vmid}",
+                )
+                for volumes, form in forms
+                for key, volume in volumes.items()
+            ]  # fmt: skip
+        return leftovers
 
     async def remove(self, vmid: int, log: TaskLog) -> None:
-        """Remove the snapshots that preserve a VM's disks as they were when this node failed.
+        """Remove the snapshots and volumes that preserve a VM's disks as they were when this node failed.
 
         If neither the VM nor its replica uses a volume any more, the whole volume is removed. Raises
         ``KvorumError``. After an error, it is safe to call this again.
@@ -229,12 +257,26 @@ class LastStates(Keeper):
                 await self._storages.of(volume).delete_snapshot(volume, state.snapshot)
             else:
                 await self._storages.of(volume).free(volume)
+        # An administrator may have attached an unchanged volume to any guest, to rescue its data.
+        files = (store.read(config_path(store.node, vmid)) for vmid in self._manager.registry.vmids())
+        in_use = await asyncio.to_thread(names_in, "\n".join(file.text for file in files if file is not None))
+        for name in state.unchanged_volumes.values():
+            if name in in_use:
+                log.line(f"keeping '{name}', because a VM's configuration contains it")
+            else:
+                volume = VolumeId.parse(name)
+                await self._storages.of(volume).free(volume)
 
     def _read(self) -> list[LastState]:
         return [state for _, state in read_all(self._folder, LastState) if isinstance(state, LastState)]
 
-    def _write_record(self, record: Failover, volumes: Mapping[str, str]) -> None:
-        state = LastState(vmid=record.vmid, job=record.job, snapshot=_snapshot(record), volumes=volumes)
+    def _write_record(
+        self, record: Failover, volumes: Mapping[str, str], unchanged: Mapping[str, str]
+    ) -> None:
+        state = LastState(
+            vmid=record.vmid, job=record.job, snapshot=_snapshot(record), volumes=volumes,
+            unchanged_volumes=unchanged,
+        )  # fmt: skip
         self._intent(state).write(state)
 
     def _intent(self, state: LastState) -> Intent[LastState]:

@@ -23,8 +23,11 @@ from kvorum.core.features import (
 )
 from kvorum.core.ids import VolumeId
 from kvorum.guests import GuestConfig, config_path
+from kvorum.guests.disk_move.rescan import Rescan
+from kvorum.guests.lifecycle.destroy import Removal
 from kvorum.guests.point_in_time import PointsInTime
 from kvorum.guests.snapshots import tree
+from kvorum.guests.volumes.leftovers import Leftovers
 from kvorum.ha.daemons.replicas import ReplicaFacts
 from kvorum.ha.round import Lock, Takeover
 from kvorum.replication import failover
@@ -36,7 +39,7 @@ from kvorum.replication.replicas import Replicas
 from kvorum.replication.source import Sender
 from kvorum.replication.storages import StorageVolumes
 from kvorum.replication.target import Receiver
-from kvorum.storage import StorageError, UnreadableImage, qemu_img
+from kvorum.storage import IncompleteVolumes, StorageError, UnreadableImage, qemu_img
 from kvorum.store import VALUE_BYTES, Delete, Expect, MakeDirectory, Member, Membership
 from kvorum.store.memory import MemoryStore
 
@@ -269,7 +272,7 @@ async def test_the_reverse_job_sends_the_difference_and_keeps_the_last_state(los
     newest = reverse.receiver.replicas.read("100-0")
     assert newest is not None and newest.newest is not None
     last_states = await reverse.states.find()
-    assert [state.vmid for state in last_states] == [100]
+    assert [state.vmid for state in last_states] == [100, 100]
     volume, snapshot = last_states[0].volume, last_states[0].why.split("snapshot '")[1].split("'")[0]
     kind = lost.replication.source.storages.get("local")
     exported = lost.replication.world.root / "last-state"
@@ -284,6 +287,70 @@ async def test_the_reverse_job_sends_the_difference_and_keeps_the_last_state(los
     await reverse.receiver.close()
 
 
+async def leftovers_after_failover(lost: LostNode) -> Leftovers:
+    """Fail over to n2, and replicate back to n1 once. Returns the leftovers of n1."""
+    await lost.replication.run()
+    await lost.copies()
+    await lost.take_over()
+    await lost.settle()
+    reverse, node = ReverseJob(lost), lost.replication.source
+    await reverse.run()
+    await reverse.sender.close()
+    await reverse.receiver.close()
+    incomplete = IncompleteVolumes(node.storages, node.paths.state / "half-made")
+    leftovers = Leftovers(node.manager, node.storages, node.unfinished, incomplete, [])
+    leftovers.keepers.append(reverse.states)
+    return leftovers
+
+
+async def test_only_the_removal_of_the_last_state_removes_an_old_raw_disk(lost: LostNode) -> None:
+    node, log = lost.replication.source, lost.replication.log
+    volume = node.manager.registry.config(100).disks["scsi1"].volume
+    assert volume is not None
+    path = node.storages.of(volume).path(volume)
+    leftovers = await leftovers_after_failover(lost)
+    [listed] = [item for item in await leftovers.find() if item.volume == str(volume)]
+    assert listed.kind == "last-state" and "--last-state 100" in listed.why
+    # The guest migrates back, and is destroyed.
+    await node.store.transact([Delete(config_path("n2", 100))], who="root@pam")
+    await node.store.write(config_path("n1", 100), "memory: 32\n")
+    kept = await leftovers.kept_volumes()
+    await Rescan(node.manager, node.storages, kept).run([100], log, "root@pam")
+    assert str(volume) not in node.manager.registry.file(100).text
+    removal = Removal(node.manager, node.storages, node.unfinished)
+    await removal.destroy(100, unreferenced=True, kept=kept, who="root@pam", log=log)
+    await leftovers.clean(log, orphans=True)
+    assert path.exists()
+    await leftovers.forget(100, log)
+    assert not path.exists() and not await leftovers.kept_volumes()
+
+
+async def test_removing_a_last_state_keeps_an_old_disk_that_a_guest_uses(lost: LostNode) -> None:
+    node = lost.replication.source
+    volume = node.manager.registry.config(100).disks["scsi1"].volume
+    assert volume is not None
+    leftovers = await leftovers_after_failover(lost)
+    await node.store.write(config_path("n1", 101), f"scsi0: {volume}\n")  # to rescue the data
+    await leftovers.forget(100, lost.replication.log)
+    assert node.storages.of(volume).path(volume).exists()
+
+
+async def test_an_old_disk_of_another_size_is_a_last_state(lost: LostNode) -> None:
+    node = lost.replication.source
+    volume = node.manager.registry.config(100).disks["scsi0"].volume
+    assert volume is not None
+    await lost.replication.run()
+    await lost.copies()
+    await lost.take_over()
+    await lost.settle()
+    subprocess.run(["qemu-img", "resize", "-q", node.storages.of(volume).path(volume), "32M"], check=True)
+    reverse = ReverseJob(lost)
+    await reverse.run()
+    await reverse.sender.close()
+    await reverse.receiver.close()
+    assert str(volume) in {state.volume for state in await reverse.states.find()}
+
+
 async def test_removing_a_last_state_keeps_a_disk_that_the_guest_has_detached(lost: LostNode) -> None:
     await lost.replication.run()
     await lost.copies()
@@ -292,7 +359,7 @@ async def test_removing_a_last_state_keeps_a_disk_that_the_guest_has_detached(lo
     reverse = ReverseJob(lost)
     await reverse.run()
     await reverse.sender.close()
-    [last_state] = await reverse.states.find()
+    last_state, _ = await reverse.states.find()
     # The guest has migrated back to these volumes, and one of them is now unused.
     await lost.node.store.transact([Delete(config_path("n2", 100))], who="root@pam")
     await lost.node.store.write(config_path("n1", 100), f"unused0: {last_state.volume}\n")
@@ -366,11 +433,11 @@ async def test_a_last_state_is_found_after_the_guest_has_come_back_and_left_agai
     reverse = ReverseJob(lost)
     await reverse.run()
     await reverse.sender.close()
-    [before] = await reverse.states.find()
+    before, _ = await reverse.states.find()
     await reverse.receiver.remove("100-0")  # the guest has arrived
     await reverse.receiver.adopt("100-0", 100, "a", UUID, {"scsi0": (before.volume, 16 * MIB)})  # and left
     replica = reverse.receiver.replicas.read("100-0")
-    [after] = await reverse.states.find()
+    after, _ = await reverse.states.find()
     assert replica is not None and after.volume == replica.volumes["scsi0"][0]
     await reverse.states.remove(100, lost.replication.log)
     volume = VolumeId.parse(after.volume)

@@ -106,9 +106,11 @@ async def all_volumes(
 class Rescan:
     """Corrects the configurations of this node's guests to match the disk images on the storages."""
 
-    def __init__(self, manager: GuestManager, storages: Storages) -> None:
+    def __init__(self, manager: GuestManager, storages: Storages, kept: Container[str] = ()) -> None:
+        """``kept`` contains the ids of volumes that must not be added to a guest, such as last states."""
         self._manager = manager
         self._storages = storages
+        self._kept = kept
 
     async def run(self, vmids: Sequence[int], log: TaskLog, who: str, *, dry_run: bool = False) -> None:
         """Correct the configurations of these guests. Skips those that are busy or locked."""
@@ -123,6 +125,8 @@ class Rescan:
         config = self._manager.registry.config(vmid)
         self._manager.check_unlocked(config)
         volumes = await all_volumes(self._storages, self._manager.store, log.warn, vmid)
+        names = names_in(config.document.render())
+        volumes = [volume for volume in volumes if volume.volid in names or volume.volid not in self._kept]
         after, lines = rescanned(config, volumes)
         for line in lines:
             log.line(f"VM {vmid} {line}")

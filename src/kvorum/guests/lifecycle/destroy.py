@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Container
+
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.disk_move.rescan import all_volumes, names_in
@@ -48,16 +50,23 @@ class Removal:
         return config
 
     async def destroy(
-        self, vmid: int, *, unreferenced: bool = False, skiplock: bool = False, who: str, log: TaskLog
+        self,
+        vmid: int,
+        *,
+        unreferenced: bool = False,
+        kept: Container[str] = (),
+        skiplock: bool = False,
+        who: str,
+        log: TaskLog,
     ) -> None:
         """Destroy the guest and its volumes.
 
         If ``unreferenced`` is set, also removes volumes that have the guest's id but appear in no
-        configuration.
+        configuration. The volumes in ``kept``, such as last states, are exempt from that.
         """
         async with self._manager.exclusive(vmid, "destroy"):
             config = await self.check(vmid, skiplock=skiplock)
-            unreferenced_volumes = await self._unreferenced(config, log) if unreferenced else []
+            unreferenced_volumes = await self._unreferenced(config, kept, log) if unreferenced else []
             # Remove the configuration before the volumes, so that a crash can't leave a guest without disks.
             async with self._unfinished.operation(vmid, "destroy", volumes=own_volumes(config), log=log):
                 await self._manager.registry.destroy(vmid, who)
@@ -66,11 +75,11 @@ class Removal:
             async with self._unfinished.operation(vmid, "destroy", volumes=unreferenced_volumes, log=log):
                 pass
 
-    async def _unreferenced(self, config: GuestConfig, log: TaskLog) -> list[VolumeId]:
+    async def _unreferenced(self, config: GuestConfig, kept: Container[str], log: TaskLog) -> list[VolumeId]:
         referenced = names_in(config.document.render())
         volumes = await all_volumes(self._storages, self._manager.store, log.warn, config.vmid)
         return [
             VolumeId.parse(volume.volid)
             for volume in volumes
-            if volume.vmid == config.vmid and volume.volid not in referenced
+            if volume.vmid == config.vmid and volume.volid not in referenced and volume.volid not in kept
         ]

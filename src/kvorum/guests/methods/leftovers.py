@@ -37,7 +37,8 @@ class CleanupParameters(LeftoversParameters):
     last_state: Vmid | None = Field(
         None, alias="last-state",
         description=(
-            "Only remove the snapshots that preserve this VM's disks as they were when this node failed."
+            "Only remove the snapshots and volumes that preserve this VM's disks as they were when this node "
+            "failed."
         ),
     )  # fmt: skip
 
@@ -88,13 +89,14 @@ async def rescan(ctx: Context, p: RescanParameters) -> Work:
     is added as an unused disk. Locked or busy VMs are skipped.
     """
     from kvorum.guests.disk_move.rescan import Rescan
+    from kvorum.guests.volumes.leftovers import Leftovers
 
     manager, who = ctx.service(GuestManager), ctx.identity.name
     manager.check_quorum()
     vmids = manager.registry.vmids()
     if p.vmid is not None and p.vmid not in vmids:
         raise GuestError(f"VM {p.vmid} is not on node '{ctx.store.node}'")
-    scanner = Rescan(manager, ctx.service(Storages))
+    scanner = Rescan(manager, ctx.service(Storages), await ctx.service(Leftovers).kept_volumes())
 
     async def run(log: TaskLog) -> None:
         if p.dryrun:

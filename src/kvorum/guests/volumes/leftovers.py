@@ -122,6 +122,10 @@ class Leftovers:
             else:
                 log.line(leftover.why)
 
+    async def kept_volumes(self) -> frozenset[str]:
+        """Returns the ids of the volumes that services keep (see ``Keeper``). Other clean-ups skip them."""
+        return frozenset([item.volume for keeper in self.keepers for item in await keeper.find()])
+
     async def forget(self, vmid: int, log: TaskLog) -> None:
         """Remove the old data that services keep for a guest (see ``Keeper``). Raises ``KvorumError``.
 
