@@ -1,7 +1,7 @@
 """Keeps the web interface's certificate when a node joins a cluster, so that browsers show no new warning.
 
 A custom certificate keeps its name, ``pveproxy-ssl``. A default certificate is saved as ``former-ssl``, and
-stays in use until ``delete_former`` runs.
+stays in use until the administrator runs ``pvecm takecert`` or ``pvecm keys renew``.
 
 Connections between nodes always use ``pve-ssl``, which the cluster's CA has signed.
 """
@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from kvorum.store import Delete, Expect, Operation, Store, Write
+from kvorum.store import Delete, Expect, File, Operation, Store, Write
 
 OWN = "pveproxy-ssl"
 FORMER = "former-ssl"
@@ -58,14 +58,19 @@ async def keep_page_certificate(store: Store, notes: Mapping[str, str]) -> None:
         )
 
 
+def former_files(store: Store, node: str) -> list[File]:
+    """Returns the existing files of ``former-ssl``, the certificate that a node used before it joined."""
+    files = [store.read(f"nodes/{node}/{FORMER}.{suffix}") for suffix in ("pem", "key")]
+    return [file for file in files if file is not None]
+
+
 async def delete_former(store: Store, node: str, who: str) -> bool:
     """Delete ``former-ssl``, the certificate that a node used before it joined the cluster.
 
     The node's web interface then uses the certificate that the cluster's CA has signed. Returns whether there
     was a certificate to delete. Raises the errors of ``Store.transact``.
     """
-    files = [store.read(f"nodes/{node}/{FORMER}.{suffix}") for suffix in ("pem", "key")]
-    existing = [file for file in files if file is not None]
+    existing = former_files(store, node)
     operations: list[Operation] = [Delete(file.path) for file in existing]
     if operations:
         await store.transact(operations, [Expect.of(file) for file in existing], who=who)

@@ -6,6 +6,9 @@ import datetime
 
 import pytest
 
+from kvorum.cli.arguments import Presentation
+from kvorum.cli.output import render, result_warnings
+from kvorum.cli.table import Table
 from kvorum.cluster import certificates
 from kvorum.cluster.certificates import Pair
 from kvorum.cluster.methods.keys import renew
@@ -53,3 +56,21 @@ def test_a_broken_certificate_is_replaced_too(old_pem: bytes) -> None:
     authority = certificates.make_authority(now)
     renewed = certificates.renewed(authority, "n1", old_pem, now)
     assert certificates.is_still_valid(renewed, authority.certificate, "n1", [], now)
+
+
+async def test_the_certificates_from_before_a_join_are_deleted(ctx: Context) -> None:
+    paths = ["nodes/n1/former-ssl.pem", "nodes/n1/former-ssl.key", "nodes/n2/former-ssl.key"]
+    await ctx.store.transact([Write(path, b"leaked") for path in paths])
+    await renew(ctx, NoParameters())
+    assert [path for path in paths if ctx.store.read(path) is not None] == []
+
+
+async def test_a_custom_certificate_stays_and_causes_a_warning(ctx: Context) -> None:
+    paths = [f"nodes/n1/pveproxy-ssl.{end}" for end in ("pem", "key")]
+    await ctx.store.transact([Write(path, b"leaked") for path in paths])
+    answer = await renew(ctx, NoParameters())
+    assert all(ctx.store.read(path) is not None for path in paths)
+    entry = Table.load().entry("pvecm", "keys renew")
+    (warning,) = result_warnings(entry, answer)
+    assert "'n1'" in warning and "pvenode cert set" in warning
+    assert render(entry, answer, Presentation()) == render(entry, {"nodes": ["n1"]}, Presentation())

@@ -49,6 +49,7 @@ _PRINTERS = {
     "ha-manager crm-command relocate": "ha:move",
     "link status": "links:status",
     "permissions": "access:permissions",
+    "pvecm keys renew": "plain:without_warnings",
     "pvenode cert info": "plain:certificates",
     "pvenode task status": "boxes:table",
     "pveum ticket": "access:ticket",
@@ -90,11 +91,11 @@ def known(output: str) -> bool:
 
 
 def result_warnings(entry: Entry, answer: object) -> list[str]:
-    """Returns warnings about guests, HA rules and failover, to print after a command's result.
+    """Returns warnings about guests, HA rules, failover and keys, to print after a command's result.
 
     Print them on stderr. Scripts expect stdout to contain only the result, such as ``status: running``.
     """
-    if (entry.program, entry.name) == ("ha-manager", "add") and isinstance(answer, dict):
+    if f"{entry.program} {entry.name}" in ("ha-manager add", "pvecm keys renew") and isinstance(answer, dict):
         return [f"WARN: {warning}" for warning in answer.get("warnings", ())]
     rows = [row for row in (answer if isinstance(answer, list) else [answer]) if isinstance(row, dict)]
     with_problems = [row for row in rows if "kvorum-trouble" in row]

@@ -28,6 +28,11 @@ def generic(value: object, presentation: Presentation) -> str:
     return key_value(value, presentation) if isinstance(value, dict) else table(value, presentation)
 
 
+def without_warnings(value: object, presentation: Presentation) -> str:
+    """Returns an object as ``key: value`` lines. Leaves out the field ``warnings``, which goes to stderr."""
+    return key_value({**value, "warnings": None} if isinstance(value, dict) else value, presentation)
+
+
 def certificates(value: object, presentation: Presentation) -> str:
     """Lists certificates so that the user can compare fingerprints. Leaves out the PEM text."""
     rows = [row for row in value if isinstance(row, dict)] if isinstance(value, list) else []

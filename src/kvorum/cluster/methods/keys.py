@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from typing import Literal, TypedDict
+from typing import Literal, NotRequired, TypedDict
 
 from pydantic import Field
 
@@ -11,7 +11,7 @@ from kvorum.cluster.config_followed import wait_until_applied
 from kvorum.cluster.corosync_key import COPY, copy_key, renew_corosync_key
 from kvorum.cluster.create_join import Cluster
 from kvorum.cluster.methods.models import configured
-from kvorum.cluster.renewed_keys import renew_keys
+from kvorum.cluster.renewed_keys import custom_certificate_warnings, renew_keys
 from kvorum.interface import (
     Command,
     Context,
@@ -29,9 +29,12 @@ from kvorum.interface import (
 
 
 class Renewed(TypedDict):
-    """The nodes that got a new certificate."""
+    """The result of renewing the cluster's keys."""
 
     nodes: list[str]
+    """The nodes that got a new certificate."""
+    warnings: NotRequired[list[str]]
+    """One warning for each key that was not replaced."""
 
 
 @method("POST", "/kvorum/cluster/keys", permission=RootOnly(), protected=True,
@@ -42,7 +45,9 @@ async def renew(ctx: Context, p: NoParameters) -> Renewed:
 
     Use this if the old keys might have leaked, for example through a stolen disk or a discarded node.
     """
-    return {"nodes": await renew_keys(ctx.store, ctx.identity.name)}
+    nodes = await renew_keys(ctx.store, ctx.identity.name)
+    warnings = custom_certificate_warnings(ctx.store)
+    return Renewed(nodes=nodes, warnings=warnings) if warnings else Renewed(nodes=nodes)
 
 
 class CopyKey(Parameters):
