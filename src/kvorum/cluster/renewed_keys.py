@@ -6,7 +6,7 @@ for root. Renewing the keys prevents that.
 One transaction replaces all these keys. The daemons use the new keys for every new connection. The
 transaction also deletes the certificates that the nodes have kept from before their join (``former-ssl``).
 
-The module ``corosync_key`` renews Corosync's key.
+The module ``corosync_key`` renews Corosync's key, and ``heartbeat_key`` renews the key of HA's heartbeats.
 """
 
 from __future__ import annotations

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import datetime
+from unittest.mock import patch
 
 import pytest
 
@@ -74,3 +75,14 @@ async def test_a_custom_certificate_stays_and_causes_a_warning(ctx: Context) -> 
     (warning,) = result_warnings(entry, answer)
     assert "'n1'" in warning and "pvenode cert set" in warning
     assert render(entry, answer, Presentation()) == render(entry, {"nodes": ["n1"]}, Presentation())
+
+
+async def test_the_heartbeat_key_stays_if_a_node_does_not_confirm_the_next_key(ctx: Context) -> None:
+    await ctx.store.write("priv/ha.key", bytes(32))
+    await ctx.store.publish("ha-next-key", b"the digest from an earlier renewal")
+    with patch("kvorum.cluster.heartbeat_key.CONFIRM_S", 0.0):
+        (warning,) = (await renew(ctx, NoParameters()))["warnings"]
+    assert "pve-ha-lrm on n1" in warning
+    key = ctx.store.read("priv/ha.key")
+    assert key is not None and key.data == bytes(32)
+    assert ctx.store.read("priv/ha.key.next") is None

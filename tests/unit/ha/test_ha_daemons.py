@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import errno
 import os
+import socket
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
 from dataclasses import replace
@@ -14,9 +15,12 @@ from typing import Any
 from unittest.mock import AsyncMock, Mock
 
 import pytest
+from cryptography.exceptions import InvalidTag
+from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from msgspec import structs
 from stream_server import unix_server
 
+from kvorum.cluster.methods.keys import renew
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.errors import KvorumError, NoQuorum
 from kvorum.core.paths import Paths
@@ -38,7 +42,7 @@ from kvorum.ha.model import Disarm, ManagerStatus, Mode, State, Stop
 from kvorum.ha.orders import ArmOrder, MaintenanceOrder, ResourceOrder
 from kvorum.ha.reports import lrm_reports
 from kvorum.ha.timing import Timing
-from kvorum.interface import TaskLog
+from kvorum.interface import NoParameters, TaskLog
 from kvorum.store import Delete, Expect, Operation, Store, Write
 from kvorum.store.memory import MemoryStore
 from kvorum.tasks import TaskRunner
@@ -559,7 +563,7 @@ async def test_a_missing_key_does_not_allow_short_times_with_a_quorum_device(
     world: World, monkeypatch: Patch
 ) -> None:
     monkeypatch.setattr(lrm_module, "read_cluster", lambda store: Cluster(Ballot(1, {"n1": 2}, 1)))
-    monkeypatch.setattr(lrm_module, "read_key", AsyncMock(side_effect=NoQuorum("no quorum")))
+    monkeypatch.setattr(lrm_module, "ensure_key", AsyncMock(side_effect=NoQuorum("no quorum")))
     await world.store.write("datacenter.cfg", "ha: timing=fast\n")
     await world.configure("vm: 100\n")
     async with world.lrm_running() as lrm:
@@ -583,10 +587,10 @@ async def test_a_link_that_becomes_usable_late_carries_heartbeats(
     async def numeric(host: str) -> str:
         return host if await answers(host) else ""
 
-    async def key(store: Store) -> bytes:
+    async def key(store: Store) -> None:
         if not await answers("key"):
             raise NoQuorum("no quorum")
-        return bytes(32)
+        await store.write("priv/ha.key", bytes(32))
 
     def bound(address: str) -> Mock:
         tries["address"] += 1
@@ -599,7 +603,7 @@ async def test_a_link_that_becomes_usable_late_carries_heartbeats(
     cluster = Cluster(Ballot(1, {"n1": 2, "n2": 1}), {"n1": {0: "own"}, "n2": {0: "other"}})
     monkeypatch.setattr(lrm_module, "read_cluster", lambda store: cluster)
     monkeypatch.setattr(lrm_module, "_resolve", numeric)
-    monkeypatch.setattr(lrm_module, "read_key", key)
+    monkeypatch.setattr(lrm_module, "ensure_key", key)
     monkeypatch.setattr(datagrams, "_bind", bound)
     await world.configure("vm: 100\n")
     async with world.lrm_running():
@@ -614,6 +618,57 @@ async def test_a_link_that_becomes_usable_late_carries_heartbeats(
     assert link.sendto.call_args.args[1] == ("other", datagrams.PORT)
     os.close(silent)
     os.close(writer)
+
+
+@pytest.mark.parametrize("resources", ["", "vm: 100\n"])
+async def test_renewing_the_clusters_keys_replaces_the_heartbeat_key(world: World, resources: str) -> None:
+    await world.store.write("priv/ha.key", bytes(32))
+    await world.configure(resources)
+    async with world.lrm_running():
+        await until(lambda: bool(world.store._watchers))  # an LRM without resources waits for a change
+        answer = await renew(Mock(store=world.store, **{"identity.name": "root@pam"}), NoParameters())
+    key = world.store.read("priv/ha.key")
+    assert key is not None and len(key.data) == 32 and key.data != bytes(32)
+    assert "warnings" not in answer and world.store.read("priv/ha.key.next") is None
+
+
+async def test_heartbeats_use_both_keys_during_a_renewal_and_then_only_the_new_key(
+    world: World, monkeypatch: Patch
+) -> None:
+    old, new = b"o" * 32, b"n" * 32
+    own_end, peer = socket.socketpair(type=socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
+    link = Mock(fileno=own_end.fileno, recv=own_end.recv)
+    received: list[bytes] = []
+    cluster = Cluster(Ballot(1, {"n1": 2, "n2": 1}), {"n1": {0: "own"}, "n2": {0: "other"}})
+    monkeypatch.setattr(lrm_module, "read_cluster", lambda store: cluster)
+    monkeypatch.setattr(lrm_module, "_resolve", AsyncMock(side_effect=lambda host: host))
+    monkeypatch.setattr(datagrams, "_bind", lambda address: link)
+    monkeypatch.setattr(Lrm, "_receive", lambda self, data: received.append(data))
+
+    async def keys_in_use() -> tuple[set[bytes], set[bytes]]:
+        """Returns the keys with which the LRM sends, and the keys that the LRM accepts."""
+        link.sendto.reset_mock()
+        await until(lambda: link.sendto.called)
+        sending = set()
+        received.clear()
+        for key in (old, new):
+            for (datagram, _), _ in link.sendto.call_args_list:
+                with contextlib.suppress(InvalidTag):
+                    AESGCM(key).decrypt(datagram[:12], datagram[12:], None)
+                    sending.add(key)
+            peer.send(bytes(12) + AESGCM(key).encrypt(bytes(12), key, None))
+        await until(lambda: bool(received))
+        return sending, set(received)
+
+    await world.store.write("priv/ha.key", old)
+    await world.configure("vm: 100\n")
+    with own_end, peer:
+        async with world.lrm_running():
+            assert await keys_in_use() == ({old}, {old})
+            await world.store.write("priv/ha.key.next", new)
+            assert await keys_in_use() == ({old, new}, {old, new})
+            await world.store.transact([Write("priv/ha.key", new), Delete("priv/ha.key.next")])
+            assert await keys_in_use() == ({new}, {new})
 
 
 @pytest.mark.parametrize("timeout", [None, 3600])

@@ -10,8 +10,10 @@ from pydantic import Field
 from kvorum.cluster.config_followed import wait_until_applied
 from kvorum.cluster.corosync_key import COPY, copy_key, renew_corosync_key
 from kvorum.cluster.create_join import Cluster
+from kvorum.cluster.heartbeat_key import renew_heartbeat_key
 from kvorum.cluster.methods.models import configured
 from kvorum.cluster.renewed_keys import custom_certificate_warnings, renew_keys
+from kvorum.core.errors import KvorumError
 from kvorum.interface import (
     Command,
     Context,
@@ -44,9 +46,16 @@ async def renew(ctx: Context, p: NoParameters) -> Renewed:
     log in again.
 
     Use this if the old keys might have leaked, for example through a stolen disk or a discarded node.
+
+    The key of HA's heartbeats is replaced too, if pve-ha-lrm on every node confirms the new key. Custom
+    certificates are not replaced. The result has a warning for each key that stays in use.
     """
     nodes = await renew_keys(ctx.store, ctx.identity.name)
     warnings = custom_certificate_warnings(ctx.store)
+    try:
+        await renew_heartbeat_key(ctx.store, ctx.identity.name)
+    except KvorumError as error:
+        warnings.append(f"Run 'pvecm keys renew' again to replace the key of HA's heartbeats: {error}")
     return Renewed(nodes=nodes, warnings=warnings) if warnings else Renewed(nodes=nodes)
 
 

@@ -2,19 +2,19 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from functools import lru_cache
 
+from kvorum.cluster.heartbeat_key import KEY, KEY_BYTES, stored_key
 from kvorum.core import property_string
 from kvorum.core.errors import Conflict, KvorumError
 from kvorum.corosync import Configuration, DocumentError
 from kvorum.ha.ballots import Ballot, Ballots
 from kvorum.store import Expect, Membership, Store, Write
 from kvorum.store.options import cluster_option
-
-KEY, KEY_BYTES = "priv/ha.key", 32
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,16 +92,12 @@ class DeviceVote:
             self.since = now if membership.settled else None
 
 
-async def read_key(store: Store) -> bytes:
-    """Return the key that encrypts heartbeats, and create it if it is missing. Raises ``KvorumError``."""
-    file = store.read(KEY)
-    if file is not None and len(file.data) == KEY_BYTES:
-        return file.data
-    try:
-        await store.transact([Write(KEY, os.urandom(KEY_BYTES))], [Expect.as_read(KEY, file)], who="root@pam")
-    except Conflict:
-        pass  # another node has just created the key
-    file = store.read(KEY)
-    if file is None or len(file.data) != KEY_BYTES:
+async def ensure_key(store: Store) -> None:
+    """Create the key that encrypts heartbeats, if the key is missing. Raises ``KvorumError``."""
+    if stored_key(store, KEY) is not None:
+        return
+    expected = [Expect.as_read(KEY, store.read(KEY))]
+    with contextlib.suppress(Conflict):  # another node has just created the key
+        await store.transact([Write(KEY, os.urandom(KEY_BYTES))], expected, who="root@pam")
+    if stored_key(store, KEY) is None:
         raise KvorumError(f"'{KEY}' is not a key. Remove it, and HA creates a new one.")
-    return file.data

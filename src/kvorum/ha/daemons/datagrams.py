@@ -3,11 +3,16 @@
 A datagram is a random 12-byte nonce followed by the encrypted heartbeat. The cipher is AES-256-GCM, and all
 nodes share the key in ``priv/ha.key``. A replayed datagram has no effect, because heartbeats are numbered and
 a node accepts each number only once.
+
+While the key is being renewed, a node has two keys. The node then sends each heartbeat once with each key,
+and accepts both keys (see ``kvorum.cluster.heartbeat_key``).
 """
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import itertools
 import logging
 import os
 import socket
@@ -32,16 +37,17 @@ class Datagrams:
         """Start without sockets. ``on_data`` is called with the decrypted content of each datagram."""
         self._on_data = on_data
         self._sockets: dict[str, socket.socket] = {}
-        self._cipher: AESGCM | None = None
-        self._key = b""
+        self._ciphers: dict[bytes, AESGCM] = {}
 
-    def open(self, key: bytes, addresses: Iterable[str]) -> bool:
+    def use_keys(self, keys: Iterable[bytes]) -> None:
+        """Send and accept datagrams with these keys, and with no others."""
+        self._ciphers = {key: self._ciphers.get(key) or AESGCM(key) for key in keys}
+
+    def open(self, addresses: Iterable[str]) -> bool:
         """Listen on these local addresses, and close all other sockets.
 
         Unusable addresses are skipped. Returns whether all addresses were usable.
         """
-        if key != self._key:
-            self._key, self._cipher = key, AESGCM(key)
         local_addresses = set(addresses)
         for address in self._sockets.keys() - local_addresses:
             self._close(address)
@@ -61,11 +67,8 @@ class Datagrams:
 
     def send(self, data: bytes, routes: Iterable[tuple[str, str]]) -> None:
         """Send ``data`` over each (local address, remote address) route. Failed sends are not retried."""
-        if self._cipher is None:
-            return
-        nonce = os.urandom(_NONCE_BYTES)
-        datagram = nonce + self._cipher.encrypt(nonce, data, None)
-        for local, remote in routes:
+        datagrams = [_encrypt(cipher, data) for cipher in self._ciphers.values()]
+        for (local, remote), datagram in itertools.product(routes, datagrams):
             if local in self._sockets:
                 try:
                     self._sockets[local].sendto(datagram, (remote, PORT))
@@ -84,11 +87,14 @@ class Datagrams:
             except (OSError, KeyError):
                 return
             nonce, ciphertext = datagram[:_NONCE_BYTES], datagram[_NONCE_BYTES:]
-            try:
-                assert self._cipher is not None
-                self._on_data(self._cipher.decrypt(nonce, ciphertext, None))
-            except (InvalidTag, ValueError):
-                continue
+            for cipher in self._ciphers.values():
+                with contextlib.suppress(InvalidTag, ValueError):
+                    self._on_data(cipher.decrypt(nonce, ciphertext, None))
+
+
+def _encrypt(cipher: AESGCM, data: bytes) -> bytes:
+    nonce = os.urandom(_NONCE_BYTES)
+    return nonce + cipher.encrypt(nonce, data, None)
 
 
 def _bind(address: str) -> socket.socket:

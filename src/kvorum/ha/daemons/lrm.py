@@ -24,6 +24,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
 
+from kvorum.cluster.heartbeat_key import CONFIRMATION, KEY, NEXT_KEY, key_digest, stored_key
 from kvorum.core.errors import KvorumError
 from kvorum.core.memo import Memo
 from kvorum.core.paths import Paths
@@ -32,7 +33,7 @@ from kvorum.ha.ballots import Ballot
 from kvorum.ha.changes import parse_record
 from kvorum.ha.config import RESOURCES
 from kvorum.ha.daemons import records, run_state, wire
-from kvorum.ha.daemons.cluster import Cluster, read_cluster, read_key, wants_short_times
+from kvorum.ha.daemons.cluster import Cluster, ensure_key, read_cluster, wants_short_times
 from kvorum.ha.daemons.datagrams import Datagrams
 from kvorum.ha.daemons.guard import Guard
 from kvorum.ha.daemons.leaving import LEAVE_S, detect_exit_reason
@@ -107,7 +108,7 @@ class Lrm:
 
     async def run(self) -> None:
         """Work until cancelled."""
-        watching = asyncio.create_task(self._watch())
+        watching = [asyncio.create_task(self._watch(prefix)) for prefix in ("ha", NEXT_KEY)]
         try:
             while True:
                 self._changed.clear()
@@ -119,8 +120,7 @@ class Lrm:
                     await self._changed.wait()
         finally:
             self._ended = True
-            watching.cancel()
-            for task in self._background.values():
+            for task in (*watching, *self._background.values()):
                 task.cancel()
             self._datagrams.close()
             self._guard.leave_armed()
@@ -193,6 +193,7 @@ class Lrm:
 
     async def _tick(self) -> None:
         liveness = await self._ensure_liveness()
+        self._load_keys()
         liveness.apply_records(records.versions(self._store))
         interval = FAST.interval if self._fast else self._timing.interval
         self._jitter.record_delay(self._clock(), liveness.lease.confirmed_beat_age(self._clock()) - interval)
@@ -229,8 +230,20 @@ class Lrm:
             self._datagrams.close()
             # Heartbeat numbers restart at 1, so the CRMs need a new start number to accept them as new.
             self._run = run_state.begin(self._paths.state, self._paths.run)
+        self._load_keys()
         self._protect()
         self._send_grants()
+
+    def _load_keys(self) -> None:
+        """Use the store's heartbeat keys. During a renewal, confirm that this node uses the next key too."""
+        key, next_key = stored_key(self._store, KEY), stored_key(self._store, NEXT_KEY)
+        if key is None:
+            return  # the other nodes also keep their last key
+        if next_key is None:
+            self._datagrams.use_keys([key])
+        else:
+            self._datagrams.use_keys([key, next_key])
+            self._run_in_background("key", lambda: self._store.publish(CONFIRMATION, key_digest(next_key)))
 
     async def _ensure_liveness(self) -> Liveness:
         """Returns the ``Liveness`` object, which holds this node's heartbeat and lease state.
@@ -274,11 +287,11 @@ class Lrm:
         routes = [(self._addresses[local], self._addresses[remote]) for local, remote in named_routes]
         self._routes = [(local, remote) for local, remote in routes if local and remote]
         try:
-            key = await read_key(self._store)
+            await ensure_key(self._store)
         except KvorumError as error:
             log.warning("heartbeats are only sent through the store: %s", error)
             return
-        listens = self._datagrams.open(key, {local for local, _ in self._routes})
+        listens = self._datagrams.open({local for local, _ in self._routes})
         self._connected = listens and self._routes == routes
 
     def _stop_connecting(self) -> None:
@@ -394,8 +407,8 @@ class Lrm:
 
         self._background[name] = asyncio.create_task(run(), name=name)
 
-    async def _watch(self) -> None:
-        async for _ in self._store.watch("ha"):
+    async def _watch(self, prefix: str) -> None:
+        async for _ in self._store.watch(prefix):
             self._changed.set()
 
 
