@@ -41,6 +41,16 @@ async def test_the_clusters_and_the_nodes_certificates_are_listed(ctx: Context) 
     assert node["issuer"] == authority["subject"] and node["public-key-bits"] == 256
 
 
+@pytest.mark.parametrize("name", ["former-ssl", "pveproxy-ssl"])
+async def test_the_certificate_of_the_web_page_is_listed_after_the_others(ctx: Context, name: str) -> None:
+    page = pair()
+    await ctx.store.write(f"nodes/n1/{name}.pem", page.certificate)
+    await ctx.store.write(f"nodes/n1/{name}.key", page.key)
+    rows = await certificates.info(ctx, NodePath(node="n1"))
+    assert [entry["filename"] for entry in rows] == ["pve-root-ca.pem", "pve-ssl.pem", f"{name}.pem"]
+    assert rows[-1]["fingerprint"] == node_fingerprint(ctx.store, "n1")
+
+
 async def test_a_page_gets_its_own_certificate_and_loses_it_again(ctx: Context) -> None:
     custom = pair()
     upload = Upload(node="n1", certificates=custom.certificate.decode(), key=custom.key.decode())

@@ -49,12 +49,17 @@ class Removal(NodePath):
     commands=(Command("pvenode cert info"),),
 )
 async def info(ctx: Context, p: NodePath) -> list[Row]:
-    """List the cluster's CA certificate, the node's own certificate and its custom one, if any."""
+    """List the cluster's CA certificate, the node's own certificate and its custom one, if any.
+
+    A node that has joined a cluster may still have its certificate from before the join, former-ssl.pem. That
+    certificate is listed last. The web page uses it unless the node has a custom certificate.
+    """
     rows = []
     for path, name in (
         ("pve-root-ca.pem", "pve-root-ca.pem"),
         (f"nodes/{p.node}/pve-ssl.pem", "pve-ssl.pem"),
         (f"nodes/{p.node}/pveproxy-ssl.pem", "pveproxy-ssl.pem"),
+        (f"nodes/{p.node}/former-ssl.pem", "former-ssl.pem"),
     ):
         file = ctx.store.read(path)
         if file is not None:
