@@ -115,10 +115,18 @@ def is_still_valid(
     certified_ips = {str(a) for a in names.get_values_for_type(x509.IPAddress)}
     return (
         certificate.public_key() == key.public_key()
-        and certificate.not_valid_after_utc > now + datetime.timedelta(days=RENEW_DAYS)
+        and not expires_soon(pair.certificate, now)
         and f"{node}.nodes.kvorum" in names.get_values_for_type(x509.DNSName)
         and all(_canonical(address) in certified_ips for address in addresses)
     )
+
+
+def expires_soon(certificate: bytes, now: datetime.datetime) -> bool:
+    """Returns whether a PEM certificate expires within ``RENEW_DAYS`` days, has expired, or is unreadable."""
+    try:
+        return _load_certificate(certificate).not_valid_after_utc <= now + datetime.timedelta(days=RENEW_DAYS)
+    except CertificateError:
+        return True
 
 
 @lru_cache(maxsize=128)

@@ -13,10 +13,10 @@ import psutil
 
 from kvorum.cluster import certificates
 from kvorum.cluster.certificates import Pair
-from kvorum.cluster.page_certificate import active_certificate_name
+from kvorum.cluster.page_certificate import FORMER, active_certificate_name, former_files
 from kvorum.core.errors import Conflict
 from kvorum.core.paths import Paths
-from kvorum.store import Expect, MakeDirectory, Operation, Store, Write
+from kvorum.store import Delete, Expect, File, MakeDirectory, Operation, Store, Write
 
 CA = "pve-root-ca.pem"
 CA_KEY = "priv/pve-root-ca.key"
@@ -39,7 +39,8 @@ async def ensure_node_files(
 ) -> bool:
     """Create the keys, certificates and default files that this node needs and the store lacks.
 
-    Also renew this node's certificate if necessary. Returns whether anything changed.
+    Also renew this node's certificate if necessary, and delete the certificate from before the node's join
+    if that one expires soon. Returns whether anything changed.
 
     The call is idempotent, except that ``new_certificate`` forces a renewal. If two nodes call this at the
     same time, only one CA is created, because the second transaction fails. A transaction that collides with
@@ -108,7 +109,7 @@ def node_fingerprint(store: Store, node: str) -> str:
 
 
 class _Draft:
-    """Collects the writes of one transaction, which fails if someone else changes one of the files first."""
+    """Collects the operations of one transaction, which fails if someone else changes a file first."""
 
     def __init__(self, store: Store) -> None:
         self.store = store
@@ -120,6 +121,10 @@ class _Draft:
         self.operations.append(Write(path, data))
         self.expect.append(Expect(path, file.version if file else None))
 
+    def delete(self, file: File) -> None:
+        self.operations.append(Delete(file.path))
+        self.expect.append(Expect.of(file))
+
 
 def _missing_files(
     store: Store, paths: Paths, addresses: Sequence[str], fqdn: str, new_certificate: bool
@@ -127,6 +132,7 @@ def _missing_files(
     draft = _Draft(store)
     authority = _authority(draft)
     _node_certificate(draft, authority, addresses, fqdn, new_certificate)
+    _retire_former_certificate(draft)
     private = store.read(AUTHKEY)
     if private is None:
         pair = certificates.make_rsa()
@@ -170,6 +176,15 @@ def _node_certificate(
     new_pair = certificates.make_node(authority, node, fqdn, addresses, _now())
     draft.write(f"{path}.key", new_pair.key)
     draft.write(f"{path}.pem", new_pair.certificate)
+
+
+def _retire_former_certificate(draft: _Draft) -> None:
+    """Delete ``former-ssl`` if it expires soon. It can't be renewed, because the join discarded its CA."""
+    store = draft.store
+    certificate = store.read(f"nodes/{store.node}/{FORMER}.pem")
+    if certificate is not None and certificates.expires_soon(certificate.data, _now()):
+        for file in former_files(store, store.node):
+            draft.delete(file)
 
 
 def _fqdn(node: str) -> str:

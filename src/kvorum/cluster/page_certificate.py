@@ -1,7 +1,8 @@
 """Keeps the web interface's certificate when a node joins a cluster, so that browsers show no new warning.
 
 A custom certificate keeps its name, ``pveproxy-ssl``. A default certificate is saved as ``former-ssl``, and
-stays in use until the administrator runs ``pvecm takecert`` or ``pvecm keys renew``.
+stays in use until the administrator runs ``pvecm takecert`` or ``pvecm keys renew``. The node itself deletes
+``former-ssl`` 30 days before the certificate expires.
 
 Connections between nodes always use ``pve-ssl``, which the cluster's CA has signed.
 """

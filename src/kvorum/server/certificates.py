@@ -39,7 +39,7 @@ class Certificates:
 
         1. The administrator's custom certificate, ``pveproxy-ssl.pem``.
         2. The certificate that this node had before it joined the cluster, ``former-ssl.pem``. It exists
-           until the administrator switches to certificate 3.
+           until the administrator switches to certificate 3, or until shortly before it expires.
         3. The node's certificate that the cluster's CA has signed.
 
         While the node joins or leaves a cluster, the store may have none of these. The method then returns

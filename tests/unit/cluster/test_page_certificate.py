@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from kvorum.cluster.certificates import NODE_DAYS, RENEW_DAYS, Pair, make_node
+from kvorum.cluster.certificates import NODE_DAYS, RENEW_DAYS, Pair, make_authority, make_node
 from kvorum.cluster.methods import page_certificates
 from kvorum.cluster.methods.models import OneNode
 from kvorum.cluster.node_files import ensure_node_files, node_fingerprint
@@ -95,3 +95,19 @@ async def test_a_certificate_about_to_expire_is_renewed(
     await ensure_node_files(store, Paths.under(tmp_path), addresses=["10.0.0.2"])
     now = store.read("nodes/n2/pve-ssl.pem")
     assert now is not None and (now.data != old.certificate) is renewed
+
+
+@pytest.mark.parametrize(
+    ("days_left", "active"), [(-1, "pve-ssl"), (RENEW_DAYS - 1, "pve-ssl"), (RENEW_DAYS + 2, "former-ssl")]
+)
+async def test_the_page_switches_to_the_clusters_certificate_before_the_former_one_expires(
+    tmp_path: Path, days_left: int, active: str
+) -> None:
+    store = await standalone_store(tmp_path)
+    issued_at = datetime.datetime.now(datetime.UTC) - datetime.timedelta(days=NODE_DAYS - days_left)
+    former = make_node(make_authority(issued_at), "n2", "n2", ["10.0.0.2"], issued_at)
+    await store.write("nodes/n2/former-ssl.key", former.key)
+    await store.write("nodes/n2/former-ssl.pem", former.certificate)
+    await ensure_node_files(store, Paths.under(tmp_path), addresses=["10.0.0.2"])
+    assert active_certificate_name(store, "n2") == active
+    assert (store.read("nodes/n2/former-ssl.key") is None) is (active == "pve-ssl")
