@@ -6,7 +6,7 @@ import asyncio
 import socket
 import ssl
 from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, closing, suppress
 from pathlib import Path
 from typing import Any
 
@@ -217,6 +217,29 @@ async def test_a_node_that_is_away_or_unknown_is_named(world: World) -> None:
     assert answer.startswith("HTTP/1.0 502 ") and "'gone' (127.0.0.3) does not answer" in answer
     answer = await world.refusal(f"CONNECT {world.ticket('never')}:61000 HTTP/1.0")
     assert "no such cluster node 'never'" in answer
+
+
+@pytest.mark.parametrize(
+    "response",
+    [b"", b"HTTP/1.0 200", b"A" * 5000 + b"\r\n\r\n", b"A" * 70000, None],
+    ids=["empty", "incomplete", "long", "longer than the buffer", "late"],
+)
+async def test_another_nodes_bad_response_is_not_the_clients_error(
+    world: World, monkeypatch: pytest.MonkeyPatch, response: bytes | None
+) -> None:
+    async def respond(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with closing(writer), suppress(OSError):
+            await reader.readuntil(request.END)
+            if response is not None:
+                writer.write(response)
+                writer.write_eof()
+            await reader.read()
+
+    if response is None:
+        monkeypatch.setattr(proxy, "HANDSHAKE_DEADLINE_S", 1.0)
+    async with await asyncio.start_server(respond, "127.0.0.3", world.port):
+        answer = await world.refusal(f"CONNECT {world.ticket('gone')}:61000 HTTP/1.0")
+    assert answer.startswith("HTTP/1.0 502 ") and "node 'gone'" in answer
 
 
 async def test_a_forwarded_connection_is_not_forwarded_again(world: World) -> None:

@@ -143,7 +143,7 @@ class SpiceProxy:
             await self._session.close()
 
     async def _answer(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        connect = parse(await _read_head(reader, 408, "no request was received"))
+        connect = parse(await _read_request_head(reader))
         ticket = self._cluster.ticket(connect.ticket)
         if ticket is None:
             raise Refused(403, "the ticket is invalid or has expired; request a new connection file")
@@ -208,7 +208,7 @@ class SpiceProxy:
             ) from None
         try:
             node_writer.write(request(connect.ticket, self._cluster.node))
-            head = await _read_head(node_reader, 502, f"node '{ticket.node}' gave no answer")
+            head = await _read_response_head(node_reader, ticket.node)
             if status_of(head) != 200:
                 raise Refused(
                     403,
@@ -221,26 +221,45 @@ class SpiceProxy:
             await _close_writer(node_writer)
 
 
-async def _read_head(reader: asyncio.StreamReader, status: int, message: str) -> bytes:
-    """Read the header of an HTTP request or response, and return it without the final blank line.
+async def _read_request_head(reader: asyncio.StreamReader) -> bytes:
+    """Read the header of a client's request. Raises ``Refused`` if it is late, incomplete or too long.
 
-    Raises ``Refused`` if the header is late, incomplete or too long. ``status`` and ``message`` describe the
-    error for a late header. Raises ``asyncio.IncompleteReadError`` if a client leaves without sending a byte.
+    Raises ``asyncio.IncompleteReadError`` if the client leaves without sending a byte.
     """
     try:
-        async with asyncio.timeout(HANDSHAKE_DEADLINE_S):
-            head = await reader.readuntil(END)
+        return await _read_head(reader)
     except TimeoutError:
-        raise Refused(status, f"{message} within {HANDSHAKE_DEADLINE_S:g} s") from None
+        raise Refused(408, f"no request was received within {HANDSHAKE_DEADLINE_S:g} s") from None
     except asyncio.LimitOverrunError:
         raise Refused(400, f"a request can have at most {MAX_HEAD_BYTES} bytes") from None
     except asyncio.IncompleteReadError as error:
-        # The status 408 means that the peer is a client. A client that left without a word gets no answer.
-        if error.partial or status != 408:
-            raise Refused(400 if status == 408 else status, message) from None
-        raise
+        if not error.partial:
+            raise
+        raise Refused(400, "no request was received") from None
+
+
+async def _read_response_head(reader: asyncio.StreamReader, node: str) -> bytes:
+    """Read the header of another node's response. Raises ``Refused`` with the status 502 if that fails."""
+    try:
+        return await _read_head(reader)
+    except TimeoutError:
+        raise Refused(502, f"node '{node}' gave no answer within {HANDSHAKE_DEADLINE_S:g} s") from None
+    except asyncio.LimitOverrunError:
+        raise Refused(502, f"node '{node}' sent a header of more than {MAX_HEAD_BYTES} bytes") from None
+    except (asyncio.IncompleteReadError, OSError):
+        raise Refused(502, f"node '{node}' gave no answer") from None
+
+
+async def _read_head(reader: asyncio.StreamReader) -> bytes:
+    """Read the header of an HTTP request or response, and return it without the final blank line.
+
+    Raises ``TimeoutError`` if the header is late, ``asyncio.IncompleteReadError`` if it is incomplete, and
+    ``asyncio.LimitOverrunError`` if it is too long.
+    """
+    async with asyncio.timeout(HANDSHAKE_DEADLINE_S):
+        head = await reader.readuntil(END)
     if len(head) > MAX_HEAD_BYTES:
-        raise Refused(400, f"a request can have at most {MAX_HEAD_BYTES} bytes")
+        raise asyncio.LimitOverrunError("the header is too long", len(head))
     return head[: -len(END)]
 
 
