@@ -28,6 +28,19 @@ async def main():
 asyncio.run(main())
 """
 """A script that removes the status reports of a node's stopped HA daemons, which would stay for 30 s."""
+RENEW_HEARTBEAT_KEY = """
+import asyncio
+from kvorum.cluster.heartbeat_key import renew_heartbeat_key
+from kvorum.core.paths import Paths
+from kvorum.store import StoreClient
+
+async def main():
+    async with StoreClient(Paths.system().store_socket) as store:
+        await renew_heartbeat_key(store, "root@pam")
+
+asyncio.run(main())
+"""
+"""One part of ``pvecm keys renew``. The whole command would replace certificates that other tests trust."""
 
 
 @pytest.fixture(scope="module")
@@ -139,6 +152,18 @@ def test_daemon_restarts_and_a_hung_guest_cause_no_guest_restart_or_reset(ha: Cl
         ha.until(node, f"ha-manager status | grep -q 'lrm {node} (active, watchdog active'")
     assert ha.pid(node, VMID) == pid
     assert (runs_on(ha), resets(ha, node)) == ([node], before)
+
+
+def test_a_new_heartbeat_key_causes_no_guest_restart_or_reset(ha: Cluster) -> None:
+    node = "n2"
+    move_guest_to(ha, node)
+    pid, before = ha.pid(node, VMID), resets(ha, node)
+    old = ha.run_ok("n1", "sha256sum", "/etc/pve/priv/ha.key")
+    ha.run_ok("n1", "/usr/lib/kvorum/bin/python", "-c", RENEW_HEARTBEAT_KEY)
+    assert ha.run_ok(node, "sha256sum", "/etc/pve/priv/ha.key") != old
+    ha.until_gone(node, "/etc/pve/priv/ha.key.next")
+    ha.until(node, f"ha-manager status | grep -q 'lrm {node} (active, watchdog active'")
+    assert (ha.pid(node, VMID), resets(ha, node)) == (pid, before)
 
 
 def test_a_fence_agent_switches_a_lost_node_off_and_on_again(ha: Cluster) -> None:
