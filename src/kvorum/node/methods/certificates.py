@@ -102,9 +102,7 @@ async def upload(ctx: Context, p: Upload) -> Row:
     commands=(Command("pvenode cert delete"),),
 )
 async def remove(ctx: Context, p: Removal) -> None:
-    """Remove a node's custom certificate and private key. The node then uses the certificate from the
-    cluster's CA again.
-    """
+    """Remove a node's custom certificate and its key. The node then uses a generated certificate again."""
     paths = [f"nodes/{p.node}/pveproxy-ssl.{extension}" for extension in ("pem", "key")]
     operations: list[Operation] = [Delete(path) for path in paths if ctx.store.read(path) is not None]
     if operations:
