@@ -1,7 +1,8 @@
 """Tests two nodes with a QDevice: the set-up from the manual, and which node may write after a failure.
 
 The module has its own lab. n1 and n2 form the cluster, and n3 joins later. p1 is a plain Debian machine with
-the default sshd. The tests must run in order, and each one ends the faults that it has caused.
+the default sshd. The tests run in order, and each one ends the faults that it has caused. A failed test can
+be repeated alone, because the fixtures then make up for the earlier tests.
 """
 
 from __future__ import annotations
@@ -70,6 +71,28 @@ def pair(make_module_lab: Callable[[Plan], Lab]) -> Cluster:
     return cluster
 
 
+@pytest.fixture
+def packages_installed(pair: Cluster) -> None:
+    """Allows SSH to p1 and installs the QDevice's packages, unless an earlier test has done so."""
+    if pair.run("p1", "test", "-e", "/usr/bin/corosync-qnetd").returncode == 0:
+        return
+    pair.run_ok("p1", "sh", "-c", "echo PermitRootLogin yes >> /etc/ssh/sshd_config && systemctl restart ssh")
+    pair.run_ok("p1", "apt-get", "install", "-y", "corosync-qnetd")
+    for node in NODES:
+        pair.run_ok(node, "apt-get", "install", "-y", "corosync-qdevice")
+
+
+@pytest.fixture
+def qdevice_set_up(pair: Cluster, packages_installed: None) -> None:
+    """Sets up the QDevice, unless an earlier test has done so."""
+    if "device {" not in pair.run_ok("n1", "cat", "/etc/pve/corosync.conf"):
+        assert "3 votes, quorum 2" in set_up(pair, "--hostkey", host_key(pair))
+
+
+needs_packages = pytest.mark.usefixtures("packages_installed")
+needs_qdevice = pytest.mark.usefixtures("qdevice_set_up")
+
+
 def host_key(pair: Cluster) -> str:
     return pair.run_ok("p1", "ssh-keygen", "-lf", "/etc/ssh/ssh_host_ed25519_key.pub").split()[1]
 
@@ -128,8 +151,8 @@ def test_each_obstacle_to_a_setup_gives_a_clear_error(pair: Cluster) -> None:
     assert pair.get("n1", "/cluster/config/qdevice") == {}
 
 
+@needs_packages
 def test_a_masked_or_unreachable_qnetd_is_reported_and_the_setup_reverted(pair: Cluster) -> None:
-    pair.run_ok("p1", "apt-get", "install", "-y", "corosync-qnetd")
     pair.run_ok("p1", "systemctl", "mask", "--now", "--runtime", "corosync-qnetd.service")
     output = set_up(pair, "--hostkey", host_key(pair))
     assert f"corosync-qnetd is masked on {QNETD}" in output and "systemctl unmask corosync-qnetd" in output
@@ -143,6 +166,7 @@ def test_a_masked_or_unreachable_qnetd_is_reported_and_the_setup_reverted(pair: 
     assert pair.run("n1", "ls", "/etc/pve/priv/qdevice/qnetd-cacert.crt").returncode != 0
 
 
+@needs_packages
 def test_the_setup_starts_a_disabled_qnetd(pair: Cluster) -> None:
     pair.run_ok("p1", "systemctl", "disable", "--now", "corosync-qnetd.service")
     output = set_up(pair, "--hostkey", host_key(pair))
@@ -163,6 +187,7 @@ def test_the_setup_starts_a_disabled_qnetd(pair: Cluster) -> None:
     assert "already has a QDevice" in set_up(pair)
 
 
+@needs_qdevice
 def test_a_qdevice_that_is_a_guest_of_the_cluster_causes_a_warning(pair: Cluster) -> None:
     device = f"$(ip -o -4 addr show to {QNETD} | cut -d' ' -f2)"
     mac = pair.run_ok("p1", "sh", "-c", f"cat /sys/class/net/{device}/address").strip()
@@ -202,6 +227,7 @@ class QnetdShell:
         return self._pair.run_ok("p1", *argv, timeout_s=timeout).encode()
 
 
+@needs_qdevice
 async def test_a_qnetd_that_lost_any_of_its_files_runs_again(pair: Cluster) -> None:
     for loss, command in LOSSES.items():
         pair.run_ok("p1", "sh", "-c", f"{command}; systemctl restart corosync-qnetd; true")
@@ -210,6 +236,7 @@ async def test_a_qnetd_that_lost_any_of_its_files_runs_again(pair: Cluster) -> N
         assert "BEGIN CERT" in pair.run_ok("p1", "cat", "/etc/corosync/qnetd/nssdb/qnetd-cacert.crt"), loss
 
 
+@needs_qdevice
 def test_the_setup_is_repeated_after_lost_files_without_systemd_and_on_another_ssh_port(
     pair: Cluster,
 ) -> None:
@@ -225,12 +252,14 @@ def test_the_setup_is_repeated_after_lost_files_without_systemd_and_on_another_s
     wait_for_qdevice_vote(pair, *NODES)
 
 
+@needs_qdevice
 def test_a_node_that_lost_its_certificates_votes_again_by_itself(pair: Cluster) -> None:
     pair.run_ok("n2", "sh", "-c", "rm -rf /etc/corosync/qdevice; systemctl restart corosync-qdevice; true")
     pair.until("n2", "test -e /etc/corosync/qdevice/net/nssdb/key4.db", 45)
     wait_for_qdevice_vote(pair, *NODES)
 
 
+@needs_qdevice
 def test_one_node_may_die_and_an_acknowledged_write_survives(pair: Cluster) -> None:
     heal_all(pair)
     wait_until_writable(pair, "n1", "before")
@@ -243,6 +272,7 @@ def test_one_node_may_die_and_an_acknowledged_write_survives(pair: Cluster) -> N
     assert pair.run_ok("n1", "cat", "/etc/pve/probe-n2") == "alone"
 
 
+@needs_qdevice
 def test_exactly_one_node_stays_writable_in_a_partition(pair: Cluster) -> None:
     heal_all(pair)
     pair.lab.partition("n1|n2")
@@ -254,6 +284,7 @@ def test_exactly_one_node_stays_writable_in_a_partition(pair: Cluster) -> None:
     assert pair.run_ok("n2", "cat", "/etc/pve/probe-n1") == "one side"
 
 
+@needs_qdevice
 def test_both_nodes_stay_writable_without_the_qdevice(pair: Cluster) -> None:
     heal_all(pair)
     pair.lab.cut("p1")
@@ -265,7 +296,28 @@ def test_both_nodes_stay_writable_without_the_qdevice(pair: Cluster) -> None:
     heal_all(pair)
 
 
+def leave_before_the_others_reload(pair: Cluster) -> str:
+    """Takes n3 out of the cluster with the worst timing, and returns the output of ``pvecm leave``.
+
+    The other nodes lack the QDevice's vote when n3 goes, and apply the new corosync.conf only afterwards.
+    """
+    signal_daemon = ("systemctl", "kill", "--kill-whom=main", "pvedaemon", "-s")
+    try:
+        for node in NODES:
+            pair.run_ok(node, *signal_daemon, "STOP")
+            pair.run_ok(node, "systemctl", "stop", "corosync-qdevice")
+        output = pair.run_ok("n3", "pvecm", "leave", timeout_s=180)
+        for node in NODES:
+            pair.run_ok(node, "systemctl", "start", "corosync-qdevice")
+        pair.until("n1", "grep -q 'waiting for n3' /etc/pve/.members", 40)
+    finally:
+        for node in NODES:
+            pair.run_ok(node, *signal_daemon, "CONT")
+    return output
+
+
 @thorough
+@needs_qdevice
 def test_a_third_node_joins_and_leaves_with_advice_on_the_qdevice(pair: Cluster) -> None:
     lab = pair.lab
     heal_all(pair)
@@ -293,7 +345,7 @@ def test_a_third_node_joins_and_leaves_with_advice_on_the_qdevice(pair: Cluster)
 
     if not SOAK:  # with lms, two nodes need the QDevice's vote, which makes each change slow
         assert "4 votes, quorum 3" in set_up(pair, "--force", "--algorithm", "ffsplit")
-    leave_output = pair.run_ok("n3", "pvecm", "leave", timeout_s=180)
+    leave_output = leave_before_the_others_reload(pair)
     assert ("lms with 2 votes, which does not fit 2 nodes" in leave_output) == SOAK
     pair.settled(NODES)
     if SOAK:
@@ -301,6 +353,7 @@ def test_a_third_node_joins_and_leaves_with_advice_on_the_qdevice(pair: Cluster)
     wait_for_qdevice_vote(pair, *NODES)
 
 
+@needs_qdevice
 def test_a_reinstalled_qnetd_host_is_set_up_again(pair: Cluster) -> None:
     pair.run_ok("p1", "apt-get", "purge", "-y", "corosync-qnetd")
     pair.run_ok(
@@ -314,6 +367,7 @@ def test_a_reinstalled_qnetd_host_is_set_up_again(pair: Cluster) -> None:
     wait_for_qdevice_vote(pair, *NODES)
 
 
+@needs_qdevice
 def test_a_removal_leaves_two_votes(pair: Cluster) -> None:
     result = pair.run("n2", "pvecm", "qdevice", "remove")
     output = result.stdout + result.stderr
@@ -327,7 +381,9 @@ def test_a_removal_leaves_two_votes(pair: Cluster) -> None:
     assert "this cluster has no QDevice" in pair.fails("n1", "pvecm", "qdevice", "remove")
 
 
+@needs_packages
 def test_a_setup_by_hand(pair: Cluster) -> None:
+    remove_qdevice(pair)  # there is none, unless the removal's test has failed
     printed = pair.run_ok("n1", "pvecm", "qdevice", "setup", QNETD, "--manual")
     command = next(line for line in printed.splitlines() if "base64 -d" in line)
     answer = pair.run_ok("p1", "bash", "-c", command.strip()).strip()
@@ -358,6 +414,7 @@ def remove_qdevice(pair: Cluster) -> str:
 
 @pytest.mark.parametrize(("kind", "step", "fault"), CUTS if SOAK else random.Random(SEED).sample(CUTS, 1))
 @thorough
+@needs_packages
 def test_a_change_hit_by_a_fault_is_applied_or_reverted_and_a_retry_works(
     pair: Cluster, kind: str, step: str, fault: str
 ) -> None:

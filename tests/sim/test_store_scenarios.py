@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import pytest
+from msgspec.structs import replace
 from store_clients import ClientRequest, to_operation
 from store_world import World
 
 from kvorum.store import Write
-from kvorum.store.protocol import Answer, Clock, Moved, Outcome, Replica, Request
+from kvorum.store.protocol import Answer, BallotChanged, Clock, Moved, Outcome, Replica, Request
 
 
 def three_nodes() -> World:
@@ -115,3 +116,30 @@ def test_the_checker_ignores_a_swap_that_expected_a_rolled_back_write() -> None:
         world.clients.on_answer(node, Answer(number, Outcome.CONFLICT))
     assert to_operation(world.clients.requests[2]) is None
     assert [to_operation(world.clients.requests[number]).kind for number in (3, 4)] == ["failed swap"] * 2
+
+
+@pytest.mark.parametrize("first_to_reload", [1, 2])
+@pytest.mark.parametrize("delay_s", [0, 0.01, 5])
+def test_the_wait_for_a_missing_node_ends_when_that_node_is_removed(
+    first_to_reload: int, delay_s: float
+) -> None:
+    """n3 has left a cluster with a QDevice, but the others apply the new corosync.conf late."""
+    world = next(w for seed in range(99) if (w := World(seed, size=3, qdevice=True)).total_votes == 4)
+    world.begin()
+    others = [world.nodes[first_to_reload], world.nodes[3 - first_to_reload]]
+    world.qdevice.give_vote(frozenset())  # so the others lose quorum when n3 goes
+    world.run_without_faults(20)
+    world.faults.crash(world.nodes[3], power=False)
+    world.run_without_faults(1)
+    world.qdevice.give_vote(frozenset({1, 2}))
+    world.run_without_faults(20)
+    for node in others:
+        assert "waiting for n3" in node.replica.status.reason
+
+    world.total_votes = 3
+    for node in others:
+        node.ballot = replace(node.ballot, expected=3)
+        world.drivers.feed(node, BallotChanged(node.ballot))
+        world.run_without_faults(delay_s)
+    world.run_without_faults(2)
+    assert all(node.replica.status.writable for node in others)

@@ -171,9 +171,12 @@ class ViewChange:
         self._on_interrupted()
         self._set_status(False, True, "the members of the cluster changed; comparing their states")
         self._outbox.start_timer(VIEW_CHANGE_TIMEOUT)
+        self._send_state()
+
+    def _send_state(self) -> None:
         self._outbox.send(
             self._state.state_message(
-                attempt.tag, self._kept_quorum, self._ballot, time=self._now, endpoint=self._endpoint
+                self._round.tag, self._kept_quorum, self._ballot, time=self._now, endpoint=self._endpoint
             )
         )
 
@@ -183,7 +186,8 @@ class ViewChange:
         if sender in self._round.states:
             # The sender has sent two states with the same tag. This happens when a process leaves and rejoins
             # within one ring: the first state belongs to an earlier view change. All members see the second
-            # state before the view change can end, so they all start a new attempt.
+            # state before the view change can end, so they all start a new attempt. ``_on_votes`` also sends
+            # a second state, to ask for a new attempt.
             self._start_round(self._round.next_attempt())
             return
         self._round.states[sender] = state
@@ -321,6 +325,11 @@ class ViewChange:
         adopt = ballot.adopt and not verdict.writable
         if votes.exclusive_majority != verdict.count.exclusive_majority or adopt:
             self._start_round(self._round.next_attempt())
+        elif verdict.adoptable and votes.majority_of_members:
+            # The members were waiting for a missing node, but now have a majority without the QDevice. This
+            # happens when that node is removed. A second ``State`` makes every member start a new attempt
+            # (see ``_on_state``), including members with an older version of Kvorum, which lack this branch.
+            self._send_state()
 
     def mark_unknown_version(self, member: int, version: int) -> None:
         """Record that ``member`` sent a message in a protocol version that this node does not support.
