@@ -20,15 +20,17 @@ settings.register_profile("kvorum", deadline=None)
 settings.load_profile("kvorum")
 UNIT = Path(__file__).parent / "unit"
 SLOW = {
-    "access": "access_methods directory_realms files realms",
+    "access": "access_methods directory_realms files openid_realms realms",
     "backup": "live_restore restic restore restore_test vzdump windows",
+    "cli": "documented_lines",
     "corosync": "document",
     "described": "exporter schemathesis",
     "guests": "agent changes clone_cut cloudinit consoles contradictions disk_move every_command "
     "foreign_volumes hibernation late_removals lifecycle local_migration moved_by_hand point_in_time "
     "process_and_configuration snapshots_cut snapshots_running spice spice_methods tpm_setup unfinished "
-    "volume_ways waiting_volumes",
+    "volume_ways waiting_volumes whole_blocks",
     "ha": "ha_daemons",
+    "interface": "described_forms",
     "packaging": "lanes",
     "notifications": "choosing",
     "replication": "boot_tests copies failover faults over_the_api points run",
@@ -37,7 +39,7 @@ SLOW = {
     "storage": "directory_snapshots half_made kinds network ovf prune restic_storage",
     "store": "store_filesystem store_journal store_stall",
 }
-"""Modules below ``tests/unit`` that start QEMU, servers or many programs, and take over two seconds each."""
+"""Modules below ``tests/unit`` that take about two seconds or more. Most start QEMU or servers."""
 _SLOW = {UNIT / folder / f"test_{name}.py" for folder, names in SLOW.items() for name in names.split()}
 
 

@@ -8,9 +8,11 @@ from functools import cache
 
 import pytest
 
+from kvorum.access import signing
 from kvorum.cluster import certificates
 
 _make_rsa = certificates.make_rsa
+_private_key = cache(signing.private_key)
 
 
 @cache
@@ -28,8 +30,9 @@ def no_system_bus() -> Iterator[None]:
 
 @pytest.fixture(autouse=True)
 def reused_rsa_keys() -> Iterator[None]:
-    """Gives every test the same sequence of RSA ticket keys, because generating one takes 0.1 s."""
+    """Gives every test the same sequence of RSA ticket keys, because generating or parsing one is slow."""
     numbers = itertools.count()
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(certificates, "make_rsa", lambda *bits: _rsa_key(next(numbers), *bits))
+        patch.setattr(signing, "private_key", _private_key)
         yield
