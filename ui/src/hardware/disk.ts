@@ -3,7 +3,10 @@
 import type { StorageRow } from "../api/guest";
 import { printProperties, readProperties } from "../guest/properties";
 
-/** The storage types that keep disks as files. On these storages, only qcow2 disks support snapshots. */
+/**
+ * The storage types that keep disks as files. On these storages, only qcow2 disks support snapshots.
+ * Kvorum can't use cephfs or glusterfs, but a storage.cfg from Proxmox VE may contain them.
+ */
 const FILE_STORAGE_TYPES: ReadonlySet<string> = new Set(["dir", "nfs", "cifs", "cephfs", "glusterfs"]);
 
 /**

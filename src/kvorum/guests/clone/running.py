@@ -12,7 +12,7 @@ from collections.abc import Mapping
 
 from kvorum.guests.errors import GuestError
 from kvorum.guests.lifecycle.manager import GuestManager
-from kvorum.guests.migration.memory import cancel_disk_jobs, finish_disks, mirror_disks
+from kvorum.guests.migration.transfer import cancel_disk_jobs, finish_disks, mirror_disks
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.snapshots.quiesce import Quiesce
 from kvorum.interface import TaskLog

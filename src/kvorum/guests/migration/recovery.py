@@ -16,7 +16,7 @@ from kvorum.guests.errors import MigrationFailed
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.migration import secret
 from kvorum.guests.migration.handover import settle
-from kvorum.guests.migration.memory import cancel_disk_jobs
+from kvorum.guests.migration.transfer import cancel_disk_jobs
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.registry import lock_of
 

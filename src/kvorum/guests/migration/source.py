@@ -1,6 +1,6 @@
 """Carries out a migration's steps on the source node, and measures the downtime.
 
-The module ``sequence`` decides the steps, ``memory`` controls QEMU, and ``handover`` calls the target and
+The module ``sequence`` decides the steps, ``transfer`` controls QEMU, and ``handover`` calls the target and
 commits the migration.
 
 A cancelled migration is undone like a failed one. The final steps (``_WHILE_PAUSED``) can't be cancelled.
@@ -28,16 +28,6 @@ from kvorum.guests.migration import secret
 from kvorum.guests.migration.copies import Copies, Copy
 from kvorum.guests.migration.departure import end_soon
 from kvorum.guests.migration.handover import TargetNode, move_configuration, settle
-from kvorum.guests.migration.memory import (
-    MemoryTransfer,
-    cancel_disk_jobs,
-    disconnect_target,
-    finish_disks,
-    mirror_disks,
-    nbd_targets,
-    open_copies,
-    send_changes,
-)
 from kvorum.guests.migration.offline import copy_disks
 from kvorum.guests.migration.options import MigrationOptions
 from kvorum.guests.migration.outgoing import Outgoing
@@ -50,6 +40,16 @@ from kvorum.guests.migration.request import (
     moved_text,
 )
 from kvorum.guests.migration.sequence import Do, Outcome, State, begin, step
+from kvorum.guests.migration.transfer import (
+    MemoryTransfer,
+    cancel_disk_jobs,
+    disconnect_target,
+    finish_disks,
+    mirror_disks,
+    nbd_targets,
+    open_copies,
+    send_changes,
+)
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.registry import config_path
 from kvorum.guests.snapshots.quiesce import resume_or_retry, thaw

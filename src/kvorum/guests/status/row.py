@@ -14,7 +14,7 @@ def guest_row(record: GuestRecord) -> Row:
     """Convert a record to the API's row, without empty values."""
     row: Row = msgspec.to_builtins(record)
     machine, version, _ = row.pop("machine"), row.pop("version"), row.pop("accelerator")
-    row["kvorum-trouble"] = row.pop("trouble")
+    row["kvorum-trouble"] = row.pop("trouble")  # the stored name of ``GuestRecord.problem``
     for key in ("lock", "tags", "template", "kvorum-trouble"):
         if not row[key]:
             del row[key]

@@ -12,6 +12,7 @@ doubles if another datagram is lost during the period or within 8 sequence numbe
 from __future__ import annotations
 
 from collections.abc import Iterable
+from typing import NamedTuple
 
 FALLBACK_LENGTH = 8
 """After its first lost datagram, a member gets multicast for this many sequence numbers."""
@@ -20,6 +21,18 @@ FALLBACK_MAX = 1024
 
 This maximum is reached if datagrams never get through.
 """
+
+
+class _Period(NamedTuple):
+    """A run of consecutive messages that a member gets by multicast instead of by datagram."""
+
+    last_seqno: int
+    """The sequence number of the run's last message."""
+    length: int
+    """The number of messages in the run."""
+
+
+_NO_PERIOD = _Period(-1, 0)
 
 
 class MulticastFallback:
@@ -31,16 +44,16 @@ class MulticastFallback:
     def __init__(self, datagram_members: Iterable[int] = ()) -> None:
         """Start by using datagrams for the members in ``datagram_members``, and multicast for all others."""
         self._datagram_members = frozenset(datagram_members)
-        self._periods: dict[int, tuple[int, int]] = {}
-        """Each member's latest fallback to multicast, as (end, length). Both are in sequence numbers."""
+        self._periods: dict[int, _Period] = {}
+        """The latest multicast period of each member that has missed a datagram."""
 
     def uses_datagrams(self, member: int, seqno: int) -> bool:
         """Returns whether to use a datagram for ``member`` at the sequence number ``seqno``."""
-        return member in self._datagram_members and seqno > self._periods.get(member, (-1, 0))[0]
+        return member in self._datagram_members and seqno > self._periods.get(member, _NO_PERIOD).last_seqno
 
     def mark_lost(self, member: int, seqno: int) -> None:
         """Start a multicast period for ``member``, which missed a datagram at sequence number ``seqno``."""
-        until, length = self._periods.get(member, (-1, 0))
-        lost_again = length and seqno <= until + FALLBACK_LENGTH
-        length = min(2 * length, FALLBACK_MAX) if lost_again else FALLBACK_LENGTH
-        self._periods[member] = seqno + length, length
+        previous = self._periods.get(member, _NO_PERIOD)
+        lost_again = previous.length and seqno <= previous.last_seqno + FALLBACK_LENGTH
+        length = min(2 * previous.length, FALLBACK_MAX) if lost_again else FALLBACK_LENGTH
+        self._periods[member] = _Period(seqno + length, length)

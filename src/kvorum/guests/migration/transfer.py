@@ -1,4 +1,4 @@
-"""Controls the source's QEMU during a migration.
+"""Makes the source's QEMU send a migrating guest's local disks and memory.
 
 QEMU sends memory and disks while the guest runs. Then comes the switchover, in which QEMU pauses the guest
 and sends the rest. QEMU sends no events about its progress, so this module polls once per second.
