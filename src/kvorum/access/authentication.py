@@ -82,7 +82,7 @@ class Authentication:
         ``keep_root_logout`` saves the time here, because a join replaces the file that records logouts.
         """
         self._seen_nonces: dict[str, float] = {}
-        """The nonces of recently accepted calls from other nodes, each with its time.
+        """Maps the nonce of each recent call from another node to the time when this node accepted the call.
 
         Used to detect replays.
         """

@@ -102,8 +102,8 @@ def script(table: Mapping[str, Any]) -> str:
 def _array(name: str, content: Mapping[str, str]) -> str:
     """Returns the bash code that declares an associative array.
 
-    Keys and values are not escaped, because they come from the table of commands and contain no quotes. The
-    array is global (-g), since bash-completion reads the file inside a function.
+    Keys and values are not escaped, because they come from Kvorum's own command definitions and contain no
+    quotes. The array is global (-g), since bash-completion reads the generated script inside a function.
     """
     lines = "".join(f"    ['{key}']='{value}'\n" for key, value in sorted(content.items()))
     return f"declare -gA {name}=(\n{lines})\n"

@@ -55,8 +55,8 @@ def follow(
 ) -> int:
     """Print a task's log until the task ends, and return the exit status.
 
-    The exit status is 0 for success (even with warnings) and 255 for failure. It is 130 if the user stops
-    waiting with a second Ctrl-C.
+    The exit status is 0 for success (even with warnings) and 255 for failure. Ctrl-C asks the task to stop. A
+    second Ctrl-C ends the wait, with exit status 130.
 
     ``quiet`` hides the log, except for its error lines, which go to stderr. Raises ``DaemonSilent`` if the
     daemon is unreachable for longer than ``DAEMON_RESTART_S``.

@@ -251,10 +251,10 @@ class _Run:
 def fill(
     method: MethodEntry, parameters: dict[str, str | list[str]]
 ) -> tuple[str, dict[str, str | list[str]]]:
-    """Returns the path with its placeholders filled, and the remaining parameters.
+    """Fill the placeholders in ``method.path``. Returns the filled path and the unused parameters.
 
-    A missing ``storage`` is taken from the volume id (``STORAGE:NAME``). Raises ``UsageFailure`` if a
-    placeholder has no value.
+    If the parameter ``storage`` is missing, it is taken from the parameter ``volume`` (``STORAGE:NAME``).
+    Raises ``UsageFailure`` if a placeholder has no value.
     """
     remaining, parts = dict(parameters), []
     if "{storage}" in method.path and isinstance(volume := remaining.get("volume"), str) and ":" in volume:

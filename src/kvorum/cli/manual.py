@@ -45,7 +45,8 @@ class Command:
 def pages(table: Table, version: str, kvorum: Sequence[Command]) -> dict[str, str]:
     """Returns the man page of each program, by the program's name.
 
-    For the argument ``kvorum``, pass ``lab.manual.commands()``. The table lacks those commands.
+    ``table`` lacks the commands of the program ``kvorum``. So pass them separately, as
+    ``kvorum=lab.manual.commands()``.
     """
     return {
         name: page(name, program, kvorum if name == "kvorum" else commands(table, name), version)

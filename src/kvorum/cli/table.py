@@ -5,6 +5,10 @@
                                    "options"}}},
      "aliases":  {"qm": {"importdisk": "disk import"}}}
 
+``task`` says whether a method starts a task. ``arguments`` names a command's positional parameters. ``fixed``
+holds parameter values that the command always sends. ``options`` defines parameters that add to or replace
+those of the method.
+
 Commands must start quickly, so an entry is converted to an object only when a command line needs it. For the
 same reason, the modules that every command imports avoid ``dataclasses``, which would load ``inspect``.
 """
@@ -24,13 +28,15 @@ FILE = Path(__file__).with_name("commands.json")
 
 
 class Confirm(NamedTuple):
-    """Describes how to fetch a value, such as a fingerprint, and have the user confirm it.
+    """Describes how to fill in a missing parameter: fetch a value, and ask the user to confirm it.
+
+    An example of such a value is a certificate's fingerprint.
 
     - ``method`` is the API method (``GET /path``) that returns the value.
     - ``given`` names the command's parameters that are passed to ``method``.
+    - ``ask`` is the question to the user.
     - ``show`` is printed before the question. Its placeholders are ``{value}`` and the command's parameters.
-    - ``ask`` is the question.
-    - ``accepted`` becomes the parameter's value if the user answers yes. It is ``{value}`` or a fixed text.
+    - ``accepted`` fills the missing parameter if the user answers yes. It is ``{value}`` or a fixed text.
     """
 
     method: str

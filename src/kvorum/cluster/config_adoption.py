@@ -82,10 +82,11 @@ class AutoVersionRecord:
 
     @classmethod
     def next(cls, stored: int, new: int, published: Mapping[str, bytes]) -> AutoVersionRecord | None:
-        """Returns the record to publish when Kvorum replaces version ``stored`` with version ``new``.
+        """Returns the record to publish when Kvorum writes version ``new`` of corosync.conf automatically.
 
-        Returns ``None`` if Kvorum has already written ``MAX_IN_A_ROW`` versions in a row. ``published`` maps
-        each node to its last record.
+        ``stored`` is the version that ``new`` replaces. ``published`` maps each node to the text of its last
+        ``AutoVersionRecord``. Returns ``None`` if Kvorum has already written ``MAX_IN_A_ROW`` versions in a
+        row.
         """
         counts = [0]  # if no node has a record for the stored version, an admin wrote it, so count anew
         for value in published.values():

@@ -98,7 +98,8 @@ class ManualEdits:
     def _node_runs(self, node: str, running: Running) -> bool:
         """Returns whether another node's Corosync runs the configuration ``running``.
 
-        If the node has an older Kvorum that publishes no digest, only the version numbers are compared.
+        Each node publishes a digest of its running configuration for this comparison. Older versions of
+        Kvorum publish only the configuration's version number, so for them only that number is compared.
         """
         digest = self._store.published(RUNS_KEY).get(node)
         if digest is not None:

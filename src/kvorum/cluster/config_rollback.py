@@ -42,9 +42,9 @@ class Trial:
     version: int
     before: str
     taken_back: bool = False
-    """True if this node has restored the old text, even if the store does not have that text yet.
+    """True if this node has rolled back to the text in ``before``. The store may not have that text yet.
 
-    ``version`` is then the new version number of the restored text.
+    The restored text gets a new version number, which ``version`` then holds.
     """
     patience_s: float = ROLLBACK_AFTER_S
     """How long to wait for quorum before this version is rolled back, in seconds."""
@@ -99,7 +99,7 @@ def had_majority(text: str, node_ids: frozenset[int]) -> bool:
 def prepare_rollback(trial: Trial) -> tuple[str, Trial]:
     """Returns the corosync.conf to restore, and a copy of ``trial`` that is marked as rolled back.
 
-    The restored file is the old text, with a version number one higher than that of the failed version.
+    The restored file is ``trial.before`` with a new version number, one higher than ``trial.version``.
     """
     version = trial.version + 1
     return Configuration.read(trial.before).with_version(version).text, replace(

@@ -188,7 +188,10 @@ class CorosyncConfiguration:
         return self._local.reload_if_behind() or staged is not None
 
     def stage(self) -> int | None:
-        """Write the store's corosync.conf to disk if it is newer than this node's, and mark it as on trial.
+        """Write the store's corosync.conf to disk if it is newer than this node's.
+
+        The new version is marked as "on trial", which means that it is rolled back if the cluster loses
+        quorum.
 
         Returns the new config_version, or ``None`` if nothing was written. Does nothing on a node that is not
         in a cluster yet, because creating or joining a cluster writes the first configuration. Raises

@@ -75,13 +75,14 @@ def clashes(imported: GuestImport, taken: Mapping[str, str], node: str) -> list[
 
 
 def with_storages(cluster_text: str, imported: GuestImport, node: str) -> tuple[str, list[str]]:
-    """Add the joining node's storages to the cluster's storage.cfg. Returns (new text, refusals).
+    """Add the joining node's storages to the cluster's storage.cfg.
 
     The added storages are restricted to the joining node. If a storage's name already exists in the cluster,
     the cluster's definition wins.
 
-    The node's guests must keep their storages. Each of those storages must stay available on the node, with
-    the same type and location. Otherwise, the join is refused.
+    Returns the file's new text, and error messages that give the reasons to refuse the join. There is a
+    message for each storage that a guest of the node uses, but that would be unavailable on the node or have
+    a different type or location.
     """
     cluster_config, node_config = StorageConfig.parse(cluster_text), StorageConfig.parse(imported.storages)
     cluster_storages = {entry.id: entry for entry in cluster_config.entries}

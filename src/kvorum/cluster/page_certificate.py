@@ -42,9 +42,10 @@ def page_certificate(store: Store) -> dict[str, str]:
 
 
 async def keep_page_certificate(store: Store, notes: Mapping[str, str]) -> None:
-    """Restore the web interface's certificate after a join, from the copy in the join's journal.
+    """Restore the web interface's certificate after this node has joined a cluster.
 
-    Raises the errors of ``Store.transact``.
+    ``notes`` holds the certificate and its key, as ``page_certificate`` returned them before the join. Raises
+    the errors of ``Store.transact``.
     """
     if "page" not in notes:
         return

@@ -1,8 +1,8 @@
 """Makes the API calls from a joining node to its peer, the cluster node that admits it.
 
 1. ``check_cluster`` asks whether this node can join, before anything is changed.
-2. ``RemotePeer.admit`` asks the peer to add this node. The peer checks the protocol version, the name and the
-   addresses again, because the cluster may have changed since the first call.
+2. ``RemotePeer.admit`` asks the peer to add this node. The peer checks this node's name, addresses and
+   version of the join protocol again, because the cluster may have changed since step 1.
 3. ``RemotePeer.withdraw`` asks the peer to remove this node if the join has failed.
 
 The calls are authenticated with root's password or a join token. The peer answers them in

@@ -35,6 +35,9 @@ async def silent_links(
 def reach_refusals(addresses: Ring, nodes: Mapping[str, Ring], silent: Mapping[str, list[int]]) -> list[str]:
     """Returns an error message for each link on which a cluster node did not answer. Does no I/O.
 
+    ``addresses`` maps each link's number to the joining node's address. ``nodes`` has the same mapping for
+    each cluster node. ``silent`` maps each cluster node to the links on which it did not answer.
+
     A node that is silent on all links is ignored, because it is probably powered off. But if no node answers
     at all, every link is reported.
     """

@@ -142,9 +142,10 @@ class Journal:
         self._intent = Intent(path, Change)
 
     def load(self) -> tuple[str, State, dict[str, str]] | None:
-        """Returns the unfinished plan's kind, its state and its notes, or ``None``.
+        """Returns (kind, state, notes) of an unfinished plan, or ``None`` if there is no such plan.
 
-        Raises ``Unreadable`` if the journal can't be read.
+        The kind names the plan, such as ``join``. The state is the plan's progress. The notes are values that
+        the plan's steps have recorded. Raises ``Unreadable`` if the journal can't be read.
         """
         change = self._intent.read()
         return (change.kind, change.state, change.notes) if change is not None else None

@@ -122,9 +122,10 @@ async def finish(cluster: Cluster, renaming: Renaming | None = None) -> bool:
 
 
 async def _send_pending_withdrawals(cluster: Cluster, log: Callable[[str], None]) -> bool:
-    """Withdraw this node's failed joins. Returns whether a withdrawal is still pending.
+    """Ask each cluster that this node failed to join to remove this node again.
 
-    Sending stops when this node begins a cluster change, so that an old withdrawal can't cancel a new join.
+    Returns whether such a request (a withdrawal) is still pending. Sending stops when this node begins a
+    cluster change, such as a new join. Otherwise, an old withdrawal could cancel that join.
     """
     cluster.change_started.clear()
     sending = asyncio.ensure_future(cluster.withdrawals.send_pending(_send_withdrawal, log))

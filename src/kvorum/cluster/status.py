@@ -116,7 +116,8 @@ def nodes_text() -> str:
 def _read_view_or_explain() -> ClusterView:
     """Returns the cluster's state, like ``read_cluster_view``.
 
-    If Corosync is stopped, the error names any address from corosync.conf that this node no longer has.
+    Raises ``CorosyncGone`` if Corosync is stopped. If this node no longer has an address that corosync.conf
+    lists for it, the error's message names that address.
     """
     try:
         return read_cluster_view()

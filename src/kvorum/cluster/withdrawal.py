@@ -19,9 +19,10 @@ from kvorum.core.errors import AuthenticationError, KvorumError
 from kvorum.corosync import Configuration, DocumentError
 
 RETRY_FOR_S = 86_400.0
-"""How many seconds this node keeps retrying a withdrawal.
+"""For how many seconds this node keeps asking a cluster to undo this node's failed join.
 
-The admitting node keeps the join's secret at least this long.
+Each request contains a secret from that join. The node that admitted this node keeps the secret at least this
+long.
 """
 MAX_QUEUED_S = 150.0
 """How many seconds a join request may wait in the admitting node's queue.

@@ -1,7 +1,8 @@
 """Writes small files atomically and durably: a power failure leaves the old content or the new one.
 
-Undo records need this guarantee, for example. This module syncs both the file and its directory. If only the
-file were synced, a new file could vanish in a power failure (fsync(2)).
+For example, a file that says how to undo an interrupted operation needs this guarantee. This module syncs
+both the file and its directory. If only the file were synced, a new file could vanish in a power failure
+(fsync(2)).
 """
 
 from __future__ import annotations

@@ -81,9 +81,10 @@ class Intent(Generic[T]):
 def read_all(
     directory: Path, record_type: type[T], skip: Container[Path] = ()
 ) -> list[tuple[Intent[T], T | str]]:
-    """Returns an (intent, record) pair for each record in a directory, skipping the files in ``skip``.
+    """Read the record files in a directory, except those in ``skip``. Blocks on the disk.
 
-    For an unreadable record, the error message takes the record's place. Blocks on the disk.
+    Returns a pair for each file: an ``Intent`` that represents the file, and the record that the file
+    contains. If a file is unreadable, the pair has an error message instead of the record.
     """
     records: list[tuple[Intent[T], T | str]] = []
     for path in sorted(directory.glob(f"*{SUFFIX}")):
@@ -101,9 +102,10 @@ def read_all(
 
 
 class IntentLog(Generic[T]):
-    """The records of one kind of operation, in a directory of their own.
+    """Tracks operations of one kind, so that they can be completed or undone after an interruption.
 
-    Only one daemon may use the directory: a second daemon would delete records that are still being written.
+    Each operation writes a record file in ``directory``. Only one daemon may use the directory: a second
+    daemon would delete records that are still being written.
     """
 
     def __init__(self, directory: Path, record_type: type[T]) -> None:
@@ -119,20 +121,20 @@ class IntentLog(Generic[T]):
             temp_file.unlink(missing_ok=True)
 
     def begin(self, name: str = "") -> Intent[T]:
-        """Register a running operation, and return its intent, which has no record yet.
+        """Register an operation as running, until ``end`` is called.
 
-        The operation counts as running until ``end`` is called.
-
-        ``name`` is the name of the record's file, without the suffix. By default, the name is random.
+        Returns an ``Intent``, with which the operation can write its record file. ``name`` is that file's
+        name, without the suffix. By default, the name is random.
         """
         intent = Intent(self.directory / f"{name or secrets.token_hex(8)}{SUFFIX}", self._record_type)
         self._under_way[intent.path] = intent
         return intent
 
     def end(self, intent: Intent[T]) -> None:
-        """Mark the operation as no longer running.
+        """Mark an operation as no longer running.
 
-        If the operation still has a record, call this method only from the event loop's thread.
+        If the operation has written a record file and has not removed it, call this method only from the
+        event loop's thread.
         """
         self._under_way.pop(intent.path, None)
         if intent.record is not None:
@@ -154,16 +156,17 @@ class IntentLog(Generic[T]):
         return [intent.record for intent in intents if intent.record is not None]
 
     def unfinished(self) -> list[tuple[Intent[T], T | str]]:
-        """Returns an (intent, record) pair for each operation that has a record but is no longer running.
+        """Returns the operations that are no longer running, but have left a record file behind.
 
-        For an unreadable record, the error message takes the record's place. Blocks on the disk.
+        The result has the same form as that of ``read_all``. Blocks on the disk.
         """
         return read_all(self.directory, self._record_type, self._under_way)
 
     async def finish(self, finish: Finish[T], report_error: ReportError | None = None) -> None:
         """Call ``finish_one`` for each unfinished operation.
 
-        ``report_error`` receives the error messages. By default, errors are logged, once per record.
+        ``report_error`` receives the error messages. Without it, only the first error of each operation is
+        logged.
         """
         async with self._finish_lock:
             for intent, record in await asyncio.to_thread(self.unfinished):
@@ -178,7 +181,8 @@ class IntentLog(Generic[T]):
         """Complete or undo one operation: pass its record to the callback ``finish``, then remove the record.
 
         If the callback raises ``KvorumError``, ``OSError`` or ``ValueError``, the error is reported and the
-        record is kept for a retry. You may call this method before calling ``end``.
+        record is kept for a retry. You may also call this method for an operation that is still registered as
+        running.
         """
         try:
             await finish(record)

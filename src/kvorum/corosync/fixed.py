@@ -47,7 +47,10 @@ LINK_AT_START_UDP: Mapping[str, str] = {
     "mcastaddr": "",
     "ttl": "1",
 }
-"""Further link settings that Corosync only reads when it starts, for the transports ``udp`` and ``udpu``."""
+"""The link settings that the transports ``udp`` and ``udpu`` add to ``LINK_AT_START``.
+
+They too take effect only when Corosync starts. The values are the defaults.
+"""
 FIRST_PORT = 5405
 
 

@@ -28,9 +28,10 @@ MAX_CONNECTIONS = 8
 WRITES_BEHIND = 2
 """The default for how many writes may be in flight, that is, sent but not yet answered."""
 _CHUNKS_PER_CONNECTION = 4
-"""The minimum number of chunks per connection in ``read_ahead``.
+"""``read_ahead`` opens an extra connection only if each connection gets at least this many reads.
 
-Connecting takes several round trips, so an extra connection is not worth it for only a few chunks.
+One read fetches up to ``CHUNK_BYTES``. Connecting takes several round trips, so it is not worth it for only a
+few reads.
 """
 DEADLINE_S = 60.0
 GRANULARITY = 64 << 10

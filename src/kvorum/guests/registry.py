@@ -130,7 +130,8 @@ class Registry:
     ) -> GuestConfig:
         """Change or delete settings of a guest, and return its new configuration.
 
-        Raises ``Conflict`` if somebody else has changed the file meanwhile.
+        Raises ``Conflict`` if somebody else changes the configuration during this call, or if ``digest`` is
+        given and does not match the current configuration.
         """
         file = self.file(vmid)
         config = GuestConfig.parse(vmid, file.text, file.path, file.version).edit(changes, delete)

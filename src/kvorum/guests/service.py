@@ -149,8 +149,8 @@ async def _end_earlier_operations(
 ) -> None:
     """Clean up the operations that pvedaemon's restart interrupted in running guests.
 
-    Removes point-in-time exports, cancels the mirror jobs of clones, and resumes guests that were left
-    paused. ``_recover_guest`` deals with unresponsive guests later.
+    Removes leftover frozen views of disks (``PointInTime``), cancels the mirror jobs of clones, and resumes
+    guests that were left paused. ``_recover_guest`` deals with unresponsive guests later.
     """
     responsive = [guest for guest in manager.all_running() if guest.responsive.is_set()]
     for guest in responsive:

@@ -59,9 +59,10 @@ class Ballots:
             self.active = (*self.active, ballot)
 
     def mark_applied(self, node: str, version: int) -> None:
-        """Record that ``node`` has applied the ballot with the given ``version``.
+        """Record that ``node`` has applied the ballot (distribution of votes) of a version of corosync.conf.
 
-        A ballot is dropped once all nodes have applied a newer one.
+        ``version`` is that file's ``config_version``. A ballot is dropped once all nodes have applied a newer
+        one.
         """
         if self._applied_versions.get(node, 0) >= version:
             return

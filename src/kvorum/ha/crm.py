@@ -4,7 +4,9 @@
     decisions = decide(stored.status, Facts(nodes, ...))
     transaction = write(decisions, nodes, stored, judge)
 
-The transaction fails if the decisions rest on outdated data: the manager's status, an affected fencing record
+The manager marks a node as lost by writing a *fencing record* to the store.
+
+A transaction fails if its decisions rest on outdated data: the manager's status, an affected fencing record
 or an affected guest configuration. For example, a lost node comes back, and its fencing record is deleted. A
 transaction that would take over the node's guests then fails.
 """
@@ -97,8 +99,8 @@ def observe_node(
     - ``vote_since`` is the time when this partition became the only holder of the quorum device's vote. It is
       ``None`` if the partition doesn't depend on that vote.
     - ``mode`` and ``results`` come from the last report of the node's LRM.
-    - ``powered_off`` is 0 unless a fence agent has switched the node off. In that case, it is the version of
-      the fencing record that the agent acted on.
+    - ``powered_off`` is 0 unless a fence agent has switched the node off. An agent acts on a fencing
+      record, which marks the node as lost. ``powered_off`` is then that record's version in the store.
     """
     record = stored.records.get(name)
     off = record is not None and (

@@ -151,9 +151,10 @@ class Judge:
         return remaining
 
     def _reports(self, node: str, members: Collection[str], now: float) -> dict[str, Report]:
-        """Returns each member's latest report about ``node``.
+        """Returns what each member last reported about the heartbeats of ``node``.
 
-        The durations in each report are corrected for the time that has passed since the report arrived.
+        A report contains durations, such as how long ``node`` has been silent. They are corrected for the
+        time that has passed since the report arrived.
         """
         reports = {}
         for member in members:

@@ -18,7 +18,8 @@ from typing import NamedTuple
 class Incarnation(NamedTuple):
     """Identifies one run of a node's HA daemon, from its start to its exit.
 
-    The daemon can renew its lease only with heartbeats that it has sent during its current run.
+    The daemon needs a lease, which is the time-limited right to run HA guests. Only heartbeats from the
+    daemon's current run can renew the lease.
     """
 
     boot: int
@@ -40,12 +41,13 @@ class Report(NamedTuple):
     record: int
     """The version of the peer's fencing record, or 0 if the reporting node knows of no such record.
 
-    While the reporting node knows of a record, it does not confirm new heartbeats from the peer.
+    The HA manager writes this record into the store to fence the peer. While the reporting node knows of the
+    record, it does not confirm new heartbeats from the peer.
     """
     idle: float = 0.0
     """The seconds for which the peer has been announcing in its heartbeats that it runs no HA guest."""
     reset_in_s: float | None = None
-    """Without further confirmations, the peer is reset by its watchdog within this many seconds.
+    """Seconds within which the peer's watchdog resets the peer, unless more heartbeats are confirmed.
 
     ``None`` if the reporting node runs an earlier version of Kvorum.
     """
@@ -85,7 +87,8 @@ class Echoes:
         ``records`` maps each node that is being fenced to the version of its fencing record. The heartbeats
         of these nodes are not confirmed. Read the records from the store before sending the first heartbeat.
 
-        ``default_wait`` replaces ``Beat.fenced`` for a node that has not announced that value.
+        Each node announces in its heartbeats how soon it is reset without confirmations (``Beat.fenced``).
+        For a node that has not announced this time, ``default_wait`` seconds are assumed.
         """
         self._default_wait = default_wait
         self._reset_deadlines = dict.fromkeys(others, now + default_wait)
@@ -129,18 +132,21 @@ class Echoes:
     def apply_records(self, records: Mapping[str, int]) -> None:
         """Apply the store's current fencing records, given as a mapping from node to record version.
 
-        A new record takes effect at once. A deleted record stays in effect until ``confirm_deletions`` is
-        called for it.
+        A fencing record stops this node from confirming another node's heartbeats. A new record takes effect
+        at once. A deleted record stays in effect until ``confirm_deletions`` is called for it.
         """
         self._stored_records = dict(records)
         self._records.update(records)
 
     @property
     def unconfirmed_deletions(self) -> dict[str, int]:
-        """The fencing records that are deleted but still in effect, as {node: record version}.
+        """The fencing records that are deleted from the store but still in effect, as {node: record version}.
 
-        The store could still roll these deletions back. To make them final, send an empty transaction and
-        wait for its acknowledgement. Then pass the records to ``confirm_deletions``.
+        While a node's record is in effect, its heartbeats are not confirmed. A deleted record stays in effect
+        because the store could still roll the deletion back.
+
+        To make the deletions final, send an empty transaction and wait for its acknowledgement. Then pass the
+        records to ``confirm_deletions``.
         """
         return {node: version for node, version in self._records.items() if node not in self._stored_records}
 
@@ -154,9 +160,9 @@ class Echoes:
                 del self._records[node]
 
     def confirms(self, node: str) -> bool:
-        """Returns whether this node confirms new heartbeats from ``node``.
+        """Returns whether this node confirms (echoes) new heartbeats from ``node``.
 
-        The result is false while a fencing record for ``node`` is in effect.
+        The HA manager can stop these confirmations by writing a fencing record for ``node`` into the store.
         """
         return node not in self._records
 

@@ -23,9 +23,9 @@ With short timeouts, the lease lasts 2 s, and heartbeats are sent every 0.5 s. E
 the lease is renewed in time, after at most 0.5 + 0.5 + 0.7 = 1.7 s.
 """
 OUTAGE_S = 5.0
-"""Echo delays above this many seconds count as outages, and are ignored.
+"""If a heartbeat's echo is more than this many seconds late, the delay counts as an outage and is ignored.
 
-In an outage, the default HA timeouts would expire just like the short ones.
+An outage is no reason to avoid short HA timeouts, because the default timeouts would expire too.
 """
 
 

@@ -58,9 +58,10 @@ class Lease:
         """The longest allowed timeout of the watchdog while this lease runs, in seconds."""
         self._node, self._incarnation, self._ballots, self._timing = node, incarnation, ballots, timing
         self._sent: deque[tuple[int, float, float, float]] = deque(maxlen=_MAX_SENT)
-        """The recently sent heartbeats, each as (number, send time, lease end, watchdog timeout).
+        """The recently sent heartbeats, each as (number, send time, ``until``, ``watchdog``).
 
-        The lease end applies only once a majority has confirmed the heartbeat.
+        Once a majority has confirmed a heartbeat, the lease takes its ``until`` and ``watchdog`` from that
+        heartbeat, unless the lease already lasts longer.
         """
         self.number = 0
         """The number of the newest heartbeat."""
@@ -100,7 +101,8 @@ class Lease:
         """Count the quorum device's vote for heartbeat ``number`` and all earlier heartbeats.
 
         Send the heartbeat first, then a store transaction. Call this method once the store has acknowledged
-        the transaction. The transaction must require that this node has no fencing record.
+        the transaction. The transaction must fail if this node has a *fencing record*, which marks the node
+        as lost.
         """
         if number > self._by_device:
             self._by_device = number

@@ -36,9 +36,9 @@ class Question(NamedTuple):
     """
 
     gaps: int
-    """The number of gaps before this request. In a gap, the daemon was paused or the node had no lease.
+    """The number of gaps so far. A gap is a time in which the LRM was paused or the node had no lease.
 
-    The store's acknowledgement proves that this node has received all changes made during these gaps.
+    Once the store acknowledges the empty transaction, this node has all changes made during these gaps.
     """
     version: int
     """The store version of the data that the LRM wants to act on.
@@ -46,20 +46,23 @@ class Question(NamedTuple):
     The LRM must wait until the store can no longer roll this version back.
     """
     records: Mapping[str, int]
-    """The deleted fencing records, as a mapping from node to record version.
+    """The fencing records whose deletion the store could still roll back.
 
-    The store's acknowledgement proves that these deletions can't be rolled back.
+    Maps each node's name to the version of its deleted record. Once the store acknowledges the empty
+    transaction, these deletions are final.
     """
     beat: int = 0
     """The number of a heartbeat that needs the quorum device's vote, or 0 if none does.
 
-    The store's acknowledgement counts as the device's vote for all heartbeats up to this one. To get this
-    vote, the transaction must check that this node has no fencing record.
+    If it is not 0, the empty transaction must check that this node has no fencing record. When the store
+    acknowledges that transaction, the device counts as having voted for all heartbeats up to this number.
     """
 
 
 class Liveness:
     """Uses heartbeats to decide whether this node holds its lease, and which other nodes are lost.
+
+    A lease is a node's time-limited right to run HA guests.
 
     The class does no I/O and reads no clock, so the caller passes the time.
     """

@@ -66,9 +66,10 @@ def survey(status: ManagerStatus, facts: Facts) -> tuple[Board, Mapping[str, Sta
 
 
 def _affected(round: Round, sids: Collection[str]) -> list[str]:
-    """Returns the resources to check in the next pass.
+    """Returns the resources that ``decide`` must check again after a pass over the resources ``sids``.
 
-    These are the resources that have just changed, plus all that share an affinity rule with them.
+    These are the resources that the pass has changed, plus all that share an affinity rule with them. While
+    HA is disarmed, the result is limited to ``sids``.
     """
     rules, affected = round.facts.constraints, set(round.changed)
     for sid in round.changed:

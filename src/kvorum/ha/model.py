@@ -94,9 +94,9 @@ class Result(StrEnum):
     WRONG_NODE = "wrong_node"
     """The reporting node neither has the guest's configuration nor runs the guest."""
     IGNORED = "ignored"
-    """The LRM skipped a move.
+    """The LRM skipped an order to move a guest.
 
-    For example, the order was to move a stopped guest, but the guest is running.
+    For example, the order was meant for a stopped guest, but the guest is running.
     """
 
 
@@ -207,9 +207,10 @@ class Disarm:
     """The state of HA while it is disarmed in the whole cluster."""
 
     freeze: bool
-    """Whether resources are kept in the state ``freeze`` while HA is disarmed.
+    """Whether HA freezes its guests while it is disarmed.
 
-    If this is false, administrators may start, stop and move guests directly.
+    HA leaves a frozen guest as it is, but commands for the guest must still go through HA. If ``freeze`` is
+    false, administrators may start, stop and move guests directly.
     """
     complete: bool = False
     """Whether every LRM has disarmed its watchdog."""
@@ -248,7 +249,8 @@ class Node:
     off: bool = False
     """Whether all of the node's guests have certainly stopped.
 
-    This is true if a fence agent has switched the node off, or if the lost node has rebooted.
+    This is true if HA has marked the node as lost, and the node has since rebooted or been switched off by a
+    fence agent.
     """
     mode: Mode = Mode.ACTIVE
     results: Mapping[str, Result] = field(default_factory=dict)

@@ -25,9 +25,9 @@ LRM, CRM = "ha-lrm", "ha-crm"
 """The keys under which the reports are published."""
 TTL_S = 30.0
 MAX_WAITING = 50
-"""The maximum number of waiting resources in a CRM's report.
+"""The maximum number of entries in ``CrmReport.waiting``, which says what each HA resource is waiting for.
 
-The limit keeps the report small. The store would refuse a large report, and the CRM would then look stopped
+The store would refuse a large report. The CRM (cluster resource manager) that sent it would then look stopped
 to the other nodes.
 """
 

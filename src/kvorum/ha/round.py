@@ -80,7 +80,8 @@ class Takeover:
     """The decision to move a guest's configuration from a lost node to another node.
 
     The move is written in the same transaction as the HA manager's state (``ManagerStatus``). The transaction
-    fails if the guest's configuration or the lost node's fencing record has changed in the meantime.
+    fails if the guest's configuration has changed in the meantime. It also fails after a change to the record
+    that marks the node as lost (its fencing record).
     """
 
     sid: str

@@ -23,7 +23,7 @@ from kvorum.ha.model import Resource
 class NodeAffinity:
     """A rule that assigns resources to certain nodes.
 
-    HA prefers the online nodes with the highest priority.
+    The rule gives each of these nodes a priority. HA prefers the online nodes with the highest priority.
     """
 
     id: str

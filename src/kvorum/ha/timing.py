@@ -29,8 +29,8 @@ class Timing:
     qdevice: float = 3.6
     """How long a node may take to notice that the QDevice has given its vote to another partition.
 
-    In the simulation, a partition that receives the vote waits this long before it counts the vote. A real
-    cluster computes its waiting time from corosync.conf instead.
+    In a simulated cluster (``ha.simulate``), a partition that receives the vote waits this long before it
+    counts the vote. A real cluster computes its waiting time from corosync.conf instead.
     """
 
     def __post_init__(self) -> None:

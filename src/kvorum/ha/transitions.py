@@ -100,9 +100,10 @@ def _started(round: Round, sid: str, status: Status) -> None:
 
 
 def _prune_avoided_nodes(round: Round, sid: str, status: Status) -> Status:
-    """Stop avoiding the guest's own node, and the nodes that are not online. Return the new status.
+    """Shorten ``status.avoided_nodes``, the nodes where the guest failed to start. Returns the new status.
 
-    A node that is offline or in maintenance may come back repaired.
+    The guest's current node is removed from that list. So is each node that is offline or in maintenance,
+    because it may come back repaired.
     """
     avoided = tuple(node for node in status.avoided_nodes if node != status.node and round.online(node))
     return status if avoided == status.avoided_nodes else round.amend(sid, avoided_nodes=avoided)

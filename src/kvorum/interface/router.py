@@ -1,4 +1,7 @@
-"""Finds the method for a path, in a tree of path templates that is built once from the declarations.
+"""Finds the API method for a request's path.
+
+Each method declares a path template, such as ``/nodes/{node}/qemu``. The router builds a tree of these
+templates once.
 
 A literal path segment has priority over a parameter. If a path has no GET method of its own, a GET request
 lists the path's children. If a template ends with ``{volume}``, that parameter takes the rest of the path,
@@ -46,9 +49,9 @@ class Listing:
     names: tuple[str, ...]
 
     def rows(self) -> list[dict[str, str]]:
-        """Returns one row per child.
+        """Returns the index as an API response, with one row for each name in ``names``.
 
-        Both ``name`` and ``subdir`` hold the child's name, because clients may read either field.
+        A row holds the name in both ``name`` and ``subdir``, because clients may read either field.
         """
         return [{"name": name, "subdir": name} for name in self.names]
 

@@ -76,9 +76,10 @@ def build(log: Callable[[str], None] = lambda line: None) -> CloudImage:
 
 
 def _make(root: Path, folder: Path) -> None:
-    """Create the disk, the kernel and the initrd from ``root``, and put them into ``folder``.
+    """Build a disk image from the root file system at ``root``, and put the image into ``folder``.
 
-    They are written to a temporary folder, which is renamed when it is complete.
+    A kernel and an initrd are copied there too, from ``root/boot``. All three files are first written to a
+    temporary folder, which is then renamed to ``folder``.
     """
     with tempfile.TemporaryDirectory(prefix=".making-", dir=folder.parent) as scratch:
         staging, raw = Path(scratch) / "made", Path(scratch) / "disk.raw"

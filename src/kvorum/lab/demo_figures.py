@@ -47,7 +47,7 @@ class Audit:
 
 @dataclass(frozen=True, slots=True)
 class Leg:
-    """The measurements of one migration in the guest's round trip through the nodes.
+    """The measurements of one migration. The demo migrates a guest through all nodes, one leg at a time.
 
     ``downtime_ms`` is the downtime according to QEMU. ``longest_gap_ms`` is the longest time without a UDP
     echo from the guest.
@@ -69,9 +69,9 @@ class Leg:
 
 
 def counts(chunks: Iterable[Chunk]) -> list[int]:
-    """Returns the numbers that the guest has printed on its serial console, in order.
+    """Returns the counter values that the test guest has printed on its serial console, in order.
 
-    Incomplete lines are skipped.
+    The guest prints lines such as ``count 17``. Incomplete lines are skipped.
     """
     stream = b"".join(chunk.content for chunk in sorted(chunks))
     return [int(match[1]) for match in _COUNT.finditer(stream)]

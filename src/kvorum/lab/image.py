@@ -25,7 +25,10 @@ from kvorum.lab.guest.tools import TIMEOUT_S, Tools
 MAX_CACHED = 4
 """The number of images that stay in the cache."""
 LAYOUT = 1
-"""A part of the cache key. Increase it when this module builds a different image from the same inputs."""
+"""Increase this number when this module builds a different image from the same inputs.
+
+Images that were cached under an earlier number are then no longer used.
+"""
 SUITE = "bookworm"
 """The guest's Debian release, which is Debian 12.
 

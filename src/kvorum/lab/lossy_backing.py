@@ -37,9 +37,10 @@ def load(folder: Path) -> tuple[dict[int, Inode], dict[int, bytes]]:
 
 
 def persist(folder: Path, change: Change) -> None:
-    """Save the data of one sync in ``folder``.
+    """Save ``change`` in ``folder``, so that it survives a simulated power cut.
 
-    The synced file's content is written first. Then the metadata file ``names`` is replaced atomically.
+    If the change is to a regular file, that file's content is written first. If any metadata has changed, all
+    inodes are then saved atomically in a file called ``names``.
     """
     if change.is_file:
         descriptor = os.open(folder / str(change.ino), os.O_WRONLY | os.O_CREAT, 0o600)

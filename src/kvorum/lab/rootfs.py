@@ -59,7 +59,10 @@ BUILD_PACKAGES = (
     "python3-dev",
     "python3-venv",
 )
-"""The packages of the ``build`` root, in which Kvorum's dependencies are compiled for Debian 13's Python."""
+"""The packages of the root file system ``build``.
+
+Kvorum's dependencies are compiled in that file system, for Debian 13's Python.
+"""
 
 _PATH = "/usr/sbin:/usr/bin:/sbin:/bin"
 
@@ -328,8 +331,8 @@ def _remove_old(folder: Path, variant: str, keep: set[Path]) -> None:
 def _mount_tables() -> str:
     """Returns the mount tables of all processes as one text.
 
-    The caller searches this text so that it never removes a cached root file system that is still mounted.
-    Checking the file system's lock is not enough, because a mount can exist without the lock.
+    The caller searches this text so that it never removes a cached root file system that is still mounted. A
+    process locks each root file system that it uses, but a mount can exist without such a lock.
     """
     tables: dict[str, str] = {}
     for process in Path("/proc").glob("[0-9]*"):

@@ -283,10 +283,10 @@ def key_of(option: str) -> str:
 
 
 def _block(word: str, words: tuple[str, ...], above: list[str], raw_lines: list[str]) -> Block:
-    """Returns a ``Block`` made from the lines in ``raw_lines``.
+    """Returns the ``Block`` for one stanza.
 
-    The block's ``lines`` run up to the last option, and include any comment directly after that option. The
-    remaining lines go into ``below``.
+    ``raw_lines`` starts with the stanza's header. It is split after the stanza's last option and any comment
+    directly below that option. The first part becomes ``Block.lines``, and the rest becomes ``Block.below``.
     """
     last = max(
         (n for n, line in enumerate(raw_lines, 1) if stripped(line) and not _is_comment(line)), default=0
@@ -346,8 +346,9 @@ def _changed_stanza(
 ) -> Block:
     """Returns an edited copy of a stanza.
 
-    ``settings`` holds the options to add or change. It maps each normalized name to (name to write, value).
-    ``delete`` names the options to remove.
+    ``settings`` holds the options to add or change, such as ``{"bridge-ports": ("bridge_ports", "eth0")}``.
+    Each key is an option's name as ``key_of`` normalizes it. Each pair holds the spelling to use if the
+    option is new, and the option's value. ``delete`` holds the normalized names of the options to remove.
     """
     newline = line_ending(block.lines[0])
     remaining, deleted_keys, seen_keys = dict(settings), set(delete) - settings.keys(), set[str]()

@@ -184,7 +184,7 @@ class NetworkChange:
         await durable.in_thread(self._files.remove, BACKUP_FILE)
 
     def _commit(self, new_text: str | None) -> None:
-        """Make the new interfaces file final by removing the backup.
+        """Make a network change final by removing the backup of the old interfaces file.
 
         If someone made further edits while the change was being applied, those edits remain pending.
         """
@@ -199,9 +199,10 @@ class NetworkChange:
 
 
 async def _pause(confirmed: asyncio.Event) -> None:
-    """Wait until the next reachability check is due.
+    """Wait ``POLL_INTERVAL_S`` seconds between two checks of whether this node is still reachable.
 
-    If the client confirms the network change in the meantime, the wait ends early.
+    ``confirmed`` is set when an API client confirms a network change. If that happens during the wait, the
+    wait ends early.
     """
     if confirmed.is_set():
         await asyncio.sleep(POLL_INTERVAL_S)

@@ -126,10 +126,10 @@ class ResourceRows:
         return dict(sorted({**rows, **stray_rows}.items())) if stray_rows else rows
 
     def _guest_row_cache_for(self, node: str) -> Memo[tuple[bytes, _Notes], dict[int, tuple[str, bytes]]]:
-        """Returns the cache for the rows of the guests on ``node``.
+        """Returns the cache for the ``/cluster/resources`` rows of the guests on ``node``.
 
-        The cache maps each VM id to the guest's name and JSON row. If the node has published invalid records,
-        the cache is empty.
+        The cache maps each VM id to the guest's name and JSON row. The rows are built from the guest status
+        that ``node`` has published. If that status can't be decoded, there are no rows.
         """
 
         def make(inputs: tuple[bytes, _Notes]) -> dict[int, tuple[str, bytes]]:

@@ -80,7 +80,7 @@ async def _recover_network(change: NetworkChange) -> None:
 
 
 async def _publish(sampler: Sampler, store: Store) -> None:
-    """Measure this node and publish its record every ``record.INTERVAL_S`` seconds.
+    """Measure this node's status, and publish it in the store every ``record.INTERVAL_S`` seconds.
 
     While the store is not available, the measurements are not published.
     """

@@ -1,8 +1,8 @@
 """Chooses the targets of a notification.
 
-A user's regular expression, such as ``(a+)+!``, can run for hours and can't be interrupted. So expressions
-run in a child process, which is killed at a deadline. After such a timeout, each expression is assumed to
-let the notification through.
+Users can select notifications with regular expressions in notifications.cfg. An expression such as ``(a+)+!``
+can run for hours and can't be interrupted. So expressions run in a child process, which is killed at a
+deadline. After such a timeout, each expression is assumed to let the notification through.
 """
 
 from __future__ import annotations

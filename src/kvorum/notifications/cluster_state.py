@@ -100,7 +100,9 @@ def full_storages(records: Mapping[str, Sequence[StorageRecord]], reported: Coll
     """Returns the keys of the storages that are nearly full.
 
     A shared storage's key is its name. A local storage's key also names the node, such as ``local n1``.
-    A storage in ``reported`` counts as nearly full until its usage drops below ``RECOVERED_USAGE``.
+
+    ``reported`` has the keys that were already reported as nearly full. Such a storage stays in the result
+    until its usage drops below ``RECOVERED_USAGE``.
     """
     usages = _usage_by_storage(records)
     # A reported storage without usage data stays in the result, because its node may just be off.

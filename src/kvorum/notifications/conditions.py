@@ -61,10 +61,10 @@ class Conditions:
         prefixes: Sequence[str] = ("ha/manager_status",),
         clock: Callable[[], float] = time.time,
     ) -> None:
-        """Set up the checks. ``notify`` is called with each event to report.
+        """Start with no conditions. ``notify`` is called with each event to report.
 
-        ``prefixes`` are path prefixes in the store. A change to a file with one of these prefixes triggers a
-        check at once.
+        ``prefixes`` are path prefixes in the store. When a file with one of these prefixes changes, all
+        conditions are checked at once.
         """
         self._store = store
         self._notify = notify

@@ -26,7 +26,7 @@ from kvorum.notifications.waiting import GIVE_UP_S, MAX_QUEUED, Waiting, deliver
 log = logging.getLogger(__name__)
 
 LONGEST_WAIT_S = 60.0
-"""The maximum time between two checks of the queue, in seconds.
+"""The maximum time between two checks for notifications that are due, in seconds.
 
 Retries are scheduled by the system clock. If that clock is changed during a wait, this limit ensures that the
 change is noticed soon.

@@ -26,9 +26,9 @@ Helper = Callable[..., object]
 MAX_CHARACTERS = 1 << 20
 """The maximum length of a result, so that no template can fill the memory."""
 _COST = 50
-"""Each variable and each loop iteration uses up this many characters of ``MAX_CHARACTERS``.
+"""Each variable and each loop iteration counts as this many extra characters of output.
 
-This limits the run time of a template that produces little text.
+Output is limited to ``MAX_CHARACTERS``. So even a template that produces little text can't run for long.
 """
 _TAG = re.compile(
     r"\{\{!--.*?--~?\}\}|\{\{\{(?P<raw>[^{}]*)\}\}\}|\{\{(?P<left>~?)(?P<tag>[^{}]*?)(?P<right>~?)\}\}",

@@ -27,8 +27,8 @@ class Event:
 class Notification(msgspec.Struct, frozen=True):
     """The message about an event, ready to send.
 
-    The queue may still hold notifications that an older version of Kvorum has stored. So never remove or
-    rename a field of this class.
+    Notifications wait on disk until they are delivered, so Kvorum may read ones that an older version has
+    stored. Therefore, never remove or rename a field of this class.
     """
 
     title: str

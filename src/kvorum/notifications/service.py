@@ -65,8 +65,9 @@ async def _watch_quorum(store: Store, notifier: Notifier) -> None:
 async def _watch_returns(store: Store, lost: cluster_state.LostNodes) -> None:
     """Reset a node's offline timer in ``lost`` when the node comes back online.
 
-    The periodic checks can't be relied on for this, because only the online node with the lowest id runs
-    them. For example, node 2 stops checking as soon as node 1 is back, and so never sees node 1 online.
+    A periodic check looks for lost nodes, but it can miss a node's return. The reason is that only the online
+    node with the lowest id runs the check. For example, node 2 stops checking as soon as node 1 is back, and
+    so never sees node 1 online.
     """
     async for membership in store.watch_membership():
         lost.forget_online(membership)

@@ -62,9 +62,9 @@ def next_due(
 
 
 def delivered(waiting: Mapping[str, Waiting], done: Waiting) -> dict[str, Waiting]:
-    """Returns the queue without the delivered notification ``done``.
+    """Returns the queue ``waiting`` without the delivered notification ``done``.
 
-    Other notifications for the same target become due at once, unless the server has refused them.
+    Other notifications for the same target become due at once, except those that the target has refused.
     """
     return {
         id: replace(queued, due=0.0) if queued.target == done.target and not queued.refused else queued

@@ -79,10 +79,11 @@ async def clone(
 def cloned(
     config: GuestConfig, newid: int, disks: Collection[str], file: str, name: str = ""
 ) -> tuple[GuestConfig, list[str]]:
-    """Returns the configuration for the new guest, still without disks, and a list of warnings. Does no I/O.
+    """Returns the configuration for a guest cloned from a restore point, and a list of warnings. Does no I/O.
 
-    ``disks`` contains the keys of the disks in the restore point. If a disk of the original guest is missing
-    from ``disks``, a warning names it.
+    The new configuration has no disks yet. ``config`` is the original guest's configuration. ``disks`` names
+    the disks that the restore point contains, such as ``scsi0``. Each other disk of the original guest gets a
+    warning.
     """
     name = name or f"Test-of-{config.settings.get('name', config.vmid)}"[:63]
     new, warnings = plan.clone_of(config, CloneOptions(config.vmid, newid, name=name), file), []

@@ -28,7 +28,8 @@ RUNS = 3
 FEW_BYTES = 16 * MIB
 """A migration can start once the guest has at most this many bytes of unreplicated changes.
 
-If more than this is left after a replication run, the job runs again, up to ``RUNS`` times in total.
+Before a migration, the guest's replication job runs. If more than this is left afterwards, the job runs
+again, up to ``RUNS`` times in total.
 """
 MAX_BYTES = 64 * MIB
 """A migration reuses the replica only if it expects at most this many bytes of unreplicated changes.
@@ -131,10 +132,11 @@ class ReplicaCopies(Copies):
         await self._receiver.adopt(copy.job, config.vmid, identity(config), uuid_of(config), volumes)
 
     async def arrived(self, job: Job) -> None:
-        """Remove a replica's restore points and its record, once the guest has moved to this node.
+        """Clean up a guest's replica after the guest has moved to this node.
 
-        The replica's volumes stay, because they are now the guest's disks. After a ``KvorumError``, the call
-        can safely be repeated.
+        This removes the replica's restore points, and the ``Replica`` record that lists them. The replica's
+        volumes stay, because they are now the guest's disks. After a ``KvorumError``, the call can safely be
+        repeated.
         """
         replica, vmid = self._receiver.replicas.read(job.id), job.vmid
         if replica is not None:

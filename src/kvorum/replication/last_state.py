@@ -36,7 +36,7 @@ from kvorum.replication.target import Receiver, Request
 from kvorum.storage import NotADiskImage, NoVolume, StorageError, Storages, convert, make_durable
 
 CONVERT_WAIT_S = 60.0
-"""How long a replication run waits while the old disks are turned into a replica.
+"""How long a replication run waits for this node to turn a failed-over VM's old disks into a replica.
 
 The run waits inside an API call, so this time must be shorter than the call's timeout.
 """
@@ -54,7 +54,10 @@ class LastState(msgspec.Struct, frozen=True, kw_only=True):
     volumes: Mapping[str, str] = {}
     """Maps each disk's key to the id of the volume that holds the disk's snapshot."""
     unchanged_volumes: Mapping[str, str] = {}
-    """Maps the key of each disk that got no snapshot to the id of its old volume, which is kept unchanged."""
+    """The VM's old volumes that are kept unchanged, instead of being preserved in a snapshot.
+
+    Maps each disk's key, such as ``scsi0``, to its volume id.
+    """
 
 
 class LastStates(Keeper):
@@ -95,10 +98,11 @@ class LastStates(Keeper):
         await task
 
     async def _convert_to_replica(self, record: Failover, request: Request) -> None:
-        """Create a replica from the VM's old disks, without losing their content.
+        """Create a replica from the disks that a VM left on this node at a failover, preserving their data.
 
         A disk that supports snapshots gets a snapshot and becomes a volume of the replica. Any other disk is
-        copied. A disk that the replica can't reuse, such as one of another size, is only recorded.
+        copied. The replica can't reuse every disk: for example, the VM may have resized a disk since the
+        failover. Such a disk stays unchanged, and is only listed in the VM's ``LastState``.
         """
         replicas, job = self._receiver.replicas, request.job
         await replicas.remove(job)  # an earlier attempt may have left an incomplete replica
@@ -137,10 +141,11 @@ class LastStates(Keeper):
     async def _reusable_disks(
         self, record: Failover, sizes: Mapping[str, int]
     ) -> list[tuple[str, VolumeId, VolumeId]]:
-        """Returns the VM's old disks that still exist on this node and have the size given in ``sizes``.
+        """Returns the disks that a VM left on this node at a failover, and that its new replica can reuse.
 
-        Each entry has three parts: the disk's key, its original volume id, and the volume id that it gets in
-        the replica.
+        ``sizes`` maps each disk's key, such as ``scsi0``, to the size that the replica needs. A disk is
+        reusable only if it still exists, has that size and can be renamed. Each entry of the result has three
+        parts: the disk's key, its original volume id, and the volume id that it gets in the replica.
         """
         disks, number = [], record.job.partition("-")[2]
         suffix = hashlib.sha256(repr(record).encode()).hexdigest()[:6]

@@ -1,6 +1,7 @@
-"""Manages this node's replicas: their volumes, restore points and records.
+"""Manages this node's replicas, which are copies of the disks of guests on other nodes.
 
-Every operation leaves the replica in a consistent state, even if the node crashes in the middle of it.
+Each replica has a record, which lists the replica's volumes and restore points. Every operation leaves the
+replica in a consistent state, even if the node crashes in the middle of the operation.
 """
 
 from __future__ import annotations
@@ -227,10 +228,11 @@ class Replicas:
     async def complete(
         self, job: str, point: Point, keep: int = 1, open_volumes: OpenVolumes | None = None
     ) -> Replica:
-        """Make a restore point of the volumes' current content, and keep the newest ``keep`` restore points.
+        """Make a restore point from the current content of a job's replica.
 
-        If another process has volumes open for writing, their snapshots are taken through ``open_volumes``.
-        Raises ``KvorumError``.
+        The newest ``keep`` restore points are kept, and so are those that are being read. If another process
+        has some of the replica's volumes open for writing, their snapshots are taken through
+        ``open_volumes``. Raises ``KvorumError``.
         """
         replica = await self.current(job)
         if replica is None or job not in self._receiving:
@@ -338,9 +340,10 @@ class Replicas:
             await durable.in_thread(self._record(job).remove)
 
     async def _tidy(self, replica: Replica) -> Replica:
-        """Remove the volumes and snapshots that the replica no longer needs. Returns the updated record.
+        """Remove the volumes and snapshots that a replica no longer needs.
 
-        If a removal fails, the next call tries again.
+        ``replica`` is the replica's record, and the result is its updated version. If a removal fails, the
+        next call tries again.
         """
         freed = []
         for volume in replica.all_volumes:

@@ -180,9 +180,10 @@ class Rollback:
                 yield {key: PointDisk(key, path) for key in nodes}
 
     async def _differing_ranges(self, job: Job, local: PointDisk, remote: PointDisk) -> list[Extent]:
-        """Returns the ranges in which the guest's disk differs from the restore point.
+        """Returns the ranges in which a guest's disk differs from its copy in a restore point.
 
-        Raises ``ReplicationError`` if the disk is now smaller than it was in the restore point.
+        ``local`` is the guest's disk, and ``remote`` is the copy. Raises ``ReplicationError`` if the disk is
+        now smaller than the copy.
         """
         current_size, point_size = await asyncio.to_thread(lambda: (size_of(local), size_of(remote)))
         if current_size < point_size:

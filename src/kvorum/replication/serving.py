@@ -19,7 +19,10 @@ from kvorum.replication.replicas import OpenVolumes
 
 SNAPSHOT_S = 110.0
 RECEIVE_BYTES = 4 << 20
-"""The size of the socket's receive buffer. A large buffer lets the source send while this node is busy."""
+"""The size of the NBD server's receive buffer.
+
+A large buffer lets another node keep sending disk data while this node is busy.
+"""
 _RCVBUFFORCE = 33
 """``SO_RCVBUFFORCE``, which Python does not define. It lets root exceed the system's buffer limit."""
 

@@ -300,9 +300,10 @@ class Receiver:
             await self._stop_serving(job)
 
     def _transport(self) -> dict[str, str]:
-        """Returns the transport settings from the cluster-wide option ``replication``.
+        """Returns how replication data travels: over which ``network``, and with or without TLS (``type``).
 
-        Settings that are missing there are taken from the option ``migration``.
+        Each setting comes from the cluster-wide option ``replication``, or else from the option
+        ``migration``.
         """
         return cluster_transport(self._store) | cluster_transport(self._store, "replication")
 

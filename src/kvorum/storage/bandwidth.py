@@ -45,8 +45,8 @@ def rate_kib_s(
 ) -> int:
     """Returns the bandwidth limit in KiB/s for a copy that reads or writes ``storages``.
 
-    ``requested`` is the limit that the user requested, and ``cluster_bwlimit`` is the cluster's ``bwlimit``
-    setting.
+    ``operation`` is the kind of copy, such as ``clone``. ``requested`` is the limit that the user requested,
+    and ``cluster_bwlimit`` is the cluster's ``bwlimit`` setting.
     """
     cluster_limit = _limit(cluster_bwlimit, operation)
     limits = [] if requested is None else [requested]

@@ -1,7 +1,8 @@
 """Manages disk image files and their folders. All functions block.
 
-Renames and removals are synced to disk before the function returns. They must survive a power failure,
-because the caller deletes its crash-recovery record next.
+Renames and removals are synced to disk before the function returns. A caller may keep a record of its
+operation, so that it can recover after a crash. It deletes that record next, so the rename or removal must
+already be safe from a power failure.
 """
 
 from __future__ import annotations

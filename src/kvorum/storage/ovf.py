@@ -188,7 +188,8 @@ def _sort_by_address(
 def _assign_keys(sorted_disks: list[tuple[str, str, int]]) -> tuple[ApplianceDisk, ...]:
     """Returns the disks, each with the next free key on its bus, such as ``sata1``.
 
-    If a disk's IDE or SATA bus is full, the disk gets a SCSI key.
+    Each item of ``sorted_disks`` holds a disk's bus, file name and capacity. If a disk's IDE or SATA bus is
+    full, the disk gets a SCSI key.
     """
     bus_size = {"ide": 4, "sata": 6, "scsi": 31}
     used = dict.fromkeys(bus_size, 0)

@@ -48,7 +48,7 @@ class Probe(Generic[T]):
         return self._running is not None and not self._running.done()
 
     async def ask(self, deadline_s: float) -> ProbeResult[T]:
-        """Run the function, or wait for the run that is already in progress. Returns the result.
+        """Run this probe's function and return the result. If the function is already running, wait for it.
 
         If the function raises or misses the deadline, the result contains the error and the last known value.
         """

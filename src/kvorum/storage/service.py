@@ -25,8 +25,8 @@ log = logging.getLogger(__name__)
 async def running(services: Services, store: Store, paths: Paths) -> AsyncIterator[None]:
     """Register the services ``Storages`` and ``IncompleteVolumes``, and keep publishing the storages' state.
 
-    After a daemon restart, the package ``guests`` removes incomplete volumes and files. That package ends
-    leftover processes first.
+    This function does not remove the incomplete volumes and files that an earlier daemon has left behind. The
+    package ``guests`` does that, after it has ended the earlier daemon's leftover processes.
     """
     storages = Storages(store, paths)
     services.add(Storages, storages)

@@ -9,8 +9,10 @@ from kvorum.core.errors import Conflict
 from kvorum.store.api import Expect, Operation, Store
 
 ATTEMPTS = 8
-"""The maximum number of attempts. An attempt fails if someone else changes the files between the read and the
-write. If the last attempt fails, ``Conflict`` is raised."""
+"""How many times ``transact_with_retry`` tries a change by default before it raises ``Conflict``.
+
+Each attempt reads files and then writes. It fails if someone else changes those files in between.
+"""
 
 T = TypeVar("T")
 

@@ -113,8 +113,10 @@ class ReplicaDriver:
         self._stopping = False
         self.values = PublishedValues()
         self._own_values = PublishedValues()
-        """The newest values that this node has published. They appear in ``values`` only after the group has
-        delivered them.
+        """The newest values that this node has published, kept so that they can be sent to new members.
+
+        ``values`` can lag behind, because a value appears there only after its multicast has come back to
+        this node.
         """
         self._disk_error = ""
         self._clock_sent_at = 0.0
@@ -309,9 +311,9 @@ class ReplicaDriver:
         self._carry_out(effects, old_members)
 
     def _carry_out(self, effects: Sequence[Effect], old_members: frozenset[int]) -> None:
-        """Carry out all effects except datagrams and disk writes.
+        """Carry out the effects that the replica has returned for an event, except datagrams and disk writes.
 
-        ``old_members`` contains the group's members as they were before the event.
+        ``old_members`` contains the ids of the nodes that were in the store's group before that event.
         """
         for effect in effects:
             match effect:  # as in the replica's ``step``, the frequent cases come first

@@ -51,9 +51,9 @@ class Archive:
             raise
 
     def append(self, record: TaskRecord) -> None:
-        """Record a task that has ended.
+        """Add a line for a task that has ended to the file ``index``.
 
-        If a power failure has left an incomplete last line in ``index``, the record is written on a new line.
+        If a power failure has left the file's last line incomplete, the task still gets a line of its own.
         """
         index = self.directory / "index"
         separator = "" if ends_with_newline(index) else "\n"

@@ -97,8 +97,8 @@ class Consoles:
     def find(self, port: int, user: str, path: str) -> Console:
         """Returns the console on ``port``.
 
-        Raises ``KvorumError`` unless the console was requested by ``user`` for ``path`` and is still waiting
-        for its client.
+        Raises ``KvorumError`` unless ``user`` requested the console for the ACL path ``path`` (such as
+        ``/vms/100``), and the console is still waiting for its client.
         """
         console = self._open.get(port)
         if (
@@ -160,8 +160,10 @@ def offer(ctx: Context, settings: ConsoleSettings) -> ConsoleOffer:
 def attach_handler(ctx: Context, p: ConsoleSocketParameters, path: str) -> WebSocketHandler:
     """Returns the function that connects the caller's websocket to a console.
 
-    Raises ``AuthenticationError`` if the ticket has expired or was issued for another user or path. Raises
-    ``KvorumError`` if there is no such console.
+    ``path`` is the ACL path of the node or guest that the console shows, such as ``/vms/100``.
+
+    Raises ``AuthenticationError`` if the ticket ``p.vncticket`` has expired or was issued for another user or
+    path. Raises ``KvorumError`` if no console is waiting for the caller on ``p.port``.
     """
     user, authentication = ctx.identity.name, ctx.service(Authentication)
     if not authentication.console_ticket_valid(p.vncticket, user, path):

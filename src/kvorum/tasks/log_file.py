@@ -89,9 +89,10 @@ class TaskLogFile:
         self._write([line])
 
     def _write(self, lines: list[str]) -> None:
-        """Append the unsaved lines and then ``lines`` to the file.
+        """Append ``lines`` to the log file.
 
-        If the write fails, keep ``lines`` in memory and log them to the system journal.
+        If the write fails, ``lines`` go to the system journal and also stay in memory. The next call writes
+        them to the file before its own lines.
         """
         text = "".join(f"{line}\n" for line in (*self._unsaved, *lines))
         try:

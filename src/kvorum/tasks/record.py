@@ -43,7 +43,7 @@ class TaskRecord:
         """Returns the task's line in the task lists on disk.
 
         A running task has the line ``UPID 0`` in the file ``active``. An ended task has the line ``UPID
-        HEXTIME STATUS`` in the file ``index``.
+        ENDTIME STATUS`` in the file ``index``. ``ENDTIME`` is a Unix time in hexadecimal.
         """
         if self.endtime is None:
             return f"{self.upid} 0"
@@ -51,9 +51,9 @@ class TaskRecord:
 
     @classmethod
     def parse(cls, line: str) -> TaskRecord | None:
-        """Parse a line of ``index`` or ``active``.
+        """Parse one line of a task list on disk. The method ``line`` describes the format.
 
-        Returns ``None`` if the UPID or the end time is invalid.
+        Returns ``None`` if the task's UPID or end time is invalid.
         """
         name, _, rest = line.strip().partition(" ")
         end, _, status = rest.partition(" ")

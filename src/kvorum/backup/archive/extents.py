@@ -50,10 +50,10 @@ class ExtentWriter:
         """The total size of the zero blocks, which are not stored."""
 
     def add(self, device: int, index: int, data: bytes | None) -> bytes | None:
-        """Add a cluster of a device. Returns the encoded extent if it is now full, else ``None``.
+        """Add a cluster (64 KiB of a disk) to the extent that this writer is filling.
 
-        ``data`` is ``None`` for a cluster of zeros. The last cluster of a device may be shorter than the
-        others.
+        Returns the encoded extent if it is now full, else ``None``. ``data`` is ``None`` for a cluster of
+        zeros. The last cluster of a disk may be shorter than the others.
         """
         mask = 0
         if data is not None and data != _ZERO_CLUSTER[: len(data)]:

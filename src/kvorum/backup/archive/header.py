@@ -1,8 +1,8 @@
 """Encodes and decodes the header of VMA archives.
 
-The header begins with a fixed part of 12288 bytes. The *blob buffer* follows, which stores each name and each
-configuration file as a blob: a length, then the bytes. The lengths of blobs are little-endian, and all other
-numbers are big-endian.
+The header begins with a fixed part of 12288 bytes. The *blob buffer* follows. It stores the name of each
+disk, and the name and content of each configuration file. Each of these values is one blob: a length, then
+the bytes. The lengths of blobs are little-endian, and all other numbers are big-endian.
 """
 
 from __future__ import annotations

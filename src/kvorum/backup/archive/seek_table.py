@@ -34,7 +34,7 @@ class SeekTable:
 
 
 def read(file: BinaryIO) -> array[int] | None:
-    """Returns the file offset of each frame, followed by the offset at which the last frame ends.
+    """Returns the offset of each frame in a Zstandard file, followed by the offset where the last frame ends.
 
     The offsets come from the seek table at the end of the file. Returns ``None`` if that table is missing or
     invalid.

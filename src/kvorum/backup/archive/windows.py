@@ -111,9 +111,10 @@ class ArchiveWindows:
     def _overlapping_windows(
         self, device: int, offset: int, length: int
     ) -> Iterator[tuple[_Window, int, int]]:
-        """Yield (window, start, end) for each window that overlaps a range of a device.
+        """Yield (window, start, end) for each window that holds part of a range of ``device``.
 
-        ``start`` and ``end`` are the offsets of the overlap within the window.
+        A window is the disk data of one extent of the archive. The part lies between the offsets ``start``
+        and ``end`` of that window.
         """
         position = self._first_clusters[device] * CLUSTER_BYTES + offset
         end = position + length

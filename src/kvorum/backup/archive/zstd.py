@@ -99,7 +99,7 @@ class ZstdReader:
             future.cancel()
 
     def _submit_next(self) -> Future[bytes] | None:
-        """Start to decompress the next piece, and return a future for its data.
+        """Start to decompress the file's next ``_Piece``, and return a future for the decompressed data.
 
         Returns ``None`` at the end of the file. If the file can't be read, the error is stored in the future
         instead of being raised here.

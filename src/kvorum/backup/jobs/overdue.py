@@ -8,8 +8,8 @@ The grace period is needed because a run may back up other guests first. It is h
 the missed run and the next one, but at most 12 hours. Also, a backup is never overdue while it is younger
 than the shortest interval between the job's runs.
 
-If a job began to cover the guest after the last good backup, that moment counts as the backup's time. The
-cluster-wide file ``backup-state.json`` records both times.
+The cluster-wide file ``backup-state.json`` records two times for each guest: when its last good backup
+started, and since when it has had a backup job. The later of these times counts as the time of the backup.
 """
 
 from __future__ import annotations

@@ -210,9 +210,10 @@ class _ServedDisk(nbd_server.ReadOnlyDisk):
         return ((end - start, piece.generation != EMPTY) for piece, start, end in self._parts(offset, length))
 
     def _parts(self, offset: int, length: int) -> Iterator[tuple[Piece, int, int]]:
-        """Yields (piece, start, end) for each piece that overlaps a range of the disk.
+        """Split a range of the disk into pieces, and yield (piece, start, end) for each.
 
-        ``start`` and ``end`` are the offsets of the overlap within the piece.
+        A backup stores each disk as a series of files, called pieces. ``start`` and ``end`` are offsets
+        within the piece, and mark the bytes that belong to the range.
         """
         for piece in map(self._piece, range(offset // PIECE_BYTES, -(-(offset + length) // PIECE_BYTES))):
             yield piece, max(offset - piece.offset, 0), min(offset + length - piece.offset, piece.size)

@@ -114,7 +114,8 @@ class _Source:
     def fetch(self, piece: Piece) -> bytes:
         """Read a piece from its disk. Raises ``NbdError``.
 
-        Each piece can be fetched only once, because QEMU is then told to stop preserving the piece.
+        Each piece can be fetched only once. QEMU preserves a piece's data as it was when the backup began,
+        and this method tells QEMU to discard that data.
         """
         client = self._clients[piece.device]
         data = client.read(piece.offset, piece.size)

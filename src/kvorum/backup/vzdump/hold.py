@@ -68,7 +68,9 @@ class Holds:
     async def hold(self, vmid: int, file: str, storage: str, who: str) -> AsyncIterator[Hold]:
         """Lock a guest for its backup while the context is open.
 
-        ``file`` and ``storage`` say where the backup goes, and are saved for the clean-up (see ``Record``).
+        ``file`` and ``storage`` say where the backup goes. They are saved in a ``Record``, so that an
+        unfinished archive can be removed even after a crash.
+
         Raises ``KvorumError`` if another operation is using the guest.
         """
         registry = self._manager.registry

@@ -10,7 +10,7 @@ from kvorum.notifications import Event
 from kvorum.notifications.handlebars import HELPERS
 
 MAX_LINES = 4000
-"""The budget of log lines for a notification. The job's guests share it equally.
+"""The budget of log lines for the notification about a backup job. The job's guests share it equally.
 
 Each guest may use at least 20 lines, so a very large job can exceed the budget.
 """

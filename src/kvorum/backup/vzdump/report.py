@@ -64,10 +64,10 @@ class ProgressLines:
         self._started_at = self._logged_at = self.clock()
 
     def on_report(self, progress: Progress | Notice) -> None:
-        """Handle a report from the worker.
+        """Handle a message from the worker process that writes the backup.
 
-        A notice is logged at once. A progress report updates the task's progress, and is logged at most every
-        ``LOG_EVERY_S`` seconds.
+        A ``Notice`` is logged at once. A ``Progress`` message updates the task's progress, and is logged at
+        most every ``LOG_EVERY_S`` seconds.
         """
         if isinstance(progress, Notice):
             self.log.line(progress.text)

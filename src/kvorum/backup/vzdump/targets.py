@@ -53,8 +53,8 @@ class Target(ABC):
     async def complete(self, point: str, packed: Packed, notes: str) -> None:
         """Finish a backup after its data is written, and set its notes and protection.
 
-        ``point`` is the id of the ``PointInTime`` that was backed up, and ``packed`` is the worker's result.
-        Raises ``KvorumError``.
+        ``point`` is the id of the ``PointInTime`` that was backed up. ``packed`` is the result of the job
+        that wrote the data (see ``job``). Raises ``KvorumError``.
         """
 
     async def failed(self, error: KvorumError, log: TaskLog) -> None:  # noqa: B027  # optional to override

@@ -67,7 +67,8 @@ class Writes(NamedTuple):
 class Throttle:
     """Decides how long to pause the backup's worker.
 
-    Call ``pause_s`` after each work period, and ``record_pause`` after each pause.
+    Call ``pause_s`` each time the worker has run for ``WORK_S`` seconds. Call ``record_pause`` after each
+    pause.
     """
 
     def __init__(self) -> None:
@@ -78,8 +79,9 @@ class Throttle:
     def pause_s(self, with_backup: Writes, scratch_bytes: int) -> float:
         """Returns how many seconds to pause the backup now, or 0 for no pause.
 
-        ``with_backup`` describes the guest's writes during the work period that has just ended.
-        ``scratch_bytes`` is the current size of the scratch files (see ``MAX_SCRATCH_BYTES``).
+        Call this each time the backup has run for ``WORK_S`` seconds. ``with_backup`` describes the guest's
+        writes during that time. ``scratch_bytes`` is the current size of the scratch files (see
+        ``MAX_SCRATCH_BYTES``).
         """
         is_urgent = self.paused_s >= MAX_PAUSED_S or scratch_bytes >= MAX_SCRATCH_BYTES
         if is_urgent or with_backup.busy_s < BUSY * with_backup.seconds:

@@ -104,10 +104,11 @@ def _write_disk(number: int, client: NbdClient, extents: ExtentWriter, parts: Pa
 
 
 def _clusters(client: NbdClient) -> Iterator[bytes | None]:
-    """Yield a disk's data in order, one archive cluster at a time. An empty cluster yields ``None``.
+    """Yield a disk's data in order, in clusters of ``CLUSTER_BYTES``. An empty cluster yields ``None``.
 
     During a backup, QEMU copies a block to a scratch file before the guest overwrites the block. To avoid
-    needless copies, this function calls ``NbdClient.forget`` on each range as early as possible.
+    needless copies, this function tells QEMU as early as possible which ranges the backup no longer needs
+    (``NbdClient.forget``).
     """
     offset = 0
     for start, end in _parts_with_data(client):
@@ -121,9 +122,10 @@ def _clusters(client: NbdClient) -> Iterator[bytes | None]:
 
 
 def _parts_with_data(client: NbdClient) -> list[tuple[int, int]]:
-    """Returns the (start, end) offsets of a disk's ranges with data, rounded outwards to whole clusters.
+    """Returns the ranges of a disk that contain data, as (start, end) offsets.
 
-    Also tells QEMU that the backup does not need the empty ranges (``NbdClient.forget``).
+    Each range is rounded outwards to multiples of ``CLUSTER_BYTES``. This function also tells QEMU that the
+    backup does not need the rest of the disk (``NbdClient.forget``).
     """
     parts: list[tuple[int, int]] = []
     for extent in client.extents():

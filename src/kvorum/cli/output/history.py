@@ -9,9 +9,9 @@ from kvorum.cli.output.boxes import table
 
 
 def rows(value: object, presentation: Presentation) -> str:
-    """Returns the output of ``pvecm config history``: one line per revision, newest first.
+    """Returns the output of ``pvecm config history``: one line per revision of a file, newest first.
 
-    If the file did not exist in a revision, the size column shows a dash.
+    If that file did not exist in a revision, the size column shows a dash.
     """
     revisions = [row for row in value if isinstance(row, dict)] if isinstance(value, list) else []
     if not revisions:

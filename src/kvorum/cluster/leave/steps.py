@@ -78,7 +78,7 @@ async def leave(cluster: Cluster, who: str, log: Log, *, removed: bool, last: bo
     """Make this node a standalone node. Raises ``SequenceFailed`` if the node remains a member.
 
     ``removed`` means that the cluster has already removed the node. ``last`` means that the node is the only
-    one in its cluster; such a node keeps its database.
+    one in its cluster. Such a node keeps the store's database (the content of /etc/pve).
     """
     notes = {"backup": cluster.host.new_backup(), "who": who}
     notes |= {"removed": "1"} if removed else {}

@@ -81,7 +81,7 @@ class Readdress(Change):
 
 
 def refusals(config: Configuration, change: Readdress, local_node: str, online_ids: Set[int]) -> list[str]:
-    """Check whether the node can be taken out of corosync.conf temporarily. Returns a list of objections.
+    """Returns the reasons why the node ``change.listed`` can't be taken out of corosync.conf temporarily.
 
     The caller must also run the general checks in ``links.change.refusals``.
     """
@@ -120,11 +120,11 @@ def is_temporarily_removed(change: Change, node: str, config: Configuration) -> 
 
 
 def counted_present(change: Change, new: Configuration, online: Mapping[str, int]) -> frozenset[int]:
-    """Returns the ids of the nodes that ``judge`` should count as online when it checks ``new``.
+    """Returns the ids of the nodes to count as online when checking ``new``, the next corosync.conf.
 
-    ``new`` is the next version of corosync.conf.
+    These are the nodes in ``online``, with one exception. A node that ``change`` temporarily removes counts
+    only if ``new`` lists it again. It then counts even if it is offline, because it is expected to return.
     """
     ids = {nodeid for name, nodeid in online.items() if name != change.removed_node}
-    # Once the removed node is listed again, it counts as online, because it is expected to return.
     entry = new.node(change.removed_node) if change.removed_node else None
     return frozenset(ids | ({entry.nodeid} if entry is not None else set()))

@@ -53,7 +53,9 @@ async def add_node(ctx: Context, p: AddNode) -> Added:
 
 
 async def admit_node(ctx: Context, request: Admission, who: str, secret: str | None = None) -> Added:
-    """Add the node to corosync.conf, wait for the reload, and return Corosync's key and configuration.
+    """Add a joining node to corosync.conf. Returns Corosync's key and configuration.
+
+    Waits a limited time for the online nodes to load the new corosync.conf.
 
     ``secret`` comes from the node's join token, and is ``None`` if the node joins with a password.
 

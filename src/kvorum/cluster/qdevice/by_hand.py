@@ -1,8 +1,8 @@
 """Lets an admin set up QNetd, the QDevice's server, by hand instead of over SSH.
 
-This node prints commands. An admin runs them on QNetd's host, and passes their output to ``pvecm qdevice
-setup --answer``. The output contains the cluster's signed certificate. This node keeps the certificate
-request in a file until the admin passes that output.
+This node creates a certificate request for the cluster, and prints commands that sign it. An admin runs the
+commands on QNetd's host. Their output contains the signed certificate, and the admin passes it to ``pvecm
+qdevice setup --answer``. Until then, this node keeps the request in a file.
 """
 
 from __future__ import annotations

@@ -118,9 +118,10 @@ def authority_in(text: bytes) -> bytes:
 
 
 def parse_signed(line: str) -> Signed:
-    """Returns the two certificates in ``line``. Raises ``KvorumError`` if the line is incomplete.
+    """Returns the cluster's signed certificate and QNetd's CA certificate, which ``line`` holds in base64.
 
-    In a manual setup, the admin copies this line from QNetd's host (see ``qnetd.commands_by_hand``).
+    In a manual setup, the admin copies this line from QNetd's host (see ``qnetd.commands_by_hand``). Raises
+    ``KvorumError`` if the line is incomplete.
     """
     certificate, dot, authority = "".join(line.split()).partition(".")
     try:

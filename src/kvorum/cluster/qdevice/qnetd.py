@@ -145,7 +145,8 @@ class QnetdHost:
 def commands_by_hand(request: Request) -> list[str]:
     """Returns the two commands that an admin runs as root on QNetd's host in a manual setup.
 
-    The second command prints one line with the certificates, which ``parse_signed`` parses.
+    The first command installs QNetd. The second signs ``request``, and prints one line for ``parse_signed``.
+    That line has two certificates: the cluster's, and that of QNetd's CA.
     """
     cluster = shlex.quote(request.cluster)
     crq = base64.b64encode(request.der).decode()

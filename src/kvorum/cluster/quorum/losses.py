@@ -116,9 +116,10 @@ def _to_sets(groups: Sequence[tuple[str, ...]], results: Sequence[tuple[int, ...
 def _greedy_set(
     groups: Sequence[tuple[str, ...]], suffices: Callable[[frozenset[str]], bool]
 ) -> tuple[int, ...]:
-    """Pick voters one by one until ``suffices`` returns true for the picked set. Returns a count per group.
+    """Pick voters from ``groups`` one by one, until ``suffices`` returns true for the picked set.
 
-    The choice is greedy. It starts with the first group, whose nodes have the most votes.
+    Each group contains interchangeable voters. Picking starts with the first group, whose nodes have the most
+    votes. Returns how many voters were picked from each group.
     """
     counts = [0] * len(groups)
     taken: set[str] = set()

@@ -182,7 +182,8 @@ async def _fetch_config(renaming: Renaming, node: str) -> str:
 def _newest_config(texts: Sequence[str], notes: dict[str, str]) -> str:
     """Returns the newest corosync.conf in ``texts`` that lists this node under its new name.
 
-    Returns "" if there is none.
+    ``notes`` has the node's new name (key ``new``) and its id (key ``nodeid``). Returns "" if no text lists a
+    node with that name and id.
     """
     candidates = []
     for text in texts:

@@ -68,10 +68,10 @@ class Mover:
         return config
 
     async def move(self, options: DiskMoveOptions, log: TaskLog) -> None:
-        """Move one disk.
+        """Copy one disk to a new volume, and put that volume into the guest's configuration.
 
-        If the move fails or is cancelled before the new configuration is written, the guest is unchanged and
-        the copy is removed.
+        If the move fails or is cancelled before the configuration is written, the guest is unchanged and the
+        new volume is removed.
         """
         vmid, key = options.vmid, options.key
         async with self._manager.exclusive(vmid, "move disk"):
@@ -144,9 +144,10 @@ class Mover:
         options: DiskMoveOptions,
         log: TaskLog,
     ) -> None:
-        """Mirror a running guest's disk, commit the new configuration, and switch QEMU to the copy.
+        """Mirror a running guest's disk to a new volume, and switch QEMU to that volume.
 
-        Once the commit has begun, cancelling the task no longer interrupts the move.
+        ``after`` is the guest's configuration with the new volume. It is written to the store before QEMU
+        switches. Once this write has begun, cancelling the task no longer interrupts the move.
         """
         await mirror_to(
             self._manager.starter, guest, options.key, after.disks[options.key], log, options.rate_kib_s

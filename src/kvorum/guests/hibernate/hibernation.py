@@ -163,7 +163,8 @@ class Hibernator(Recoverer):
     async def resume_left_paused(self, guests: Iterable[RunningGuest]) -> None:
         """Resume and thaw the guests that were left paused or frozen when the daemon restarted.
 
-        Skips guests whose hibernation might already be committed.
+        Skips a guest if its configuration might already refer to memory that a hibernation has saved. If that
+        guest ran again, its disks would no longer match the saved memory.
         """
         # Run concurrently, so that a slow guest agent does not delay the other guests.
         await asyncio.gather(

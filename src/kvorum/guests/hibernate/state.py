@@ -44,9 +44,10 @@ class CleanupAction(Enum):
 def cleanup_action(lock: str | None, status: str | None, needs_resume: bool) -> CleanupAction:
     """Returns the clean-up action that a guest needs after a hibernation.
 
-    ``lock`` is the lock in the guest's configuration. The caller must read it only after the last write to
-    the configuration has succeeded or failed. ``status`` is QEMU's run state, or ``None`` if the guest has no
-    QEMU. ``needs_resume`` tells whether an operation has paused the guest temporarily (see ``RunRecord``).
+    ``lock`` is the lock in the guest's configuration. If a write to that configuration is pending, the caller
+    must wait for its outcome before reading the lock. ``status`` is QEMU's run state, or ``None`` if the
+    guest has no QEMU. ``needs_resume`` tells whether an operation has paused the guest temporarily (see
+    ``RunRecord``).
     """
     if lock == SUSPENDED:
         if status is None:

@@ -62,7 +62,8 @@ class Removal:
         """Destroy the guest and its volumes.
 
         If ``unreferenced`` is set, also removes volumes that have the guest's id but appear in no
-        configuration. The volumes in ``kept``, such as last states, are exempt from that.
+        configuration. Such a volume stays if it is listed in ``kept``. An example is an old disk that
+        replication has preserved after a failover.
         """
         async with self._manager.exclusive(vmid, "destroy"):
             config = await self.check(vmid, skiplock=skiplock)

@@ -27,8 +27,8 @@ async def applied(
     If a pending change destroys a disk, this function also removes the disk's volume. The volume stays as
     ``unusedN`` if a snapshot or another guest needs it, or if the removal fails.
 
-    If an invalid setting prevents the start, this function raises ``GuestConfigError`` and writes nothing.
-    Other invalid settings are only reported through ``log_line``.
+    If an invalid setting would keep the guest from starting, this function raises ``GuestConfigError`` and
+    writes nothing. Other invalid settings are only reported through ``log_line``.
     """
     pending = config.pending
     after = config.applied() if pending else config

@@ -78,10 +78,10 @@ class StrayQemus:
         return ""
 
     async def check_none(self, vmid: int, besides: str = "") -> None:
-        """Raise ``GuestError`` if the guest runs on another node.
+        """Raise ``GuestError`` if the guest runs on another node. The node ``besides`` is ignored.
 
-        The other node's report may be out of date if the guest has just stopped. So this method waits up to
-        ``PROPAGATION_S`` for a newer report before it raises the error.
+        Each node publishes which guests it runs. A guest that has just stopped may still be listed as
+        running. So this method waits up to ``PROPAGATION_S`` for an update before it raises the error.
         """
         for _ in range(round(PROPAGATION_S / _POLL_S)):
             if not self.node_of(vmid, besides):

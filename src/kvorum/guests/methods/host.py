@@ -16,7 +16,7 @@ class OfNode(Parameters):
 async def up(ctx: Context, p: OfNode) -> str:
     """Start the guests that have `onboot` set, in their start order, as soon as there is quorum.
 
-    Returns the task's UPID.
+    A task starts the guests. Returns that task's UPID.
     """
     return ctx.service(HostGuests).start_onboot_guests()
 

@@ -46,9 +46,10 @@ class Ending(Enum):
     The source would have removed the lock, so somebody else must have moved the configuration.
     """
     CANCELLED = auto()
-    """The source has cancelled the migration. It has kept the configuration and removed the lock.
+    """The source has cancelled the migration.
 
-    The source also does this when its daemon restarts during a migration.
+    It has kept the guest's configuration and removed the lock ``migrate``. The source also does this when its
+    daemon restarts during a migration.
     """
     GONE = auto()
     """The migrating guest's configuration was removed, or is on neither the source nor this node."""
@@ -68,10 +69,10 @@ def ending_of(store: Store, vmid: int) -> Ending | None:
 async def wait_for_ending(store: Store, vmid: int, source: str, *, locked: bool) -> Ending:
     """Wait until the store shows how the migration has ended, and return that ending.
 
-    An unlocked configuration on the source can mean two things. Either the source has cancelled the
-    migration, or the migration has just begun and the lock has not reached this node yet. So this function
-    reports a cancellation only after it has seen the lock appear and disappear. Set ``locked`` if the lock is
-    known to have appeared already.
+    The source locks the guest's configuration when a migration begins, and unlocks it to cancel. But this
+    node's store may show the lock late, so a missing lock does not prove a cancellation. This function
+    therefore reports a cancellation only after it has seen the lock appear and disappear. Set ``locked`` if
+    the lock is known to have appeared already.
     """
     source_path, changed = config_path(source, vmid), asyncio.Event()
     detector = _CommitDetector(source_path, config_path(store.node, vmid))

@@ -28,8 +28,8 @@ class Copy:
     use_count: int
     """The number of operations that had used the guest's disks by the time the replica was last updated.
 
-    For a stopped guest, ``Copies.is_current`` compares this number with the current count. Any further use,
-    apart from the migration itself, may have changed the disks.
+    Before a stopped guest migrates, ``Copies.is_current`` compares this number with the current count. The
+    migration itself is one more use. Any further use may have changed the disks.
     """
 
 
@@ -47,8 +47,9 @@ class Copies(ABC):
     async def is_current(self, vmid: int, copy: Copy) -> bool:
         """Returns whether the migration can build on ``copy`` instead of sending whole disks.
 
-        If the guest is running, the dirty bitmap must cover every change since ``renew``. If the guest is
-        stopped, the migration must be the only operation that has used the disks since ``renew``.
+        That depends on what has happened since ``renew`` returned ``copy``. If the guest is running, the
+        dirty bitmap ``copy.record`` must cover every change since then. If the guest is stopped, the
+        migration must be the only operation that has used the disks since then.
 
         The caller must hold ``GuestManager.exclusive`` for the guest.
         """

@@ -42,12 +42,13 @@ def _paused_file(manager: GuestManager, vmid: int) -> Path:
 
 
 async def recover_stopped(manager: GuestManager) -> None:
-    """Unlock stopped guests whose migration from this node was interrupted.
+    """Remove the lock ``migrate`` from stopped guests whose migration from this node was interrupted.
 
     Such a guest either was stopped all along, or lost its QEMU when the node went down.
 
-    Unlocking is safe even if the handover is still on its way to the store: the store accepts either the
-    handover or the unlock, never both. A waiting target node gives up when the lock disappears.
+    The migration may already have asked the store to move the guest's configuration to the target node.
+    Unlocking is still safe: the store accepts either the move or the unlock, never both. If the target node
+    is waiting for the guest, it gives up when the lock disappears.
     """
     store, registry = manager.store, manager.registry
     async for membership in store.watch_membership():

@@ -77,10 +77,10 @@ def with_pending_volumes(config: GuestConfig) -> GuestConfig:
 
 
 def moved_text(request: Request, text: str, new_volumes: Mapping[str, str]) -> str:
-    """Returns the text of the guest's configuration for the target.
+    """Returns a migrating guest's configuration ``text``, rewritten for the target node.
 
-    The lock is removed, and each copied volume is replaced by its copy. ``new_volumes`` maps disk keys to the
-    ids of these copies.
+    ``new_volumes`` maps the key of each copied disk to its volume id on the target. These ids replace the old
+    ones. The setting ``lock`` is removed.
     """
     names = {disk.volid: new_volumes[disk.key] for disk in request.disks if disk.key in new_volumes}
     config = renamed(GuestConfig.parse(request.vmid, text), names)

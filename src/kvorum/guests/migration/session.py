@@ -15,10 +15,10 @@ from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.qemu.nic.announce import Announcer
 
 Arriving: TypeAlias = tuple[Request, dict[str, str]]
-"""The on-disk record of an incoming migration.
+"""The on-disk record of an incoming migration. Later versions of Kvorum must be able to read this format.
 
-It is a pair: the request without its TLS key, and the id of each disk's volume on this node. Later versions
-of Kvorum must be able to read this format.
+The record is a pair. The first part is the source node's migration request, without its TLS key. The second
+part maps each disk's key, such as ``scsi0``, to the id of the disk's volume on this node.
 """
 
 
@@ -40,9 +40,9 @@ class Session:
     resuming: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     def save(self) -> None:
-        """Record the request and the new volumes on disk. This call blocks.
+        """Record on disk which migration is arriving, and which volumes on this node receive its disks.
 
-        With this record, the daemon can remove the volumes even after a reboot.
+        With this record, the daemon can remove newly created volumes even after a reboot. This call blocks.
         """
         request = msgspec.structs.replace(self.request, key="")
         self.intent.write((request, {key: str(volume) for key, volume in self.volumes.items()}))

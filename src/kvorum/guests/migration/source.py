@@ -139,9 +139,10 @@ class Migration:
             )
 
     async def _use_replica(self) -> None:
-        """Add the target's replicated disks to the request, so that only their changes are sent.
+        """Tell the target to reuse its replicas of the guest's disks, so that only changes are sent.
 
-        If the replicated disks are no longer usable (``Copies.is_current``), whole disks are sent instead.
+        The replicas are added to ``self._request``, the message that begins the migration. If they are no
+        longer usable (``Copies.is_current``), whole disks are sent instead.
         """
         if self._replica is None or self._services.copies is None:
             return

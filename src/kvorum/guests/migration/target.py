@@ -44,9 +44,10 @@ from kvorum.store import Expect, Write
 log = logging.getLogger(__name__)
 
 STORE_GRACE_S = 0.5
-"""How long to wait for the source's ``resume`` call after the configuration has arrived on this node.
+"""How long the target waits for the source's ``resume`` call before it completes a migration by itself.
 
-A live migration needs no wait if the store shows that the source itself has moved the configuration.
+The wait begins when the guest's configuration arrives on the target. A live migration needs no wait if the
+store shows that the source itself has moved the configuration.
 """
 ORPHAN_S = 180.0
 """The interval at which the target checks whether the source has abandoned a migration.
@@ -72,7 +73,8 @@ class Incoming:
         self._completed_tokens: dict[int, str] = {}
         """The token of each guest's last completed migration to this node, by VM id.
 
-        It is used to recognize a ``resume`` call that arrives after the migration is over.
+        A token identifies one migration, and the source sends it with its calls. So this node can recognize a
+        ``resume`` call that arrives after the migration is over.
         """
         self._cleanup_tasks: set[asyncio.Task[None]] = set()
 
@@ -398,10 +400,11 @@ class Incoming:
             await self._manager.start(vmid, log_line=log.info)
 
     async def _commit(self, session: Session) -> None:
-        """Commit the migration on the source's behalf, after somebody else has moved the configuration here.
+        """Commit the migration on the source's behalf, by updating the guest's configuration.
 
-        Waits for quorum. Then edits the configuration: removes the lock, and replaces the names of the
-        source's volumes with the names of their copies on this node.
+        This is needed if somebody other than the source has moved the configuration to this node. The method
+        waits for quorum. It then removes the setting ``lock``, and replaces the names of the source's volumes
+        with the names of their copies on this node.
         """
         store, registry = self._manager.store, self._manager.registry
         volumes = {key: str(volume) for key, volume in session.volumes.items()}

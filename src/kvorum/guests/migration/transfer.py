@@ -249,9 +249,10 @@ async def mirror_disks(
 
 
 async def finish_disks(monitor: Monitor, keys: Sequence[str]) -> None:
-    """Let the mirror jobs copy the last writes, then end the jobs.
+    """End the jobs that ``mirror_disks`` started, once they have copied the guest's last writes.
 
-    Call this only while the guest is paused. Raises ``MigrationFailed``.
+    ``keys`` names the disks, such as ``scsi0``. Call this only while the guest is paused. Raises
+    ``MigrationFailed``.
     """
     waiting = {_job(key) for key in keys}
     async with monitor.listen("BLOCK_JOB_COMPLETED") as events:
@@ -270,9 +271,9 @@ async def finish_disks(monitor: Monitor, keys: Sequence[str]) -> None:
 
 
 async def open_copies(monitor: Monitor, targets: Mapping[str, Mapping[str, object]]) -> None:
-    """Connect QEMU to the disks' replicas on the target, so that ``send_changes`` can write to them.
+    """Connect QEMU to the guest's replicated disks on the target node, for use by ``send_changes``.
 
-    Raises ``QmpError``.
+    ``targets`` maps each disk's key to the ``blockdev-add`` options of its replica. Raises ``QmpError``.
     """
     if {_job(key) for key in targets} & (await block_nodes.query_nodes(monitor)).keys():
         await cancel_disk_jobs(monitor, list(targets))

@@ -42,8 +42,9 @@ WATCH_S = 1.0
 END_TRIES = 3
 MIN_FREE_FRACTION = 0.05
 MIN_FREE_BYTES = 1 << 30
-"""The space that must stay free on the file system that holds the scratch files.
+"""The space that must stay free on a file system with scratch files.
 
+A scratch file keeps the old content of the blocks that a guest overwrites while a ``PointInTime`` is open.
 If the file system is smaller than 20 GiB, only 5 % of it must stay free (``MIN_FREE_FRACTION``).
 """
 _DISKLESS_PURPOSES = frozenset(

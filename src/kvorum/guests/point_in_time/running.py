@@ -32,9 +32,9 @@ from kvorum.guests.snapshots.quiesce import Quiesce
 
 SCRATCH, FILTER, VIEW = "point-scratch-", "point-filter-", "point-view-"
 SCRATCH_DEADLINE_S = 5
-"""How long a guest's write may wait while QEMU saves the block's old data to the scratch file.
+"""How long a guest's write may wait while QEMU copies the data that the write will overwrite.
 
-If saving takes longer, the write goes ahead, and the point-in-time view of the disk becomes invalid.
+If copying takes longer, the write goes ahead, and the point-in-time view of the disk becomes invalid.
 """
 GRANULARITY_BYTES = 64 << 10
 DISCONNECT_TIMEOUT_S = 12.0
@@ -62,7 +62,10 @@ async def begin(
     scratch file per disk and appends it to ``files``.
 
     If ``bitmap_name`` is not empty, each disk also gets a dirty bitmap with that name, which records all
-    writes from this instant on. ``tpm`` is the path of the TPM's state file.
+    writes from this instant on.
+
+    If the guest has a TPM, pass the path of its state file as ``tpm``. A copy of that file is then appended
+    to ``files`` too, and the guest stays paused until the caller leaves the context ``quiesce``.
 
     If this raises ``GuestError``, the caller must call ``end``.
     """
@@ -140,10 +143,11 @@ def _is_older_than(guest: RunningGuest, major: int) -> bool:
 
 
 async def end(guest: RunningGuest, server: Path) -> None:
-    """Remove the block nodes and exports of a point in time, even if an earlier daemon created them.
+    """Remove the block nodes and NBD exports that ``begin`` and ``export`` have added to a guest's QEMU.
 
-    ``server`` is the path of the NBD socket. The dirty bitmaps are kept. It is safe to call this more than
-    once. Raises ``GuestError``.
+    This also works if the daemon has restarted since then, and it is safe to call more than once. Any dirty
+    bitmaps that ``begin`` has added are kept. ``server`` is the path of the NBD socket. Raises
+    ``GuestError``.
     """
     monitor = guest.monitor
     nodes = await block_nodes.query_nodes(monitor)

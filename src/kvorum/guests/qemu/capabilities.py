@@ -17,8 +17,8 @@ _DEADLINE_S = 20.0
 async def find_facts(run: Path, binary: str = BINARY) -> NodeFacts:
     """Returns the features of this node's QEMU. The daemon calls this when it starts.
 
-    The result of the KVM test is cached in the directory ``run``. Raises ``StartFailed`` if QEMU is not
-    installed or does not answer.
+    This also tests whether KVM works, and caches the answer in the directory ``run``. Raises ``StartFailed``
+    if QEMU is not installed or does not answer.
     """
     accel, features = await asyncio.gather(
         accelerator.find(binary, run / "accelerator.json"), _query_features(binary)

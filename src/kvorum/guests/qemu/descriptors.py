@@ -73,7 +73,8 @@ def arguments(fds: Mapping[str, int]) -> Iterator[str]:
 async def add_node(monitor: Monitor, vmid: int, key: str, disk: Disk, drive: Drive) -> None:
     """Add a drive's block node to a running QEMU.
 
-    Raises ``GuestError`` on failure, and leaves neither a node nor a descriptor behind in QEMU.
+    If ``drive.pass_fd`` is set, this function first opens the drive's file and passes the descriptor to QEMU.
+    On failure, it raises ``GuestError``, and QEMU keeps neither the block node nor the descriptor.
     """
     if drive.pass_fd:
         descriptor = await asyncio.to_thread(open_one, vmid, key, disk, drive)

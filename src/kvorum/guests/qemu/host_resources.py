@@ -87,7 +87,7 @@ class HostResources(ABC):
     async def open_link(self, vmid: int, key: str, nic: Nic) -> Link:
         """Open the host's side (the tap) of one network card. Raises ``GuestError``.
 
-        The caller closes the descriptors.
+        The returned ``Link`` contains file descriptors, which the caller must close.
         """
 
     @abstractmethod

@@ -34,9 +34,10 @@ class LateRemovals:
         manager.on_adopt(self.follow)
 
     def follow(self, guest: RunningGuest) -> None:
-        """Start watching a guest. Whenever the guest releases a device, its pending changes are applied.
+        """Start watching a guest for completed hot-unplugs.
 
-        The watch also catches up on devices that were released while the daemon was down.
+        Whenever the guest releases a device, the guest's pending configuration changes are applied. This also
+        covers devices that were released while the daemon was down.
         """
         start_task(self._follow(guest), keep_in=self._tasks, name=f"late removals of VM {guest.vmid}")
 

@@ -21,7 +21,8 @@ _FIRST_MIB, _DIMMS_PER_SIZE, _SIZE_COUNT = 512, 32, 5
 SLOTS = _DIMMS_PER_SIZE * _SIZE_COUNT
 """The number of DIMM slots.
 
-Even with the gaps for alignment, all DIMMs fit below 1 TiB, which is the limit of a CPU with 40 address bits.
+With this number, all DIMMs fit below 1 TiB, even if aligning their addresses leaves gaps between them. A CPU
+with 40 address bits can't reach more than 1 TiB.
 """
 _MAX_MIB = STATIC_MIB + sum(_DIMMS_PER_SIZE * (_FIRST_MIB << size) for size in range(_SIZE_COUNT))
 
@@ -42,7 +43,8 @@ class Dimm:
 def dimms(config: GuestConfig) -> tuple[Dimm, ...]:
     """Returns the DIMMs of a guest; none without ``hotplug: memory``.
 
-    Raises ``GuestConfigError`` if the fixed DIMM sizes don't add up to the configured memory.
+    DIMMs come in a fixed sequence of sizes. Raises ``GuestConfigError`` if that sequence can't give the guest
+    exactly its configured memory.
     """
     if "memory" not in config.hotplug:
         return ()

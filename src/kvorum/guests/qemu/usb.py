@@ -26,10 +26,10 @@ FIRST_SET = 900
 def open_all(
     config: GuestConfig, sysfs: Path = Path("/sys"), devices: Path = Path("/dev/bus/usb")
 ) -> dict[str, int]:
-    """Open the host's USB devices for a guest. Returns their descriptors by key. Blocks for about 1 ms.
+    """Open the host's USB devices for a guest. Blocks for about 1 ms.
 
-    The caller closes the descriptors. Raises ``GuestError`` if a ``usbN`` setting matches no device or more
-    than one.
+    Returns a file descriptor for each device, by the name of its setting: ``{"usb0": 7}``. The caller closes
+    the descriptors. Raises ``GuestError`` if a ``usbN`` setting matches no device or more than one.
     """
     fds: dict[str, int] = {}
     try:

@@ -19,17 +19,16 @@ from kvorum.store import VALUE_BYTES, Store
 
 KEY = "guests"
 INTERVAL_S = 1.2
-"""The interval at which a node publishes the records of its guests.
+"""How often a node publishes the status and resource usage of its guests, in seconds.
 
-The web interface should show values that are at most 2 s old, and this interval leaves a margin for busy
-nodes.
+The web interface should show values that are at most 2 s old. This interval leaves a margin for busy nodes.
 """
 TTL_S = 15.0
 
 _COMPRESSED = b"\x78"
-"""The first byte of zlib data (RFC 1950), by which compressed records are recognized.
+"""The first byte of zlib data (RFC 1950). It shows that a node has compressed its list of guests.
 
-Uncompressed records are a MessagePack list, which never begins with this byte.
+An uncompressed list is in MessagePack format, and never begins with this byte.
 """
 _LARGEST_BYTES = 16 << 20
 _MAX_TEXT_LENGTH = 100

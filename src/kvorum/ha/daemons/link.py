@@ -58,7 +58,10 @@ class Grant(msgspec.Struct, frozen=True, tag="grant"):
     version: int = 0
     """The version up to which the store's changes are acknowledged and can't be rolled back."""
     leaving: Leaving | None = None
-    """Why the LRM is exiting, or ``None`` if it isn't. An exiting LRM waits until ``Need.frozen`` is true."""
+    """Why the LRM is exiting, or ``None`` if it isn't.
+
+    The LRM delays its exit until pvedaemon allows it, by sending a ``Need`` message with ``frozen`` set.
+    """
     reason: str = ""
     """Why no guest may be started now, as a sentence."""
     slow_reason: str = msgspec.field(default="", name="slow")

@@ -248,8 +248,8 @@ class Lrm:
     async def _ensure_liveness(self) -> Liveness:
         """Returns the ``Liveness`` object, which holds this node's heartbeat and lease state.
 
-        The object is created if it is missing. If corosync.conf has changed, the object's votes and the
-        heartbeat sockets are updated first.
+        The object is created if it is missing. If corosync.conf has changed, this method first tells the
+        object how many votes each node has now, and updates the heartbeat sockets.
         """
         cluster, now = read_cluster(self._store), self._clock()
         if self._liveness is None:

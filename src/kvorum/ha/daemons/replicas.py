@@ -27,7 +27,11 @@ from kvorum.store import Delete, File, Operation, Rename, Store, Write
 
 STORAGES = "storage.cfg"
 Coverage = frozenset[tuple[str, str, str, tuple[str, ...]]]
-"""The replicas in the cluster. Each is a tuple (node, job id, guest's identity hash, source volume ids)."""
+"""The replicas in the cluster. Each is a tuple (node, job, guest, volumes).
+
+``node`` holds the replica, and ``job`` is the replication job's id. ``guest`` is a hash that distinguishes
+the guest from earlier guests with the same id. ``volumes`` has the ids of the guest's original volumes.
+"""
 
 
 class _NeedsInputs(NamedTuple):
@@ -86,10 +90,11 @@ class ReplicaFacts:
     def takeover(
         self, file: File, decision: Takeover, last_heartbeat: float
     ) -> tuple[list[Operation], Failover | None]:
-        """Returns the store operations and the failover record for taking over a guest with local disks.
+        """Returns the store operations that take over a guest with local disks, and a ``Failover``.
 
-        If the guest goes back to the node that has its original disks, no replica is used, and the record is
-        ``None``. ``last_heartbeat`` is the time of the lost node's last heartbeat, in Unix seconds.
+        The ``Failover`` says which replica the guest will use. It is ``None`` if the guest goes back to the
+        node that has its original disks. ``last_heartbeat`` is the time of the lost node's last heartbeat, in
+        Unix seconds.
         """
         vmid = vmid_of(decision.sid)
         record, needs = failover.read(self._store, vmid), self.needs(vmid, file)
@@ -133,10 +138,11 @@ def _needs(vmid: int, inputs: _NeedsInputs) -> Needs | None:
 def _from_replica(
     file: File, decision: Takeover, needs: Needs, copy: Copy, last_heartbeat: float, lock: str
 ) -> tuple[list[Operation], Failover]:
-    """Returns the store operations that move a guest to a node with a replica, and the failover record.
+    """Returns the store operations that move a guest to a node with a replica, and a ``Failover``.
 
-    The guest's configuration stays locked until the new node has switched the guest to the replica's disks.
-    ``lock`` is the guest's previous lock, which is restored if the failover is undone.
+    The ``Failover`` says which replica the guest will use. The guest's configuration stays locked until the
+    new node has switched the guest to that replica's disks. ``lock`` is the guest's previous lock, which is
+    restored if the failover is undone.
     """
     vmid = vmid_of(decision.sid)
     record = Failover(
@@ -154,9 +160,9 @@ def _from_replica(
 
 
 def _undo_failover_operations(file: File, decision: Takeover, record: Failover) -> list[Operation]:
-    """Returns the operations that undo an unfinished failover.
+    """Returns the operations that move a guest back to the node that has its original disks.
 
-    The guest goes back to the node that has its original disks.
+    This undoes a failover in which the guest has not been switched to a replica's disks yet.
     """
     target = config_path(decision.target, record.vmid)
     changes, delete = ({"lock": record.lock}, frozenset[str]()) if record.lock else ({}, frozenset({"lock"}))

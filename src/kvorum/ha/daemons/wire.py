@@ -19,7 +19,8 @@ class WireBeat(msgspec.Struct, frozen=True, array_like=True):
     echoes: Mapping[str, tuple[int, int, int]]
     """For each peer, the latest heartbeat that the sender confirms.
 
-    Each value is (boot, start, number), copied from that heartbeat's ``incarnation`` and ``number``.
+    Three numbers identify such a heartbeat. The first two are the peer's boot number and start number (see
+    ``Incarnation``). The third is the heartbeat's ``number``.
     """
     reports: Mapping[str, tuple[float, float, int, float]]
     ballot: int = 0

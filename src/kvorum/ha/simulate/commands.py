@@ -42,9 +42,11 @@ COMMAND_ARGUMENTS: Mapping[str, Mapping[str, str | Collection[str]]] = {
     "skip_round": {"daemon": ("crm", "lrm"), "rounds?": "number"},
     "set_version": {"node": "node", "version": ()},
 }
-"""Maps each command to its arguments, and each argument to its kind or its allowed values.
+"""Maps each command to its arguments, and each argument to the values that it accepts.
 
-An argument is optional if its name ends with ``?``.
+A string such as ``"node"`` or ``"number"`` names a kind of value (see ``_read_argument``). A collection lists
+the allowed values, and an empty collection allows any text. An argument is optional if its name ends with
+``?``.
 """
 
 

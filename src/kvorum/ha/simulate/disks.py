@@ -59,9 +59,10 @@ class Disks:
                         )
 
     def copies(self, sid: str) -> dict[str, float]:
-        """Returns when each usable replica of the guest was made, by node. Only working nodes count.
+        """Maps each working node that has a usable replica of the guest to the time of that replica.
 
-        While the guest is in ``self.waiting``, its original disks count too. Their time is infinity.
+        If the guest has failed over but does not use its replica yet, the node with the guest's original
+        disks is included too. That node's time is infinity.
         """
         needs, times = Needs(sid, {"scsi0": self.volumes[sid]}), {}
         for name, host in self._world.hosts.items():

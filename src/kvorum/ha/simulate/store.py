@@ -1,8 +1,8 @@
 """Simulates the configuration store: the transaction order, the cluster membership, and each node's copy.
 
-A transaction commits at once if the sender's ``View`` has quorum and has lost no member. Otherwise, the
-transaction stays pending on the nodes that received it. It commits when one of these nodes joins a view with
-quorum, possibly much later.
+A *view* is a group of nodes that have formed a cluster membership. A transaction commits at once if the
+sender's view has quorum and has lost no member. Otherwise, the transaction stays pending on the nodes that
+received it. It commits when one of these nodes joins a view with quorum, possibly much later.
 
 A node's copy may already show a pending transaction, even one that will never commit.
 """
@@ -90,6 +90,8 @@ class Store:
     ) -> None:
         """Send a change to the store. The store answers by calling ``on_answer(committed)``.
 
+        The sender is ``node``, and ``boot`` is its boot number, which grows with each boot.
+
         The change stays pending if the sender lacks quorum or has lost contact with another node. ``reached``
         lists the nodes that receive the pending change anyway. Those nodes show the change at once.
         """
@@ -105,9 +107,10 @@ class Store:
             self.states[member] = carry_out(change, before, next(self._versions)) or before
 
     def form(self, view: View, boots: Mapping[str, int]) -> None:
-        """Install a new view on its members. If the view has quorum, commit the members' pending changes.
+        """Form the cluster membership ``view``. If it has quorum, commit its members' pending changes.
 
-        ``boots`` maps each member to its current boot number.
+        ``boots`` maps each member to its current boot number, which grows with each boot. A member that has
+        rebooted since it sent a change gets no answer.
         """
         for node in view.members:
             self.views[node] = view

@@ -34,7 +34,8 @@ _MAX_AGE_S = 30 * 86400
 class Databases:
     """This node's round-robin databases.
 
-    ``run_dir`` contains the working files, and ``saved_dir`` contains their copies on disk.
+    The databases are files in ``run_dir``, which is in memory. ``saved_dir`` holds a copy of each file on
+    disk.
     """
 
     def __init__(self, run_dir: Path, saved_dir: Path) -> None:
@@ -49,9 +50,9 @@ class Databases:
         return self._run_dir / schema.name / name
 
     def load(self) -> None:
-        """Restore each missing database from its copy on disk. This is needed after a reboot.
+        """Copy the saved databases back into ``run_dir``, which is empty after a reboot.
 
-        Unreadable copies are skipped.
+        A database is skipped if ``run_dir`` already has it, or if its saved copy is unreadable.
         """
         for saved in self._files(self._saved_dir):
             file = self._run_dir / saved.relative_to(self._saved_dir)
@@ -94,9 +95,10 @@ class Databases:
     def rows(
         self, schema: Schema, name: str, timeframe: str, function: str, columns: Iterable[str] = ()
     ) -> list[dict[str, object]]:
-        """Returns the rows of a timeframe, oldest first, each with its ``time``.
+        """Returns a database's values for a ``timeframe`` such as ``day``, as rows, oldest first.
 
-        The list is empty if the database does not exist.
+        Each row covers one interval and has a ``time``. ``function`` says how the samples of an interval are
+        combined: ``AVERAGE`` or ``MAX``. The list is empty if the database does not exist.
         """
         rrdtool = _import_rrdtool()
         file = self.file(schema, name)
@@ -127,10 +129,10 @@ class Databases:
     def draw(
         self, schema: Schema, name: str, timeframe: str, function: str, columns: Sequence[str]
     ) -> Path | None:
-        """Draw a graph of ``columns`` over a timeframe, and return the path of the PNG file.
+        """Draw a graph of a database's ``columns``, and return the path of the PNG file.
 
-        There is one file for each database and timeframe, so the next graph overwrites it. Returns ``None``
-        if the database does not exist.
+        ``timeframe`` and ``function`` mean the same as in ``rows``. There is one file for each database and
+        timeframe, so the next graph overwrites it. Returns ``None`` if the database does not exist.
         """
         rrdtool = _import_rrdtool()
         file = self.file(schema, name)

@@ -70,7 +70,7 @@ class Recorder:
     async def record(self) -> None:
         """Take one sample of the node, its guests and its storages.
 
-        The values are written to the databases and published to the other nodes.
+        The sample is written to this node's history databases, and published to the other nodes.
         """
         timestamp = int(time.time())
         samples = self._samples()

@@ -358,11 +358,11 @@ async def revert(ctx: Context, p: NodePath) -> None:
 async def reload(ctx: Context, p: Apply) -> Work:
     """Write a node's pending network changes into /etc/network/interfaces, and run ifreload.
 
-    The change may cut the node off from the quorum, another node or the default gateway. If the connection
-    does not come back in time, the old file is restored.
+    The change may cut the node off from the quorum, another node or the default gateway. If the node does not
+    regain all of these in time, the old file is restored.
 
-    A remote caller must also confirm the change. To confirm, request the task's status or log, or call
-    `confirm`.
+    If you call this method over the network, you must also confirm the change. To confirm, request the task's
+    status or log, or call `confirm`.
     """
     files, change = ctx.service(HostFiles), ctx.service(NetworkChange)
     remote = _is_remote(ctx.identity)

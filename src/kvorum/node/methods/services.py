@@ -97,8 +97,8 @@ async def stop(ctx: Context, p: ServicePath) -> Work:
 async def restart(ctx: Context, p: ServicePath) -> Work:
     """Stop a service on a node and start it again.
 
-    If the service is pvedaemon, the restart happens after the task has ended, because pvedaemon runs the
-    task.
+    This call starts a task, which runs in pvedaemon. So pvedaemon itself is restarted only after that task
+    has ended.
     """
     return await _work(ctx, p, "restart")
 

@@ -45,7 +45,8 @@ class _Entry:
 class Ring:
     """A ring buffer of numbered events.
 
-    Every event id begins with ``epoch``, so that ids from before a restart of the daemon are recognised.
+    ``epoch`` is a string that changes at each start of the daemon. Every event id begins with this string, so
+    that ids from before a restart are recognised.
     """
 
     def __init__(self, epoch: str, max_events: int = MAX_EVENTS, max_bytes: int = MAX_BYTES) -> None:

@@ -29,9 +29,9 @@ log = logging.getLogger(__name__)
 
 SAMPLE_S = 1.0
 SETTLE_S = 0.05
-"""Seconds to wait after a change, before checking which resource and task rows have changed.
+"""Seconds to wait after a change in the cluster, before polling /cluster/resources and /cluster/tasks.
 
-Thanks to this wait, one check covers a whole burst of changes.
+Thanks to this wait, one poll covers a whole burst of changes.
 """
 
 _GUEST = re.compile(r"nodes/[^/]+/(?:qemu-server|lxc)/(\d+)\.(?:conf|fw)")

@@ -106,9 +106,9 @@ class ResticStorage(StorageKind):
         return Capabilities(shared=self.entry.shared, formats=())
 
     async def connect(self, *, create: bool) -> None:
-        """Check that the passwords open the repository. With ``create``, initialize it if it is missing.
+        """Check that the repository can be opened with the storage's credentials.
 
-        Raises ``StorageError``.
+        With ``create``, a missing repository is initialized. Raises ``StorageError``.
         """
         run = self.repository.run
         try:

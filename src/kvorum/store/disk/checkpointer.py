@@ -90,9 +90,12 @@ class Checkpointer:
         self._thread.start()
 
     def _open(self) -> tuple[Database | None, int, int]:
-        """Open the database. Returns (database, new journal generation, last sequence number).
+        """Open the database. Returns (database, generation, sequence).
 
-        The database is ``None`` if it can't be opened because its disk is full or read-only. The two numbers
+        ``generation`` is a new number that marks the journal's records from this run of the store.
+        ``sequence`` is the number of the newest existing record.
+
+        ``database`` is ``None`` if it can't be opened because its disk is full or read-only. The two numbers
         are then read from a temporary copy of the database.
         """
         try:
@@ -143,7 +146,7 @@ class Checkpointer:
         return future
 
     def close(self) -> None:
-        """Ask the thread to commit the queued records and then stop.
+        """Ask the thread that writes the database to commit the queued records and then stop.
 
         If the disk refuses the commit, the thread does not retry, and the records stay in the journal.
         """

@@ -59,7 +59,8 @@ _decoder: msgspec.msgpack.Decoder[Record] = msgspec.msgpack.Decoder(Record)
 def encode(record: Record) -> bytes:
     """Returns a record as bytes for the journal.
 
-    The field ``before`` is left out, because ``_with_before`` can rebuild it from the database.
+    The field ``before`` holds the previous content of the changed files. It is left out, because
+    ``_with_before`` can rebuild it from the database.
     """
     return _encoder.encode(replace(record, before=()) if record.before else record)
 
@@ -163,7 +164,8 @@ def _unapplied_entries(scan: journal.Scan, meta: Mapping[str, object]) -> list[E
 def _with_before(connection: sqlite3.Connection, entries: list[Entry]) -> list[Entry]:
     """Returns the entries with ``Record.before`` filled in. The journal does not store that field.
 
-    A file's old version comes from an earlier entry, or else from the database.
+    The field holds the previous content of each changed file. This content comes from an earlier entry, or
+    else from the database.
     """
     latest: dict[str, File | None] = {}
 
@@ -224,9 +226,10 @@ class Database:
         self._connection.close()
 
     def commit(self, entries: Sequence[Entry]) -> None:
-        """Write the records to the database in one transaction.
+        """Write the records in ``entries`` to the database in one transaction.
 
-        If ``entries`` is empty, the transaction stores only the journal's generation number.
+        Even without entries, this saves ``self.generation``. That number marks the journal's records from
+        this run of the store.
         """
         connection = self._connection
         connection.execute("BEGIN IMMEDIATE")

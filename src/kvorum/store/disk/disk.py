@@ -35,7 +35,7 @@ log = logging.getLogger(__name__)
 class Disk:
     """Writes the store's records to the journal and the database.
 
-    ``write`` never blocks, and the callbacks run in the event loop.
+    ``write`` never blocks. The callbacks that are passed to the constructor run in the event loop.
     """
 
     def __init__(
@@ -47,7 +47,8 @@ class Disk:
     ) -> None:
         """Open the database at ``path`` for writing. ``database.load`` must have read it first.
 
-        - ``on_synced(serial)`` reports that all records up to ``serial`` are on disk.
+        - ``on_synced(serial)`` reports that all records are on disk whose ``Record.serial`` is at most
+          ``serial``.
         - ``on_failed(message)`` reports a broken disk. From then on, no record is reported as synced.
         - ``on_refused(message)`` reports that the disk is full or read-only, or that another program has
           locked the database. The write is retried every second, and ``on_synced`` is called when it
@@ -64,15 +65,19 @@ class Disk:
         self._flushing = False
         self._sequence = self._checkpointer.sequence
         self._appended = self._flushed = (self._sequence, 0)
-        """Two positions in the journal, each a (sequence, serial) pair. ``_appended`` is the last record
-        written to the journal. ``_flushed`` is the last record known to be safely on disk.
+        """``_appended`` identifies the last record that was written to the journal. ``_flushed`` identifies
+        the last record that is known to be safely on disk.
+
+        Each is a pair of the record's two numbers, which the module's docstring explains: its sequence number
+        and its ``Record.serial``.
         """
         # The journal may still hold records from the store's previous run. Don't overwrite them before the
         # database has them.
         self._bypass_until = self._sequence
-        """The sequence number that the database must reach before new records may use the journal.
+        """New records bypass the journal until the database has the record with this sequence number.
 
-        Each record that skips the journal raises this number. It is reset to 0 when the database catches up.
+        Whenever a record goes straight to the database, its number is stored here. The value becomes 0 when
+        the database has caught up.
         """
         self._synced_serial = 0
         self._refusing = False
@@ -161,9 +166,10 @@ class Disk:
             self._on_failed(message)
 
     def _report_synced(self, serial: int) -> None:
-        """Call ``on_synced`` with the highest serial that is on disk.
+        """Report through ``on_synced`` that all records up to the number ``serial`` are on disk.
 
-        The call is skipped while the database refuses writes, and after the disk has failed.
+        If an earlier call passed a higher number, that number is reported instead. Nothing is reported while
+        the database refuses writes, or after the disk has failed.
         """
         self._synced_serial = max(self._synced_serial, serial)
         if not self._refusing and not self._broken:

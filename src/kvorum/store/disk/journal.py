@@ -144,10 +144,12 @@ class Scan:
         return max((generation for generation, _, _, _ in self._records), default=0)
 
     def waiting(self, generation: int, applied: int) -> list[tuple[int, bytes]]:
-        """Returns the records that the database lacks, as (sequence, data) pairs in order.
+        """Returns the records that the database lacks, as (sequence number, data) pairs in order.
 
-        ``applied`` is the sequence number of the last record in the database. Records outside ``generation``
-        are ignored. Raises ``DamagedJournal`` if a synced record is missing.
+        Each run of the store marks its records with a new generation number. Only the records marked with
+        ``generation`` count. ``applied`` is the sequence number of the last record in the database.
+
+        Raises ``DamagedJournal`` if a record is missing although it had been synced to disk.
         """
         by_sequence = {
             sequence: (synced, data)
@@ -166,9 +168,14 @@ class Scan:
 
 
 def _records(path: Path) -> Iterator[tuple[int, int, int, bytes]]:
-    """Yields (generation, sequence, synced, data) for each intact record in the journal file.
+    """Yields each intact record in the journal file, even if the database already has that record.
 
-    This includes old records that are already in the database.
+    A record is a tuple of four parts:
+
+    - the generation, a number that identifies the run of the store that wrote the record
+    - the record's sequence number
+    - the highest sequence number that was already synced to disk when the record was written
+    - the record's data
     """
     try:
         content = path.read_bytes()

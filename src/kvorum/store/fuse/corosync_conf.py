@@ -50,10 +50,11 @@ class CorosyncConfValidator:
         """The ``config_version`` that Corosync must exceed before this node clears ``REFUSED``."""
 
     def on_published(self, published: Published) -> None:
-        """Clear this node's ``REFUSED`` message once its Corosync runs a newer version of corosync.conf.
+        """Withdraw this node's message about a refused edit of corosync.conf, once it is outdated.
 
-        It does not matter which node wrote that version. This method learns of refusals and new versions from
-        the values that this node publishes.
+        The message is published under the key ``REFUSED``. It is outdated when this node's Corosync runs a
+        newer version of the file, no matter which node wrote that version. This method learns of refusals and
+        new versions from the values that this node publishes.
         """
         if published.node != self._driver.node:
             return

@@ -125,9 +125,10 @@ class Invalidation:
             self._run_all_callbacks()
 
     def _run_due_callbacks(self) -> None:
-        """Call each callback whose notifications the kernel has processed.
+        """Call each ``when_processed`` callback whose notifications the kernel has processed.
 
-        If a callback has to wait longer, set ``_wake_at``, so that the thread wakes the event loop for it.
+        If a callback must wait longer, ``_wake_at`` becomes the ``_processed_count`` that it waits for. The
+        thread that sends the notifications wakes the event loop when that count is reached.
         """
         while self._waiting:
             self._wake_at, callback = self._waiting[0]

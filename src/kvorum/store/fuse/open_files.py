@@ -255,9 +255,10 @@ class OpenFiles:
 
 
 def _only_writes(flags: int) -> bool:
-    """Returns whether the file is opened write-only, which rules out writes through mmap(2).
+    """Returns whether ``flags`` open a file write-only, which rules out writes through mmap(2).
 
-    ``Handle.sole_writer`` requires that the kernel drops the file's cached attributes at each write. A write
-    through mmap does not guarantee that.
+    Only a write-only handle may get the flag ``Handle.sole_writer``, which lets the kernel keep its cache
+    after a commit. That is safe only if each write makes the kernel drop the file's cached attributes. A
+    write through mmap does not guarantee this.
     """
     return flags & os.O_ACCMODE == os.O_WRONLY

@@ -1,7 +1,7 @@
-"""Checks each change against this node's copy of the files, before the change goes to the other nodes.
+"""Checks whether a program's change to /etc/pve is possible, before the change goes to the other nodes.
 
-A change can pass these checks and then conflict with another node's change (``tree.TreeConflict``). The
-caller gets the same errno as if the checks had found the conflict.
+The checks use this node's copy of /etc/pve. So a change can pass them and still conflict with another node's
+change (``tree.TreeConflict``). The program then gets the same errno as if the checks had found the conflict.
 """
 
 from __future__ import annotations

@@ -98,9 +98,11 @@ class CorosyncGroup:
         self._settling_timer: asyncio.TimerHandle | None = None
         self._settled_file = settled_file
         self._settled_before = ""
-        """The ``_membership_key`` that the store saved before its restart.
+        """The membership in which the QDevice's vote already counted before the store's restart.
 
-        If the key still matches, the QDevice's vote counts without the usual wait.
+        The value comes from ``_membership_key``. The store normally waits for a while before it counts the
+        QDevice's vote. It skips this wait if the membership is still the same and Corosync has confirmed its
+        quorum.
         """
         if settled_file is not None and settled_file.exists():
             self._settled_before = settled_file.read_text()

@@ -12,9 +12,9 @@ until the old one has certainly stopped using the vote. In general, this wait is
 The wait can be shorter with QNetd's ffsplit algorithm (see ``of_configuration``). The default timeouts come
 from corosync.conf(5) and corosync-qdevice(8). docs/design/cluster.md has an example.
 
-A restarted store skips the wait if its partition still has the same Corosync ring and the same stores. All
-other partitions lost quorum during the first wait. They can't regain quorum without a member of this
-partition.
+A store may restart after its partition has completed the wait. It need not wait again if Corosync's ring is
+unchanged, and the same nodes still run a store. This is safe because all other partitions lost quorum during
+the completed wait. They can't regain quorum without a member of this partition.
 """
 
 from __future__ import annotations

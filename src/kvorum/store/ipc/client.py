@@ -186,9 +186,9 @@ class StoreClient(Store):
         return await self._request_history(path, 0, limit)
 
     async def revision(self, path: str, number: int) -> Revision:
-        """Returns revision ``number`` of ``path``, including the file's content before that change.
+        """Returns one recorded change of ``path``, with the content that the file had before the change.
 
-        Raises ``KvorumError`` if this node has no such revision.
+        Raises ``KvorumError`` if this node has no revision with this ``number``.
         """
         # No revision has the number 0. The server would take it as a request for the list, without contents.
         revisions = await self._request_history(path, number, 1) if number else ()

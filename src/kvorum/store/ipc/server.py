@@ -127,7 +127,7 @@ class Server:
     def refresh(self) -> None:
         """Recompute the membership, and send it to the clients if it has changed.
 
-        Call this after a change to the replica's status, the votes or corosync.conf.
+        Call this after a change to the store's status on this node, to Corosync's votes or to corosync.conf.
         """
         if self._membership.update(self._driver.status):
             self._driver.values.forget_others(self._membership.current.nodes)

@@ -6,10 +6,10 @@ no I/O, reads no clock and uses no random numbers, so it is tested by simulation
 - ``ViewChange`` agrees with the other members on a view, and on whether they may write. A view is a numbered
   set of members.
 - ``Replication`` carries out the changes of one view. Its ``Sequencer`` numbers and sends the messages, and
-  ``Entries`` applies the changes to the tree.
+  ``Entries`` applies the changes to the store's file tree.
 - ``Requests`` tracks this node's requests until they are answered.
 - ``Claims`` asks for leases.
-- ``Withdrawal`` takes a slow node out of the group temporarily, so that the other members need not wait.
+- ``Withdrawal`` ends a slow node's membership temporarily, so that the other members need not wait.
 
 All parts share one ``MemberState``, whose ``Outbox`` collects the effects.
 
@@ -20,7 +20,8 @@ The protocol uses four counters:
   can carry several requests.
 - The ``version`` counts the entries in the store's history. The history gets one entry for each applied
   request, and an empty entry at the start of each view.
-- The serial number (``serial``) counts the records that one daemon process writes to disk.
+- The serial number (``serial``) counts the atomic updates (``Record``) that one daemon process writes to
+  disk.
 """
 
 from kvorum.store.protocol.entries import Stored

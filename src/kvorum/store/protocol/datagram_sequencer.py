@@ -29,7 +29,7 @@ class DatagramSequencer(Sequencer):
         datagram_members: Iterable[int],
         acked: Mapping[int, int],
     ) -> None:
-        """Start ordering the messages of the current view.
+        """Start ordering the messages that ``members`` exchange, until the membership changes.
 
         ``datagram_members`` are the members that can receive datagrams. ``acked`` maps each member to the
         highest sequence number that it has acknowledged, or to -1. The caller keeps ``acked`` up to date.
@@ -109,7 +109,7 @@ class DatagramSequencer(Sequencer):
         """Handle a member's request to acknowledge the message ``seqno``.
 
         If this node has the message on disk, it repeats its acknowledgement by multicast. If the message has
-        never arrived, this node asks the sequencer to resend it.
+        never arrived, this node requests it again with ``Resend``.
         """
         if self._buffer.seqno < seqno:
             self._outbox.send(Resend(self._view, self._buffer.seqno))

@@ -1,4 +1,9 @@
-"""Defines the inputs (events) and outputs (effects) of the store's replication protocol."""
+"""Defines the inputs (events) and outputs (effects) of the store's replication protocol.
+
+The *replica* is this node's copy of the store (``Replica``). The *driver* passes events to the replica, and
+carries out the effects that the replica returns. The *group* is the Corosync process group through which the
+nodes' store daemons talk.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +17,7 @@ from kvorum.store.protocol.messages import Ballot, Origin, View
 
 
 class MembersChanged(msgspec.Struct, frozen=True):
-    """The group's members have changed.
+    """A process has joined or left the store's Corosync process group.
 
     ``members`` contains (node id, process id) pairs, and ``ring`` is the id of Corosync's Totem ring.
     """
@@ -85,8 +90,8 @@ class Clock(msgspec.Struct, frozen=True):
 
     ``now`` is in seconds of a monotonic clock, which keeps running while the process is frozen.
 
-    The driver sends this event at least twice a second. If more than half a second has passed since the last
-    ``Clock``, the driver sends a new one before any other event.
+    ``Replica.step`` must get this event at least twice a second. If more than half a second has passed since
+    the last ``Clock``, a new one must come before any other event.
     """
 
     now: float
@@ -122,7 +127,7 @@ class RequestOverdue(msgspec.Struct, frozen=True):
 class Claim(msgspec.Struct, frozen=True):
     """A local caller claims or renews a lease, or releases it if ``seconds`` is 0.
 
-    The replica reports the result with ``Answer``.
+    An ``Answer`` effect reports the result.
     """
 
     id: int
@@ -199,9 +204,10 @@ class Record(msgspec.Struct, frozen=True):
     before: tuple[File | None, ...] = ()
     """The previous content of each changed path."""
     origins: dict[str, Origin] | None = None
-    """A replacement for the whole table of applied requests, or ``None`` to keep the table.
+    """New ``Origin`` records that replace all stored ones, or ``None`` to keep the stored ones.
 
-    To update only one row of the table, use the field ``origin`` instead.
+    Each key identifies a daemon process. Its ``Origin`` says which of its requests the store has processed.
+    To update only one ``Origin``, use the field ``origin`` instead.
     """
     origin: tuple[str, Origin] | None = None
     who: str = ""
@@ -294,9 +300,9 @@ class Leave(msgspec.Struct, frozen=True):
 
 
 class Withdraw(msgspec.Struct, frozen=True):
-    """Leave the group temporarily, for the given ``reason``.
+    """Leave the store's Corosync process group temporarily, for the given ``reason``.
 
-    The driver must not pass the group's events to the replica until the replica sends ``Rejoin``.
+    Don't pass this group's events to ``Replica.step`` until ``step`` has returned a ``Rejoin`` effect.
     """
 
     reason: str

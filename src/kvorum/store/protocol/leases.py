@@ -38,7 +38,7 @@ only twice a second.
 """
 SECONDS_MAX = LEASE_SECONDS_MAX
 LEASES_MAX = 1024
-"""The maximum number of leases. Expired leases count too, because they are not removed from the table."""
+"""The maximum number of leases. Expired leases count too, because expiry does not delete a lease."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -140,10 +140,11 @@ class Leases:
         return max(0.0, self._paused_until - self._now)
 
     def replace_all(self, leases: Iterable[Lease], count: int, pause_seconds: float) -> None:
-        """Replace this replica's leases with those of the leader. Each lease counts as renewed just now.
+        """Replace this node's leases with ``leases``. Each lease counts as renewed just now.
 
-        ``count`` is the number of the most recent grant. ``pause_seconds`` is the time until leases may be
-        granted again (see ``pause_grants``).
+        The arguments come from the leader, the node whose state all members copy after a membership change.
+        Successful claims for leases are numbered, and ``count`` is the latest number. ``pause_seconds`` is
+        the time until leases may be granted again (see ``pause_grants``).
         """
         self._leases = {lease.name: lease for lease in leases}
         self._renewed_at = dict.fromkeys(self._leases, self._now)

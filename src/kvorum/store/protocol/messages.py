@@ -22,8 +22,8 @@ class View(msgspec.Struct, frozen=True, array_like=True):
     time: float = 0.0
     """The last time at which all members were known to be connected. Unix seconds, for display only."""
     history: str = ""
-    """A unique name for this cluster's history. Members compare it to detect a node with another cluster's
-    data. The name is chosen in the first view and never changes.
+    """A unique name for this cluster's data. It is chosen when the cluster's first ``View`` is formed, and
+    never changes. Members compare the name to detect a node with another cluster's data.
     """
 
 
@@ -36,9 +36,9 @@ class Ballot(msgspec.Struct, frozen=True, array_like=True):
     qdevice: int = 0
     """The QDevice's votes if Corosync counts them for this partition, else 0."""
     settled: bool = False
-    """Whether this partition has held the QDevice's vote for the whole settling time.
+    """Whether this partition has held the QDevice's vote so long that no other partition still uses it.
 
-    By then, every other partition has stopped using that vote.
+    The module ``group.qdevice_settling`` calculates how long that takes.
     """
     adopt: bool = False
     """Whether an administrator has allowed this partition to continue without the missing nodes (``pvecm
@@ -55,7 +55,7 @@ class Origin(msgspec.Struct, frozen=True, array_like=True):
 
     request_number: int
     version: int
-    """The store's version after the last applied request of this daemon process.
+    """The version that the store had after it last applied a request from this ``Origin``.
 
     When there are too many ``Origin`` records, the record with the lowest version is dropped.
     """
@@ -63,10 +63,7 @@ class Origin(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Tag(msgspec.Struct, frozen=True, array_like=True):
-    """Identifies one attempt at a view change.
-
-    A tag consists of the id of Corosync's ring, the members and an attempt number.
-    """
+    """Identifies one attempt to agree on a new ``View``, the set of members that may write together."""
 
     ring: tuple[int, int]
     """The id of Corosync's Totem ring, as (node id of the ring's representative, ring counter)."""
@@ -121,10 +118,10 @@ class Votes(msgspec.Struct, frozen=True, array_like=True, tag=2):
 
 
 class Index(msgspec.Struct, frozen=True, array_like=True, tag=3):
-    """Lists the checksum of each path in the sender's tree.
+    """Lists the checksum of each path in the sender's file tree.
 
-    In a view change, a member whose tree differs from the leader's tree sends this message to request the
-    differences.
+    When the members form a new ``View``, the member with the newest data is their leader. A member whose tree
+    differs from the leader's tree sends this message to request the differences.
     """
 
     tag: Tag
@@ -197,8 +194,8 @@ class Propose(msgspec.Struct, frozen=True, array_like=True, tag=9):
     after: int = 0
     """The number of the last request in the sender's previous ``Propose``.
 
-    The value is 0 in the sender's first ``Propose`` of a view. If messages arrive out of order, the sequencer
-    uses this number to sort them.
+    The value is 0 if this is the sender's first ``Propose`` since the current ``View`` was formed. If
+    ``Propose`` messages arrive out of order, their receiver uses this number to sort them.
     """
 
     @property
@@ -250,9 +247,10 @@ class Append(msgspec.Struct, frozen=True, array_like=True, tag=13):
 
 
 class Resend(msgspec.Struct, frozen=True, array_like=True, tag=14):
-    """Asks the sequencer to resend all messages after ``seqno``.
+    """Asks for all messages after ``seqno`` to be sent again.
 
-    ``seqno`` is the last sequence number that the sender has applied.
+    ``seqno`` is the last sequence number that the sender has applied. The request is answered by the
+    sequencer, the member that assigns the sequence numbers.
     """
 
     view: int

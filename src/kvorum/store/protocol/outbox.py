@@ -27,9 +27,10 @@ DATAGRAM_BYTES = 32 * 1024
 
 
 class Outbox:
-    """Collects the effects of the current event, in order.
+    """Collects the effects that ``Replica.step`` returns for one event, in order.
 
-    It also gives a number to each timer, and to each record that is to be written to disk.
+    An effect is a request for an action, such as sending a message. The outbox also gives a number to each
+    timer, and to each record that is to be written to disk.
     """
 
     def __init__(self, stalls: stall.StallDetector, wire: Wire) -> None:

@@ -39,7 +39,8 @@ class Replication:
     ) -> None:
         """Start replicating in a new view (a numbered membership).
 
-        The caller must have just passed the view's first, empty history entry to ``Outbox.persist``.
+        Each view begins with a history entry that changes no file. The caller must have just passed that
+        entry to ``Outbox.persist``.
 
         ``requests`` holds this node's requests. ``datagram_members`` are the members that can receive
         datagrams.

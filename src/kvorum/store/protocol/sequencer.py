@@ -29,8 +29,9 @@ class Sequencer(Protocol):
     def number_and_send(self, sender: int, proposal: Propose) -> Iterable[Append]:
         """Turn a member's proposal into a numbered message, and send that message to the other members.
 
-        Returns the numbered messages. A proposal that arrives early is held back, and is returned together
-        with its predecessor. Only the sequencer calls this method.
+        Returns the messages that this call has numbered. If a proposal overtakes an earlier one from the same
+        sender, it is held back until the earlier one arrives. Only the member that assigns sequence numbers
+        calls this method.
         """
         ...
 

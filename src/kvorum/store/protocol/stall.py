@@ -25,9 +25,10 @@ SLOW_SECONDS = 5.0
 The group consists of the nodes that replicate the store.
 """
 TRANSFER_SECONDS = 30.0
-"""The time limit for the disk write during a membership change, in seconds.
+"""The time limit in seconds for saving the store to disk after a membership change.
 
-This write may contain all of the store's files, so it gets more time than ``SLOW_SECONDS``.
+After such a change, a node may have to save all of the store's files in one write. So this limit is higher
+than ``SLOW_SECONDS``.
 """
 
 

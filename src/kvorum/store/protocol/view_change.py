@@ -39,9 +39,9 @@ REFUSE_AFTER = 2.0
 The wait lets requests survive a short interruption.
 """
 REJOIN_AFTER = 10.0
-"""How long requests wait while this node is out of the group, in seconds. After this time, they are refused.
+"""How many seconds requests wait before they are refused, if this node has left the store's Corosync group.
 
-A node is out of the group while Corosync is not running, for example.
+For example, a node leaves that group when its Corosync stops.
 """
 PERSIST_CONNECTED_EVERY = 3600.0
 """The interval in seconds at which a node notes on disk that all members of its view are still connected."""

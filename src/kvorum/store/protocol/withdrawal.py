@@ -48,10 +48,11 @@ class Withdrawal:
             self._view_change.persist_connected()
 
     def leave(self, reason: str, *, refuse_after: float = REFUSE_AFTER, changing: bool = False) -> None:
-        """Leave the group temporarily. This node may rejoin once its disk has caught up.
+        """Take this node out of the store's group temporarily. It may rejoin once its disk has caught up.
 
-        Meanwhile, requests wait for up to ``refuse_after`` seconds and are then refused. Set ``changing`` if
-        the node is about to rejoin. The node's ``Status`` shows ``reason`` and ``changing``.
+        Meanwhile, requests to the store wait for up to ``refuse_after`` seconds and are then refused. The
+        node's ``Status`` shows ``reason``. Set ``changing`` if the node is about to rejoin; the ``Status``
+        then says that the store may soon be writable again.
         """
         if self._permanent:
             return

@@ -2,7 +2,8 @@
 
 A worker reads FUSE requests and handles them. Normally, pyfuse3 runs each worker as an asyncio task. Each
 request then costs an epoll update and two extra iterations of the event loop. One iteration wakes the task,
-and the other hands over pyfuse3's lock. On a busy node, this overhead takes longer than the request itself.
+and the other hands over a lock that lets only one worker wait for a request. On a busy node, this overhead
+takes longer than the request itself.
 
 In this module, a worker is a plain coroutine. A callback resumes it when a request arrives, or when an
 awaited future is done. Reading /dev/fuse blocks the event loop if no request is pending. So each time epoll

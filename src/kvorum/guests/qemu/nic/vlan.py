@@ -23,7 +23,10 @@ DEFAULT_VLAN = 1
 NAME_MAX = 15
 """The maximum length of a network interface's name (see IFNAMSIZ)."""
 MIN_RATE_BYTES_S, MAX_RATE_BYTES_S = 1000, 4_294_000_000
-"""The lowest and the highest rate limit. Other rates overflow the 32-bit fields of the kernel's request."""
+"""The lowest and the highest rate limit of a network card.
+
+Kvorum sets a limit with a netlink request. Rates outside this range overflow that request's 32-bit fields.
+"""
 _GUEST_INTERFACE = re.compile(r"(tap|veth|fwbr|fwpr|fwln)\d+.*")
 
 
