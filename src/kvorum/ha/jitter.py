@@ -37,7 +37,7 @@ class Jitter:
 
     def __init__(self) -> None:
         self._worst: deque[tuple[int, float]] = deque(maxlen=MINUTES)
-        """Pairs of a minute's number and the longest delay in that minute, in seconds."""
+        """The longest delay in each recent minute, as pairs of (minute on the clock, delay in seconds)."""
 
     def record_delay(self, now: float, delay: float) -> None:
         """Record how many seconds late a heartbeat was echoed."""

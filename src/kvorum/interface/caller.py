@@ -1,6 +1,6 @@
 """Runs one API call: checks permissions, decodes parameters, calls the method, and starts its task.
 
-The methods are in the folder ``methods`` of each package. ``tasks.runner`` runs the tasks.
+Each package has its methods in ``methods.py`` or ``methods/``. ``tasks.runner`` runs the tasks.
 """
 
 from __future__ import annotations
