@@ -28,6 +28,7 @@ from pydantic import AfterValidator, BaseModel, BeforeValidator, ConfigDict, Fie
 
 from kvorum.core import ids, property_string
 from kvorum.core.errors import KvorumError, PermissionDenied
+from kvorum.core.problems import Checks
 from kvorum.interface.formats import SchemaPattern
 from kvorum.interface.requirements import Requirement
 from kvorum.interface.signature import read_signature
@@ -155,6 +156,8 @@ class Services:
 
     def __init__(self) -> None:
         self._by_type: dict[type[object], object] = {}
+        self.checks = Checks()
+        """The checks that fill the list of problems (see ``core.problems``)."""
 
     def add(self, kind: type[S], service: S) -> None:
         """Register a service under its type. Each type can only be registered once."""

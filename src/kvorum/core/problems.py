@@ -1,0 +1,164 @@
+"""Defines the entries of the list of problems, which answers "what needs the administrator?". Does no I/O.
+
+A package adds a *check* in its ``service.py``. A check is an async function that returns all the problems of
+its subject that exist right now::
+
+    async def check_bridge() -> list[Problem]:
+        if await asyncio.to_thread(has_bridge):
+            return []
+        return [
+            Problem(
+                code="no-bridge",
+                severity=Severity.WARNING,
+                object=Object.node(store.node),
+                message=f"Node {store.node} has no bridge, so its VMs can't reach the network.",
+                remedy=f"Create a bridge on the network card {card}.",
+                values={"node": store.node, "card": card},
+            )
+        ]
+
+    services.checks.add("bridge", check_bridge)
+
+pvedaemon runs each check on its own node, every ``every_s`` seconds and whenever ``pvenode problems`` asks.
+The package ``kvorum.problems`` publishes the results, and answers ``GET /cluster/problems``.
+
+- An entry vanishes when the check no longer returns it. Call ``services.checks.run_soon("bridge")`` after a
+  change that causes or mends a problem, so that the list shows the change at once.
+- A check must not block the event loop. It reads files in a thread, and changes nothing.
+- A check needs no error handling. A check that raises or takes too long becomes an entry itself.
+- Equal entries from several nodes are shown as one entry.
+- Each code has a row in docs/troubleshooting.md.
+"""
+
+from __future__ import annotations
+
+import enum
+import re
+from collections.abc import Awaitable, Callable, Iterable, Mapping
+from dataclasses import dataclass, field
+
+CHECK_EVERY_S = 10.0
+"""The default pause between two runs of a check, in seconds."""
+
+_NAME = re.compile(r"[a-z][a-z0-9]*(-[a-z0-9]+)*")
+
+
+class Severity(enum.StrEnum):
+    """How urgent a problem is. The most urgent severity comes first."""
+
+    ERROR = "error"
+    """Something that is configured does not work now, or data is at risk."""
+    WARNING = "warning"
+    """Something works badly, or will fail when it is needed."""
+    NOTICE = "notice"
+    """Everything works, but the administrator has something left to do."""
+
+
+class ObjectType(enum.StrEnum):
+    """The kinds of objects that can have a problem."""
+
+    CLUSTER = "cluster"
+    NODE = "node"
+    STORAGE = "storage"
+    GUEST = "guest"
+
+
+@dataclass(frozen=True, slots=True)
+class Object:
+    """The object that has a problem. Only users who may audit the object see the entry."""
+
+    type: ObjectType
+    id: str = ""
+    """The name of the node or storage, or the guest's VM id. The cluster has no id."""
+
+    @classmethod
+    def cluster(cls) -> Object:
+        """Returns the object for the whole cluster and its settings. It needs ``Sys.Audit`` on ``/``."""
+        return cls(ObjectType.CLUSTER)
+
+    @classmethod
+    def node(cls, name: str) -> Object:
+        """Returns the object for a node. It needs ``Sys.Audit`` on the node."""
+        return cls(ObjectType.NODE, name)
+
+    @classmethod
+    def storage(cls, name: str) -> Object:
+        """Returns the object for a storage. It needs ``Datastore.Audit`` on the storage."""
+        return cls(ObjectType.STORAGE, name)
+
+    @classmethod
+    def guest(cls, vmid: int) -> Object:
+        """Returns the object for a guest. It needs ``VM.Audit`` on the guest."""
+        return cls(ObjectType.GUEST, str(vmid))
+
+
+@dataclass(frozen=True, slots=True)
+class Problem:
+    """One thing that needs the administrator."""
+
+    code: str
+    """The kind of problem, such as ``no-bridge``. Clients rely on codes, so never rename or reuse one.
+
+    The web page translates an entry by its code. So one code stands for one sentence and one remedy, in which
+    only the ``values`` vary.
+    """
+    severity: Severity
+    object: Object
+    message: str
+    """One sentence that says what is wrong. It names the object, and never contains a secret."""
+    remedy: str
+    """What the administrator should do, with the command if there is one."""
+    values: Mapping[str, str | int] = field(default_factory=dict, hash=False)
+    """Every name and number in ``message`` and ``remedy``, for clients that write their own sentences."""
+
+    def __post_init__(self) -> None:
+        if not _NAME.fullmatch(self.code):
+            raise ValueError(f"the code {self.code!r} is not made of lower-case words and hyphens")
+        if not self.message or not self.remedy:
+            raise ValueError(f"the problem {self.code!r} needs a message and a remedy")
+
+
+FindProblems = Callable[[], Awaitable[Iterable[Problem]]]
+
+
+@dataclass(frozen=True, slots=True)
+class Check:
+    """A registered check."""
+
+    name: str
+    find: FindProblems
+    every_s: float
+    """The pause between two runs, in seconds."""
+
+
+class Checks:
+    """The registry of a daemon's checks. Every ``Services`` object has one, as ``services.checks``."""
+
+    def __init__(self) -> None:
+        self._checks: dict[str, Check] = {}
+        self._listeners: list[Callable[[Check], None]] = []
+
+    def add(self, name: str, find: FindProblems, *, every_s: float = CHECK_EVERY_S) -> None:
+        """Register a check under a unique name, such as ``bridge``.
+
+        A check that starts a program or uses the network should have an ``every_s`` of 30 or more.
+        """
+        assert _NAME.fullmatch(name), f"{name!r} is not made of lower-case words and hyphens"
+        assert name not in self._checks, f"check {name} registered twice"
+        self._checks[name] = Check(name, find, every_s)
+        self.run_soon(name)
+
+    def run_soon(self, name: str) -> None:
+        """Ask for a run of a check now, without waiting for it. Does nothing if no such check exists."""
+        if check := self._checks.get(name):
+            for listener in self._listeners:
+                listener(check)
+
+    def all(self) -> tuple[Check, ...]:
+        """Returns the checks in the order of their registration."""
+        return tuple(self._checks.values())
+
+    def listen(self, listener: Callable[[Check], None]) -> Callable[[], None]:
+        """Call ``listener`` with each check that is added or should run now. Returns a function to stop."""
+        self._listeners.append(listener)
+        return lambda: self._listeners.remove(listener)
