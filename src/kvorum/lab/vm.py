@@ -51,13 +51,16 @@ class KernelPanic(VmError):
 class Vm:
     """A running virtual machine.
 
-    ``folder`` holds the guest agent's socket, the console's output and QEMU's events.
+    ``folder`` holds the guest agent's socket, the console's output and QEMU's events. ``options`` are added
+    to QEMU's command line.
     """
 
-    def __init__(self, image: VmImage, folder: Path, memory_mib: int = 768) -> None:
+    def __init__(
+        self, image: VmImage, folder: Path, memory_mib: int = 768, options: Sequence[str] = ()
+    ) -> None:
         self._console, self._events = folder / "console", folder / "events"
         self._agent = AgentChannel(folder / "agent")
-        command = arguments(image, folder, memory_mib)
+        command = [*arguments(image, folder, memory_mib), *options]
         try:
             self._boot(command)
         except KernelPanic:  # on a busy host, the emulated kernel sometimes crashes before it runs a program

@@ -14,7 +14,7 @@ import hashlib
 import json
 import shutil
 import tempfile
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -26,8 +26,10 @@ from kvorum.lab.rootfs import write_disk
 
 MAX_CACHED = 2
 """The number of disks of each kind that stay in the cache."""
+KERNEL = "linux-image-cloud-amd64"
+FULL_KERNEL = "linux-image-amd64"
+"""Debian's kernel for real servers. It has the drivers of chipsets, and is three times as large."""
 PACKAGES = (
-    "linux-image-cloud-amd64",
     "kmod",
     "busybox-static",
     "qemu-guest-agent",
@@ -35,7 +37,7 @@ PACKAGES = (
     "cifs-utils",
     "ksmbd-tools",
 )
-UNUSED = ("systemd", "udev", "initramfs-tools", "linux-image-cloud-amd64", "dracut", "perl", "python3")
+UNUSED = ("systemd", "udev", "initramfs-tools", KERNEL, FULL_KERNEL, "dracut", "perl", "python3")
 """Name prefixes of the packages that are skipped when ``PACKAGES`` and their dependencies are unpacked.
 
 The lab's nodes already have some of the skipped packages. The others are needed only during an installation.
@@ -59,7 +61,7 @@ class VmImage:
     initrd: Path
 
 
-def build(root: Path, log: Log = lambda line: None, *, zfs: bool = False) -> VmImage:
+def build(root: Path, log: Log = lambda line: None, *, zfs: bool = False, full: bool = False) -> VmImage:
     """Returns a VM image that boots the root file system ``root``. Builds the image unless it is cached.
 
     The very first build downloads packages and takes a minute. Later builds for other root file systems take
@@ -67,17 +69,18 @@ def build(root: Path, log: Log = lambda line: None, *, zfs: bool = False) -> VmI
     have different names. The roots from ``cached_root`` meet this condition.
 
     With ``zfs``, the image also has ZFS and udev. The first build of ZFS's modules takes ten minutes of
-    processor time.
+    processor time. With ``full``, the image has ``FULL_KERNEL``; that excludes ``zfs``.
 
     Raises ``RootError``, ``FetchFailed`` or ``OSError``.
     """
     images = cache_dir() / "images"
-    settings = json.dumps([PACKAGES, UNUSED, EARLY_MODULES, zfs]).encode()
+    packages = (FULL_KERNEL if full else KERNEL, *PACKAGES)
+    settings = json.dumps([packages, UNUSED, EARLY_MODULES, zfs]).encode()
     sources = (Path(__file__), INIT, Path(initramfs.__file__), *([Path(vm_zfs.__file__)] if zfs else []))
     key = hashlib.sha256(settings + b"".join(source.read_bytes() for source in sources)).hexdigest()[:16]
     apt = Apt(images / "apt", vm_zfs.COMPONENTS if zfs else "main")
-    kind = "vm-zfs-kernel" if zfs else "vm-kernel"
-    kernel = _cached_folder(kind, key, lambda folder: _make_kernel(apt, folder, log, zfs=zfs), log)
+    kind = "vm-zfs-kernel" if zfs else "vm-full-kernel" if full else "vm-kernel"
+    kernel = _cached_folder(kind, key, lambda folder: _make_kernel(apt, packages, folder, log, zfs=zfs), log)
     disk = _cached_folder("vm-root", root.name, lambda folder: write_disk(root, folder / "disk.raw"), log)
     return VmImage(disk / "disk.raw", kernel / "disk.raw", kernel / "vmlinuz", kernel / "initrd")
 
@@ -113,13 +116,13 @@ def _fill(kind: str, folder: Path, make: Callable[[Path], None]) -> None:
         remove(old)
 
 
-def _make_kernel(apt: Apt, folder: Path, log: Log, *, zfs: bool) -> None:
+def _make_kernel(apt: Apt, packages: Sequence[str], folder: Path, log: Log, *, zfs: bool) -> None:
     """Write the kernel, the initramfs and the disk with the modules into ``folder``."""
     log("fetching a kernel from the Debian archive")
     apt.update()
     with tempfile.TemporaryDirectory(prefix=".building-", dir=folder.parent) as scratch:
         root = Path(scratch) / "root"
-        apt.unpack([package for package in apt.closure(PACKAGES) if not package.startswith(UNUSED)], root)
+        apt.unpack([package for package in apt.closure(packages) if not package.startswith(UNUSED)], root)
         (modules_tree,) = (root / "usr/lib/modules").iterdir()
         if zfs:
             _add_zfs(apt, root, modules_tree, log)
