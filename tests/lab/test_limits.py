@@ -19,8 +19,9 @@ if TYPE_CHECKING:
 
 _PROBE = """
 import asyncio
-from kvorum.guests.qemu import accelerator
-print(asyncio.run(accelerator.probe("qemu-system-x86_64")).reason)
+from pathlib import Path
+from kvorum.guests.qemu.accelerator import KvmTest
+print(asyncio.run(KvmTest("qemu-system-x86_64", Path("/tmp/accelerator.json")).find()).reason)
 """
 
 

@@ -23,6 +23,7 @@ from kvorum.guests.migration.options import MigrationOptions
 from kvorum.guests.migration.request import Request
 from kvorum.guests.migration.source import Migration, Services
 from kvorum.guests.migration.target import Incoming
+from kvorum.guests.qemu.accelerator import Accelerator
 from kvorum.guests.qemu.capabilities import _query_features
 from kvorum.guests.qemu.commandline import NodeFacts
 from kvorum.guests.qemu.host_resources import PlainHostResources
@@ -43,6 +44,10 @@ async def qemu_facts() -> NodeFacts:
     """Returns the installed QEMU's capabilities. The accelerator is always TCG."""
     version, machines, types, has_spice = await _query_features(QEMU)
     return NodeFacts(QEMU, version, "tcg", machines, "a test", types, has_spice)
+
+
+async def _accelerator_of(facts: NodeFacts) -> Accelerator:
+    return Accelerator(facts.accelerator, facts.reason, facts.remedy)
 
 
 async def spice_facts() -> NodeFacts:
@@ -138,7 +143,11 @@ class Node:
         self.store = NodeView(name, shared)
         self.storages = Storages(self.store, self.paths)
         starter = QemuStarter(
-            PlainHostResources(), self.storages, RunFiles(self.paths.guests_run), facts or FACTS
+            PlainHostResources(),
+            self.storages,
+            RunFiles(self.paths.guests_run),
+            facts or FACTS,
+            lambda: _accelerator_of(starter.facts),
         )
         self.manager = GuestManager(self.store, starter)
         self.incoming = Incoming(self.manager, self.storages, self.paths.state)

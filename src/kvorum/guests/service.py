@@ -27,6 +27,7 @@ from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.migration.recovery import recover_source, recover_stopped
 from kvorum.guests.migration.target import Incoming
 from kvorum.guests.point_in_time import PointsInTime
+from kvorum.guests.qemu.accelerator import KvmTest
 from kvorum.guests.qemu.capabilities import BINARY, find_facts
 from kvorum.guests.qemu.commandline import NodeFacts
 from kvorum.guests.qemu.guest import RunningGuest
@@ -66,8 +67,9 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
         if paths == Paths.system() and os.geteuid() == 0:
             resources = SystemHostResources(await stack.enter_async_context(Systemd()))
         storages = services.get(Storages)
-        facts = await _facts(paths)
-        starter = QemuStarter(resources, storages, RunFiles(paths.guests_run), facts)
+        kvm_test = KvmTest(BINARY, paths.run / "accelerator.json")
+        facts = await _facts(kvm_test)
+        starter = QemuStarter(resources, storages, RunFiles(paths.guests_run), facts, kvm_test.find)
         starter.files.prepare()
         manager = GuestManager(store, starter)
         cluster_log = services.get(ClusterLog)
@@ -201,10 +203,10 @@ async def _log_errors(label: str, work: Awaitable[None], deadline_s: float | Non
         log.exception("%s: clean-up after the restart failed", label)
 
 
-async def _facts(paths: Paths) -> NodeFacts:
+async def _facts(kvm_test: KvmTest) -> NodeFacts:
     """Find out what QEMU supports. Without QEMU the daemon still runs, but starting a guest fails."""
     try:
-        facts = await find_facts(paths.run)
+        facts = await find_facts(kvm_test)
     except KvorumError as error:
         log.error("guests can't run on this node: %s", error)
         return NodeFacts(BINARY, "", "tcg", {}, str(error))

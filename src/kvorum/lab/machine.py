@@ -187,8 +187,6 @@ class MachineRuntime:
             )
             await self._wait_ready(notify_socket, self._nspawn)
         notify_path.unlink(missing_ok=True)
-        if kvm.DEVICE in devices and not self.machine.plain:
-            kvm.cache_result(Path(f"/proc/{self.leader}/root"))
         self._exit_watcher = asyncio.create_task(self._watch_exit(self._nspawn))
 
     async def _wait_ready(self, notify_socket: socket.socket, nspawn: asyncio.subprocess.Process) -> None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 import os
 import platform
 import time
+from collections.abc import Callable
 from pathlib import Path
 
 import psutil
@@ -23,7 +24,7 @@ _SECURE_BOOT = _EFI / "efivars" / "SecureBoot-8be4df61-93ca-11d2-aa0d-00e098032b
 class Sampler:
     """Measures this node repeatedly. The CPU usage is the average since the previous sample."""
 
-    def __init__(self, accelerator: str = "") -> None:
+    def __init__(self, accelerator: Callable[[], str] = str) -> None:
         self._accelerator = accelerator
         self._times = psutil.cpu_times()
         self.record = self.sample()
@@ -42,7 +43,7 @@ class Sampler:
             maxdisk=root.f_blocks * root.f_frsize,
             uptime=uptime_s(),
             version=kvorum.__version__,
-            accelerator=self._accelerator,
+            accelerator=self._accelerator(),
             wait=cpu_fraction(_iowait_and_total(self._times), _iowait_and_total(times)),
             features=features.own_advertised(kvorum.__version__).features,
         )

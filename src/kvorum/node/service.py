@@ -32,7 +32,7 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
     When the context ends, the recorded usage statistics (RRD) are saved to disk.
     """
     guests = services.find(GuestManager)
-    sampler = Sampler(guests.starter.facts.accelerator if guests is not None else "")
+    sampler = Sampler(lambda: guests.starter.facts.accelerator if guests is not None else "")
     recorder = Recorder(store, sampler, Databases(paths.run / "rrd", paths.state / "rrd"))
     control = ServiceControl()
     services.add(Sampler, sampler)

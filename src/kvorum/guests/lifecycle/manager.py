@@ -228,9 +228,6 @@ class GuestManager:
                 await self._wake(config, log_line)
                 return
             config = await next_start.applied(self.registry, self.starter.storages, config, log_line)
-            facts = self.starter.facts
-            if facts.accelerator != "kvm" and config.flag("kvm", True):
-                log_line(f"running without KVM: {facts.reason}")
             if iothread_warning := ignored_iothread_warning(config):
                 log_line(iothread_warning)
             await hooks.run(self.starter.storages, config, Phase.PRE_START, log_line)
@@ -244,6 +241,8 @@ class GuestManager:
             except KvorumError:
                 await self.end(vmid, "start failed")
                 raise
+            if emulation_warning := self.starter.emulation_warning(guest):
+                log_line(emulation_warning)
             if limits_warning := self.starter.resources.unenforced_limits_warning(config):
                 log_line(limits_warning)
             record = guest.record

@@ -37,7 +37,7 @@ async def start_in_order(
             log.line(f"VM {vmid} is now on node '{owner}'")
             return
         log.line(f"Starting VM {vmid}")
-        await manager.start(vmid)
+        await manager.start(vmid, log_line=log.line)
 
     steps = groups({vmid: _startup(manager, vmid) for vmid in vmids})
     await walk_groups(steps, workers, start, log)

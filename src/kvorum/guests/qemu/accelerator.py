@@ -4,14 +4,13 @@ It is not enough to check for /dev/kvm. On some machines, such as nested VMs, th
 guests never get past 16-bit code.
 
 The test guest consists only of a 64 KiB firmware. The firmware switches from real mode through protected mode
-to 64-bit mode, computes a value with a 64-bit shift, and writes the value to QEMU's isa-debug-exit port. The
-result of the test is cached until the host reboots or the QEMU binary changes.
+to 64-bit mode, computes a value with a 64-bit shift, and writes the value to QEMU's isa-debug-exit port. A
+success is cached until the host reboots or the QEMU binary changes. A failure is never cached.
 """
 
 from __future__ import annotations
 
 import asyncio
-import os
 import shutil
 import struct
 import tempfile
@@ -20,10 +19,16 @@ from pathlib import Path
 import msgspec
 
 from kvorum.core.background import cancelled_on_exit
+from kvorum.guests.qemu import kvm_host
 
 DEADLINE_S = 3.0
+REPEAT_DEADLINE_S = 0.5
+"""The deadline after a failed test, so that a KVM that hangs delays each start only briefly."""
 BUSY_S = 10.0
 """The maximum extra time that the KVM test gets after its deadline, in case the node is just busy."""
+_TEST_REMEDY = (
+    "see 'dmesg | grep -i kvm'; if this node is itself a VM, check its host's nested virtualization"
+)
 _EXIT_PORT = 0x501
 _PROBE_VALUE = 0x2A
 _PROBE_STATUS = _PROBE_VALUE << 1 | 1  # QEMU, hw/misc/debugexit.c
@@ -32,10 +37,11 @@ _ALIAS = 0xF0000  # the firmware is also mapped here, below 1 MiB
 
 
 class Accelerator(msgspec.Struct, frozen=True):
-    """The accelerator that works on this node, and the reason if it is not KVM."""
+    """The accelerator that works on this node. If it is not KVM, two clauses say why, and what to do."""
 
     name: str
     reason: str = ""
+    remedy: str = ""
 
 
 class _Cached(msgspec.Struct, frozen=True):
@@ -44,23 +50,37 @@ class _Cached(msgspec.Struct, frozen=True):
     result: Accelerator
 
 
-async def find(binary: str, cache: Path) -> Accelerator:
-    """Returns the accelerator to use: ``kvm`` if KVM works, else ``tcg`` with the reason.
+class KvmTest:
+    """Finds the accelerator that works at the moment. The file ``cache`` remembers a successful test."""
 
-    The result is stored in the file ``cache``. KVM is tested again only after the host has rebooted or the
-    QEMU binary has changed.
-    """
-    boot, version = await asyncio.to_thread(_boot_and_binary, binary)
-    try:
-        cached = msgspec.json.decode(await asyncio.to_thread(cache.read_bytes), type=_Cached)
-        if (cached.boot, cached.binary) == (boot, version):
-            return cached.result
-    except (OSError, msgspec.MsgspecError):
-        pass
-    result = await probe(binary)
-    data = msgspec.json.encode(_Cached(boot, version, result))
-    await asyncio.to_thread(_write_cache, cache, data)
-    return result
+    def __init__(self, binary: str, cache: Path) -> None:
+        self._binary = binary
+        self._cache = cache
+        self._lock = asyncio.Lock()
+        self._failures = 0
+        self._last_failure = Accelerator("tcg")
+
+    async def find(self) -> Accelerator:
+        """Returns the accelerator to use: ``kvm`` if KVM works, else ``tcg`` with the reason.
+
+        Calls that overlap share one run of the test guest.
+        """
+        failures_before = self._failures
+        if obstacle := await kvm_host.prepare():
+            return Accelerator("tcg", obstacle.reason, obstacle.remedy)
+        async with self._lock:
+            boot, version = await asyncio.to_thread(_boot_and_binary, self._binary)
+            success = _Cached(boot, version, Accelerator("kvm"))
+            if await asyncio.to_thread(_read_cache, self._cache) == success:
+                return success.result
+            if self._failures > failures_before:
+                return self._last_failure
+            result = await probe(self._binary, "kvm", REPEAT_DEADLINE_S if self._failures else DEADLINE_S)
+            if result == success.result:
+                await asyncio.to_thread(_write_cache, self._cache, msgspec.json.encode(success))
+            else:
+                self._failures, self._last_failure = self._failures + 1, result
+            return result
 
 
 async def probe(binary: str, accelerator: str = "kvm", deadline_s: float = DEADLINE_S) -> Accelerator:
@@ -69,8 +89,6 @@ async def probe(binary: str, accelerator: str = "kvm", deadline_s: float = DEADL
     Returns that accelerator if it works, or else ``tcg`` and the reason for the failure. The guest has
     ``deadline_s`` seconds to finish. On a busy node, a KVM guest gets up to ``BUSY_S`` seconds more.
     """
-    if accelerator == "kvm" and not os.access("/dev/kvm", os.R_OK | os.W_OK):
-        return Accelerator("tcg", "this node has no /dev/kvm, or QEMU may not open it")
     with tempfile.NamedTemporaryFile(prefix="kvorum-probe-") as file:
         file.write(firmware())
         file.flush()
@@ -84,15 +102,14 @@ async def probe(binary: str, accelerator: str = "kvm", deadline_s: float = DEADL
                 stderr=asyncio.subprocess.PIPE,
             )
         except OSError as error:
-            return Accelerator("tcg", f"'{binary}' can't be run: {error.strerror}")
+            return Accelerator("tcg", f"'{binary}' can't be run: {error.strerror}", "install qemu-system-x86")
         kvm_test = asyncio.create_task(process.communicate())
         try:
             await asyncio.wait({kvm_test}, timeout=deadline_s)
             if not kvm_test.done() and accelerator == "kvm":
                 await _wait_while_busy(binary, kvm_test)
             if not kvm_test.done():
-                reason = f"KVM could not start a guest in 64-bit mode within {deadline_s:g} s"
-                return Accelerator("tcg", reason)
+                return Accelerator("tcg", "KVM could not start a guest in 64-bit mode", _TEST_REMEDY)
         finally:
             if process.returncode is None:
                 process.kill()
@@ -101,7 +118,8 @@ async def probe(binary: str, accelerator: str = "kvm", deadline_s: float = DEADL
     if process.returncode == _PROBE_STATUS:
         return Accelerator(accelerator)
     lines = errors.decode(errors="replace").strip().splitlines()
-    return Accelerator("tcg", f"KVM does not work: {lines[-1] if lines else f'status {process.returncode}'}")
+    detail = lines[-1] if lines else f"status {process.returncode}"
+    return Accelerator("tcg", f"KVM does not work: {detail}", _TEST_REMEDY)
 
 
 async def _wait_while_busy(binary: str, kvm_test: asyncio.Task[tuple[bytes, bytes]]) -> None:
@@ -122,7 +140,9 @@ def firmware() -> bytes:
     10.8.5.
     """
     code16_at, gdt_at, gdtr_at, code32_at, code64_at = 0x0, 0x40, 0x60, 0x80, 0x100
-    gdt = struct.pack("<4Q", 0, 0x00CF9A000000FFFF, 0x00CF92000000FFFF, 0x00AF9A000000FFFF)
+    # Each descriptor has its accessed bit set. The processor would otherwise set the bit when it loads the
+    # segment, and KVM repeats that write to the read-only firmware forever.
+    gdt = struct.pack("<4Q", 0, 0x00CF9B000000FFFF, 0x00CF93000000FFFF, 0x00AF9B000000FFFF)
     code16 = b"".join((
         b"\xfa",  # cli
         b"\x66\x2e\x0f\x01\x16" + struct.pack("<H", gdtr_at),  # lgdt cs:[gdtr]
@@ -172,6 +192,13 @@ def _boot_and_binary(binary: str) -> tuple[str, str]:
         return boot, binary
     stat = Path(path).stat()
     return boot, f"{path}:{stat.st_size}:{stat.st_mtime_ns}"
+
+
+def _read_cache(cache: Path) -> _Cached | None:
+    try:
+        return msgspec.json.decode(cache.read_bytes(), type=_Cached)
+    except (OSError, msgspec.MsgspecError):
+        return None
 
 
 def _write_cache(cache: Path, data: bytes) -> None:

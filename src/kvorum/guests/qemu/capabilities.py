@@ -4,27 +4,23 @@ from __future__ import annotations
 
 import asyncio
 import json
-from pathlib import Path
 
 from kvorum.guests.errors import StartFailed
-from kvorum.guests.qemu import accelerator
+from kvorum.guests.qemu.accelerator import KvmTest
 from kvorum.guests.qemu.commandline import NodeFacts
 
 BINARY = "qemu-system-x86_64"
 _DEADLINE_S = 20.0
 
 
-async def find_facts(run: Path, binary: str = BINARY) -> NodeFacts:
-    """Returns the features of this node's QEMU. The daemon calls this when it starts.
+async def find_facts(kvm_test: KvmTest, binary: str = BINARY) -> NodeFacts:
+    """Returns the features of this node's QEMU, and whether KVM works. The daemon calls this when it starts.
 
-    This also tests whether KVM works, and caches the answer in the directory ``run``. Raises ``StartFailed``
-    if QEMU is not installed or does not answer.
+    Raises ``StartFailed`` if QEMU is not installed or does not answer.
     """
-    accel, features = await asyncio.gather(
-        accelerator.find(binary, run / "accelerator.json"), _query_features(binary)
-    )
+    accel, features = await asyncio.gather(kvm_test.find(), _query_features(binary))
     version, machines, types, has_spice = features
-    return NodeFacts(binary, version, accel.name, machines, accel.reason, types, has_spice)
+    return NodeFacts(binary, version, accel.name, machines, accel.reason, types, has_spice, accel.remedy)
 
 
 async def _query_features(binary: str) -> tuple[str, dict[str, str], frozenset[str], bool]:

@@ -64,6 +64,8 @@ class NodeFacts:
     """Every machine type that QEMU supports on this node."""
     has_spice: bool = True
     """Whether QEMU's SPICE module is installed."""
+    remedy: str = ""
+    """What the administrator can do to make KVM work."""
 
 
 @dataclass(frozen=True, slots=True)

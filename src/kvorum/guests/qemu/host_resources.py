@@ -22,6 +22,7 @@ from kvorum.core.ids import VolumeId
 from kvorum.guests.config import GuestConfig, Nic
 from kvorum.guests.config.drives import owner
 from kvorum.guests.errors import GuestError
+from kvorum.guests.qemu.kvm_host import device_groups
 from kvorum.guests.qemu.nic import tap
 from kvorum.guests.qemu.nic.arguments import Link
 from kvorum.guests.qemu.process import Identity, control_groups, find_by_uid_range
@@ -202,7 +203,7 @@ class SystemHostResources(HostResources):
             groups: tuple[int, ...] = (grp.getgrnam("kvm").gr_gid,)
         except KeyError:
             groups = ()
-        return Identity(uid, uid, groups)
+        return Identity(uid, uid, tuple(sorted({*groups, *device_groups()})))
 
     def qemu_pids(self) -> dict[int, int]:
         uids = find_by_uid_range(UID_BASE, UID_BASE + UID_COUNT - 1, PROGRAM)

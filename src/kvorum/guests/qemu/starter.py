@@ -12,6 +12,7 @@ import os
 import socket
 import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import replace
 from pathlib import Path
 from types import MappingProxyType
 from typing import TypedDict, Unpack
@@ -23,6 +24,7 @@ from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import content_type_error, owner
 from kvorum.guests.errors import GuestConfigError, GuestError, QmpLost, QmpRefused, StartFailed
 from kvorum.guests.qemu import descriptors, tpm, usb
+from kvorum.guests.qemu.accelerator import Accelerator
 from kvorum.guests.qemu.commandline import (
     NodeFacts,
     Wiring,
@@ -68,18 +70,41 @@ class QemuStarter:
     """Starts guests' QEMU processes, and attaches to existing ones."""
 
     def __init__(
-        self, resources: HostResources, storages: Storages, files: RunFiles, facts: NodeFacts
+        self,
+        resources: HostResources,
+        storages: Storages,
+        files: RunFiles,
+        facts: NodeFacts,
+        find_accelerator: Callable[[], Awaitable[Accelerator]],
     ) -> None:
         self.resources = resources
         self.storages = storages
         self.files = files
         self.facts = facts
+        self._find_accelerator = find_accelerator
         self.on_begin: Callable[[int, str], Awaitable[None]] | None = None
         """The callback that runs before each start.
 
         It gets the guest's id and the source node of a migration (empty for a normal start). The callback
         raises ``KvorumError`` if the guest must not be started.
         """
+
+    async def check_kvm(self) -> NodeFacts:
+        """Find out whether KVM works at the moment. Returns the updated ``facts``."""
+        found = await self._find_accelerator()
+        if found.name != self.facts.accelerator:
+            log.info("guests now start with %s%s", found.name, f": {found.reason}" if found.reason else "")
+        self.facts = replace(self.facts, accelerator=found.name, reason=found.reason, remedy=found.remedy)
+        return self.facts
+
+    def emulation_warning(self, guest: RunningGuest) -> str:
+        """Returns a warning if a newly started guest is emulated although it allows KVM, or else ""."""
+        if guest.record.accelerator == "kvm" or not guest.config.flag("kvm", True):
+            return ""
+        cause = f"{self.facts.reason}; {self.facts.remedy}"
+        if self.facts.accelerator == "kvm":
+            cause = f"it was booted without KVM; run 'qm reboot {guest.vmid}'"
+        return f"VM {guest.vmid} is running without KVM, about ten times slower: {cause}"
 
     async def start(
         self,
@@ -111,6 +136,8 @@ class QemuStarter:
         await self._check_not_running(config.vmid, source)
         if config.template:
             raise GuestConfigError(f"VM {config.vmid} is a template; clone it and start the clone")
+        await self.check_kvm()
+        accel_override = accel_override or accelerator(config, self.facts)
         drives = await self._drives(config, sizes)
         self.files.prepare()
         drive_fds = await asyncio.to_thread(descriptors.open_all, config.vmid, config.disks, drives)
@@ -257,7 +284,7 @@ class QemuStarter:
             started=start_time(process.pid),
             running_since=time.time(),
             machine=machine_type(config, self.facts, machine),
-            accelerator=accel_override or accelerator(config, self.facts),
+            accelerator=accel_override,
             version=self.facts.version,
             incoming=incoming,
             tpm_pid=swtpm.pid if swtpm else 0,
@@ -281,6 +308,8 @@ class QemuStarter:
                 raise StartFailed(f"VM {vmid}: QEMU did not start: {message}") from error
             raise
         guest = RunningGuest(config, record, process, monitor, swtpm, address)
+        if warning := self.emulation_warning(guest):
+            log.warning("%s", warning)
         await guest.refresh()
         if config.affinity:
             await asyncio.to_thread(set_affinity, process.pid, config.affinity)

@@ -1,0 +1,140 @@
+"""Checks that the host offers KVM: the processor, the kernel module and the permissions of /dev/kvm.
+
+These checks start no guest, so they are cheap enough for every start of a guest. The module ``accelerator``
+runs a test guest after they have passed.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import stat
+from dataclasses import dataclass
+from pathlib import Path
+
+DEVICE = Path("/dev/kvm")
+_CPUINFO = Path("/proc/cpuinfo")
+_MODULES = Path("/sys/module")
+_UDEV = Path("/run/udev/control")
+_MODULE_OF_FLAG = {"vmx": "kvm_intel", "svm": "kvm_amd"}
+_DEADLINE_S = 20.0
+_GROUP_ACCESS = stat.S_IRGRP | stat.S_IWGRP
+_OTHER_ACCESS = stat.S_IROTH | stat.S_IWOTH
+
+
+@dataclass(frozen=True, slots=True)
+class Obstacle:
+    """The reason why guests can't use KVM, and what the administrator can do. Both are clauses."""
+
+    reason: str
+    remedy: str
+
+
+def processor_obstacle() -> Obstacle | None:
+    """Returns an obstacle unless KVM can use the processor's virtualization. This call blocks.
+
+    The module kvm_pvm offers /dev/kvm without it. That KVM runs the test guest, but no ordinary kernel.
+    """
+    flags = _processor_flags()
+    if not flags & _MODULE_OF_FLAG.keys():
+        return Obstacle(
+            "the processor offers no hardware virtualization (neither vmx nor svm)",
+            "this node is itself a VM, so enable nested virtualization on its host"
+            if "hypervisor" in flags
+            else "enable VT-x or AMD-V (SVM) in the server's firmware",
+        )
+    if (_MODULES / "kvm_pvm").exists():
+        return Obstacle(
+            "/dev/kvm belongs to the module kvm_pvm, which runs only modified kernels",
+            f"run 'modprobe -r kvm_pvm', then 'modprobe {_vendor_module()}'",
+        )
+    return None
+
+
+async def prepare() -> Obstacle | None:
+    """Make /dev/kvm ready for guests. Returns the obstacle if that is not possible.
+
+    At boot, the daemon may be quicker than udev. So this function loads the module unless it is blacklisted,
+    and waits until udev has set the device's permissions.
+    """
+    if obstacle := await asyncio.to_thread(processor_obstacle):
+        return obstacle
+    if not await asyncio.to_thread(DEVICE.exists):
+        module = await asyncio.to_thread(_vendor_module)
+        error = await _run("modprobe", "--use-blacklist", module)
+        if not await asyncio.to_thread(DEVICE.exists):
+            return _missing_device(module, error)
+    if not _guests_have_access() and await asyncio.to_thread(_UDEV.exists):
+        await _run("udevadm", "wait", "--timeout=10", str(DEVICE))
+    if not _guests_have_access():
+        return Obstacle(
+            "guests may not open /dev/kvm", "run 'chgrp kvm /dev/kvm' and 'chmod g+rw /dev/kvm' as root"
+        )
+    return None
+
+
+def device_groups() -> tuple[int, ...]:
+    """Returns the group that a guest's QEMU needs to open /dev/kvm, if there is one. Never root's group.
+
+    In a container, the device has the host's id of the group kvm, which may differ from the container's.
+    """
+    try:
+        device = DEVICE.stat()
+    except OSError:
+        return ()
+    return (device.st_gid,) if device.st_gid and device.st_mode & _GROUP_ACCESS == _GROUP_ACCESS else ()
+
+
+def _guests_have_access() -> bool:
+    if not os.access(DEVICE, os.R_OK | os.W_OK):
+        return False
+    # Only root gives each guest a user of its own.
+    return bool(os.geteuid() or device_groups()) or DEVICE.stat().st_mode & _OTHER_ACCESS == _OTHER_ACCESS
+
+
+def _missing_device(module: str, error: str) -> Obstacle:
+    if (_MODULES / module / "initstate").exists():
+        return Obstacle(
+            f"this node has no /dev/kvm, although the module {module} is loaded",
+            "if the node is a container, let its host pass the device",
+        )
+    if error:
+        return Obstacle(
+            f"the module {module} can't be loaded ({error})",
+            "see 'dmesg | grep -i kvm', and check that virtualization is enabled in the server's firmware",
+        )
+    return Obstacle(
+        f"the module {module} is blacklisted",
+        f"run 'modprobe {module}', and remove the entry from /etc/modprobe.d or the kernel's command line",
+    )
+
+
+def _processor_flags() -> frozenset[str]:
+    with _CPUINFO.open() as lines:
+        line = next((line for line in lines if line.startswith("flags")), "")
+    return frozenset(line.partition(":")[2].split())
+
+
+def _vendor_module() -> str:
+    return "kvm_intel" if "vmx" in _processor_flags() else "kvm_amd"
+
+
+async def _run(*argv: str) -> str:
+    """Run a program. Returns the last line of its errors, or "" if it succeeded."""
+    try:
+        process = await asyncio.create_subprocess_exec(
+            *argv, stdin=asyncio.subprocess.DEVNULL, stdout=asyncio.subprocess.DEVNULL,
+            stderr=asyncio.subprocess.PIPE,
+        )  # fmt: skip
+    except OSError as error:
+        return f"'{argv[0]}' can't be run: {error.strerror}"
+    try:
+        async with asyncio.timeout(_DEADLINE_S):
+            _, errors = await process.communicate()
+    except TimeoutError:
+        return f"'{argv[0]}' did not finish within {_DEADLINE_S:g} s"
+    finally:
+        if process.returncode is None:
+            process.kill()
+    lines = errors.decode(errors="replace").strip().splitlines() or [f"status {process.returncode}"]
+    return lines[-1] if process.returncode else ""
