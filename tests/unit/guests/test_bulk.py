@@ -95,7 +95,9 @@ async def test_a_group_waits_for_the_one_before_and_its_delay(bulk: Bulk) -> Non
         text = SMALL + f"onboot: 1\nstartup: {startup}\n"
         await bulk.node.store.write(f"nodes/n1/qemu-server/{vmid}.conf", text)  # type: ignore[attr-defined]
     lines = await bulk.call("startall", {"vms": "100,101"})
-    assert lines == ["Starting VM 101", "waiting 1 s before the next guests", "Starting VM 100"]
+    steps = [line for line in lines if not line.startswith("VM ")]
+    assert steps == ["Starting VM 101", "waiting 1 s before the next guests", "Starting VM 100"]
+    assert sum("is running without KVM" in line for line in lines) == 2
 
 
 async def test_stopping_all_ends_those_that_ignore_the_power_button(bulk: Bulk) -> None:

@@ -103,16 +103,10 @@ async def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterato
         return qemu
 
     monkeypatch.setattr(QemuStarter, "start", start)
-    monkeypatch.setattr(new_world.manager.starter, "facts", Facts())
     yield new_world
     for task in new_world.tasks.running.values():
         task.cancel()
     await asyncio.gather(*new_world.tasks.running.values(), return_exceptions=True)
-
-
-class Facts:
-    accelerator = "kvm"
-    reason = ""
 
 
 async def test_onboot_guests_start_in_order_and_the_others_stay_off(world: World) -> None:
@@ -125,6 +119,7 @@ async def test_onboot_guests_start_in_order_and_the_others_stay_off(world: World
     assert world.started_vmids == [101, 100, 103]
     assert [text.partition(": wait")[0] for text in output.warnings] == ["VM 105: VM is locked (backup)"]
     assert not world.mark.exists()
+    assert output.text.count("is running without KVM") == 3
 
 
 async def test_guests_wait_for_quorum_and_those_that_moved_are_not_started(
