@@ -36,6 +36,7 @@ PACKAGES = (
     "nfs-kernel-server",
     "cifs-utils",
     "ksmbd-tools",
+    "samba",
 )
 UNUSED = ("systemd", "udev", "initramfs-tools", KERNEL, FULL_KERNEL, "dracut", "perl", "python3")
 """Name prefixes of the packages that are skipped when ``PACKAGES`` and their dependencies are unpacked.
