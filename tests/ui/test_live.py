@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import re
+import time
 from collections.abc import Callable
 from typing import Any
 
 import pytest
-from playwright.sync_api import Page, expect
+from chromium import DEADLINE_MS
+from playwright.sync_api import Locator, Page, Request, expect
 
 HIDE = """() => {
   Object.defineProperty(document, "hidden", { configurable: true, get: () => true });
@@ -24,11 +26,10 @@ def until(page: Page) -> Callable[[Callable[[], bool]], None]:
     """Returns a function that lets the page run until a condition holds in the fake world."""
 
     def wait(condition: Callable[[], bool]) -> None:
-        for _ in range(500):
-            if condition():
-                return
+        deadline = time.monotonic() + DEADLINE_MS / 1000
+        while not condition():
+            assert time.monotonic() < deadline, "the condition did not hold in time"
             page.wait_for_timeout(20)
-        raise AssertionError("the condition did not hold within 10 s")
 
     return wait
 
@@ -37,44 +38,105 @@ def tree_row(page: Page, name: str) -> Any:
     return page.get_by_role("treeitem").filter(has_text=name)
 
 
-def test_a_change_is_shown_at_once_without_polling(page: Page, server: Any, until: Any) -> None:
-    world = server.world
-    until(lambda: world.streams == 1)
-    expect(tree_row(page, "mail")).to_contain_text("stopped")
-    page.wait_for_timeout(500)
-    world.get_paths.clear()
+def shows(locator: Locator, text: str) -> bool:
+    return any(text in content for content in locator.all_text_contents())
+
+
+class SteppedPage:
+    """A page whose clock moves only when the test moves it, so a slow machine triggers no timer."""
+
+    STEP_MS = 125
+    STEPS = 12
+    """All steps together are shorter than the page's shortest polling interval."""
+
+    def __init__(self, page: Page, world: Any) -> None:
+        self.page, self._world = page, world
+        self.asked: list[str] = []
+        """The paths that the page has requested from the API. Opening a stream counts as ``/events``."""
+        self._unanswered: set[Request] = set()
+        page.on("request", self._on_request)
+        page.on("requestfinished", lambda request: self._unanswered.discard(request))
+        page.on("requestfailed", lambda request: self._unanswered.discard(request))
+        page.clock.install()
+        page.clock.pause_at(time.time() + 3600)
+        self.reload()
+
+    def _on_request(self, request: Request) -> None:
+        if match := re.search(r"/api2(?:/json)?(/[^?]*)", request.url):
+            self.asked.append(match[1])
+        if "/api2/events" not in request.url:
+            self._unanswered.add(request)
+
+    def reload(self) -> None:
+        self.page.reload()
+        self._unanswered.clear()
+        self.at_once(lambda: shows(tree_row(self.page, "mail"), "stopped"), steps=3 * self.STEPS)
+
+    def at_once(self, condition: Callable[[], bool], steps: int = STEPS) -> None:
+        """Check that a condition holds within a few steps of the page's clock.
+
+        Between the steps, the browser and the server get more and more real time.
+        """
+        for remaining in reversed(range(steps)):
+            self.page.clock.run_for(self.STEP_MS)
+            deadline = time.monotonic() + DEADLINE_MS / 1000 / 2 ** (remaining * self.STEPS / steps)
+            while time.monotonic() < deadline:
+                if condition():
+                    return
+                self.page.wait_for_timeout(10)
+        raise AssertionError(f"the condition did not hold after {steps * self.STEP_MS} ms of the page's time")
+
+    def settle(self) -> None:
+        """Wait until the page follows the stream and has all its answers, and forget its requests.
+
+        The page reloads its data when the stream begins. It has done so once it shows a later change.
+        """
+        name = self._world.guests[100]["name"] = self._world.guests[100]["name"] + "-x"
+        self.at_once(lambda: tree_row(self.page, name).count() == 1)
+        while self.asked or self._unanswered:
+            self.asked.clear()
+            self.at_once(lambda: not self._unanswered)
+            self.page.clock.run_for(self.STEP_MS)
+
+
+@pytest.fixture
+def stepped(open_page: Callable[..., Page], logged_in: Callable[[Page], Page], server: Any) -> SteppedPage:
+    """The page in a browser profile of its own, because a profile keeps its paused clock."""
+    return SteppedPage(logged_in(open_page()), server.world)
+
+
+def test_a_change_is_shown_at_once_without_polling(stepped: SteppedPage, server: Any) -> None:
+    page, world = stepped.page, server.world
+    stepped.settle()
     world.guests[102]["status"] = "running"
-    expect(tree_row(page, "mail")).to_contain_text("running", timeout=1000)
+    stepped.at_once(lambda: shows(tree_row(page, "mail"), "running"))
     world.guests[130] = {"name": "fresh", "node": "pve3", "status": "stopped", "since": 0}
-    expect(tree_row(page, "fresh")).to_contain_text("stopped", timeout=1000)
+    stepped.at_once(lambda: shows(tree_row(page, "fresh"), "stopped"))
+    page.clock.run_for(6_000)
     del world.guests[130]
-    expect(tree_row(page, "fresh")).to_have_count(0, timeout=1000)
-    page.wait_for_timeout(5000)
-    assert world.get_paths == []
-    assert world.streams == 1
+    stepped.at_once(lambda: tree_row(page, "fresh").count() == 0)
+    assert stepped.asked == []
 
 
 def test_the_view_of_a_guest_asks_again_only_when_the_guest_changed(
-    page: Page, server: Any, until: Any
+    stepped: SteppedPage, server: Any
 ) -> None:
+    page = stepped.page
+    configuration, status = (page.get_by_role("region", name=name) for name in ("Configuration", "Status"))
     tree_row(page, "mail").get_by_text("mail").click()
-    expect(page.get_by_role("region", name="Configuration")).to_contain_text("mail")
-    page.wait_for_timeout(500)
-    server.world.get_paths.clear()
+    stepped.at_once(lambda: shows(configuration, "mail"))
+    stepped.settle()
     server.world.guests[102].update(name="post", status="running")
-    expect(page.get_by_role("region", name="Configuration")).to_contain_text("post")
+    stepped.at_once(lambda: shows(configuration, "post") and shows(status, "4242"))
     expect(page.locator(".kv-head .kv-state")).to_have_text("running")
-    expect(page.get_by_role("region", name="Status")).to_contain_text("4242")
-    assert set(server.world.get_paths) == {
-        "/nodes/pve2/qemu/102/config",
-        "/nodes/pve2/qemu/102/status/current",
-    }
+    assert set(stepped.asked) == {"/nodes/pve2/qemu/102/config", "/nodes/pve2/qemu/102/status/current"}
 
 
-def test_lost_quorum_is_shown(page: Page, server: Any) -> None:
+def test_lost_quorum_is_shown(stepped: SteppedPage, server: Any) -> None:
+    stepped.settle()
     server.world.online -= {"pve2", "pve3"}
-    expect(page.locator(".kv-banners")).to_contain_text("No quorum", timeout=1500)
-    expect(tree_row(page, "pve3")).to_contain_text("offline")
+    stepped.at_once(lambda: shows(stepped.page.locator(".kv-banners"), "No quorum"))
+    stepped.at_once(lambda: shows(tree_row(stepped.page, "pve3"), "offline"))
 
 
 def test_a_broken_stream_resumes_where_it_broke(page: Page, server: Any, until: Any) -> None:
@@ -92,15 +154,14 @@ def test_a_broken_stream_resumes_where_it_broke(page: Page, server: Any, until: 
     assert re.fullmatch(rf"{world.epoch}-\d+", world.last_event_ids[-1])
 
 
-def test_the_page_reloads_all_data_after_a_server_reset(page: Page, server: Any, until: Any) -> None:
-    world = server.world
-    until(lambda: world.streams == 1)
-    page.wait_for_timeout(300)
-    world.get_paths.clear()
-    world.epoch += 1
-    until(lambda: {"/cluster/resources", "/cluster/status", "/cluster/tasks"} <= set(world.get_paths))
-    world.guests[102]["status"] = "running"
-    expect(tree_row(page, "mail")).to_contain_text("running")
+def test_the_page_reloads_all_data_after_a_server_reset(stepped: SteppedPage, server: Any) -> None:
+    stepped.settle()
+    server.world.epoch += 1
+    everything = {"/cluster/resources", "/cluster/status", "/cluster/tasks"}
+    stepped.at_once(lambda: everything <= set(stepped.asked), steps=3 * stepped.STEPS)
+    assert "/events" in stepped.asked
+    server.world.guests[102]["status"] = "running"
+    stepped.at_once(lambda: shows(tree_row(stepped.page, "mail"), "running"))
 
 
 @pytest.mark.parametrize("events", ["absent", "cut"])
@@ -111,25 +172,19 @@ def test_without_a_stream_the_page_polls(page: Page, server: Any, events: str) -
     expect(page.locator(".kv-banners")).to_be_empty()
 
 
-def test_a_buffered_stream_is_reported_and_the_page_polls_slowly(page: Page, server: Any, until: Any) -> None:
-    world = server.world
-    world.events = "held"
-    page.clock.install()
-    page.reload()
-    expect(tree_row(page, "mail")).to_contain_text("stopped")
-    page.clock.run_for(14_000)
+def test_a_buffered_stream_is_reported_and_the_page_polls_slowly(stepped: SteppedPage, server: Any) -> None:
+    page, world = stepped.page, server.world
     banner = page.locator(".kv-banners")
-    expect(banner).to_contain_text("Live updates are blocked.")
+    world.events = "held"
+    stepped.reload()
+    page.clock.run_for(14_000)
+    stepped.at_once(lambda: shows(banner, "Live updates are blocked."))
     world.guests[102]["status"] = "running"
     page.clock.run_for(6_000)
-    expect(tree_row(page, "mail")).to_contain_text("running")
+    stepped.at_once(lambda: shows(tree_row(page, "mail"), "running"))
     world.events = "told"
-    for _ in range(40):  # advance the fake clock in steps, because the server's answer takes real time
-        page.clock.run_for(1_000)
-        page.wait_for_timeout(50)
-        if world.streams == 1:
-            break
-    expect(banner).to_be_empty()
+    page.clock.fast_forward(30_000)  # to the page's next attempt
+    stepped.at_once(lambda: not shows(banner, "Live updates are blocked."), steps=3 * stepped.STEPS)
 
 
 def test_a_hidden_tab_releases_its_connection(page: Page, server: Any, until: Any) -> None:
