@@ -44,12 +44,14 @@ HIGH_AVAILABILITY = Feature("high-availability", "High availability", "0.2")
 COMPRESSED_RECORDS = Feature("compressed-records", "Reports about many guests of one node", "0.2")
 REPLICATION = Feature("replication", "Replication", "0.2")
 GENERATIONS = Feature("replicated-generations", "A new vmgenid for replicated VMs", "0.2")
+EXACT_VMA_HEADER = Feature("exact-vma-header", "A backup with the exact sizes in its header", "0.3")
 FEATURES: tuple[Feature, ...] = (
     SIGNED_PARAMETERS,
     HIGH_AVAILABILITY,
     COMPRESSED_RECORDS,
     REPLICATION,
     GENERATIONS,
+    EXACT_VMA_HEADER,
 )
 """The features that were added after 0.1.0. Only append to this list: older nodes rely on these names."""
 
