@@ -36,8 +36,9 @@ PACKAGES = (
     "nfs-kernel-server",
     "cifs-utils",
     "ksmbd-tools",
-    "samba",
 )
+SAMBA = ("samba",)
+"""The SMB server of most NAS devices. apt can't fetch it together with ksmbd-tools."""
 UNUSED = ("systemd", "udev", "initramfs-tools", KERNEL, FULL_KERNEL, "dracut", "perl", "python3")
 """Name prefixes of the packages that are skipped when ``PACKAGES`` and their dependencies are unpacked.
 
@@ -123,7 +124,8 @@ def _make_kernel(apt: Apt, packages: Sequence[str], folder: Path, log: Log, *, z
     apt.update()
     with tempfile.TemporaryDirectory(prefix=".building-", dir=folder.parent) as scratch:
         root = Path(scratch) / "root"
-        apt.unpack([package for package in apt.closure(packages) if not package.startswith(UNUSED)], root)
+        for group in (SAMBA, packages):
+            apt.unpack([package for package in apt.closure(group) if not package.startswith(UNUSED)], root)
         (modules_tree,) = (root / "usr/lib/modules").iterdir()
         if zfs:
             _add_zfs(apt, root, modules_tree, log)
