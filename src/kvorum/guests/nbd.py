@@ -61,12 +61,14 @@ ALLOCATION = "base:allocation"
 class NbdError(GuestError):
     """The NBD server refused a request or is gone.
 
-    The message names the export. ``path`` is the server's socket, or empty.
+    The message names the export. ``path`` is the server's socket, or empty. ``code`` is the error number of
+    a failed request, or 0.
     """
 
-    def __init__(self, message: str, path: Path | str = "") -> None:
+    def __init__(self, message: str, path: Path | str = "", code: int = 0) -> None:
         super().__init__(message)
         self.path = str(path)
+        self.code = code
 
 
 class Extent(NamedTuple):
@@ -330,7 +332,8 @@ class _Connection:
 
     def _error_for(self, error: OSError) -> NbdError:
         verb = "written" if self._request[0] in (_WRITE, _WRITE_ZEROES, _FLUSH) else "read"
-        return NbdError(f"disk '{self.export}' can no longer be {verb}: {_reason(error)}", self._path)
+        message = f"disk '{self.export}' can no longer be {verb}: {_reason(error)}"
+        return NbdError(message, self._path, error.errno or 0)
 
     def _negotiate(self) -> int:
         greeting = self._receive(18)

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import functools
 import gzip
+import hashlib
 import io
 import random
+import struct
 import subprocess
 from collections.abc import Callable
 from pathlib import Path
@@ -82,6 +84,57 @@ def test_an_archive_survives_a_round_trip(sizes: list[int]) -> None:
     assert archive.header.configs == CONFIGS
     assert restored(archive) == disks
     assert archive.missing() == {}
+
+
+REAL_CONFIG = b"cores: 1\n#qmdump#map:scsi0:drive-scsi0:local-lvm:raw:\n".rjust(417, b"\n")
+REAL_HEADER = Header(UUID, 1, {"qemu-server.conf": REAL_CONFIG}, (Device(1, "drive-scsi0", 10 << 30),))
+
+
+def built_header(blobs_offset: int = 12288, blobs_bytes: int = 453, size: int = 12800) -> bytes:
+    """Builds ``REAL_HEADER`` without Kvorum's writer. All offsets and sizes are those of a real backup."""
+    data = bytearray(max(12800, min(size, 1 << 20)))
+    struct.pack_into(">4sI16sQ16xIII", data, 0, b"VMA", 1, UUID, 1, blobs_offset, blobs_bytes, size)
+    struct.pack_into(">I", data, 2044, 1)
+    struct.pack_into(">I", data, 3068, 20)
+    struct.pack_into(">I4xQ", data, 4128, 439, 10 << 30)
+    blobs = (17, b"qemu-server.conf", 417, REAL_CONFIG, 12, b"drive-scsi0")
+    struct.pack_into("<xH17sH417sH12s", data, blobs_offset, *blobs)
+    data[32:48] = hashlib.md5(data).digest()
+    return bytes(data)
+
+
+@pytest.mark.parametrize(
+    "sizes",
+    [(12288, 453, 12800), (12288, 512, 12800), (12800, 453, 16384)],
+    ids=["Proxmox VE", "Kvorum 0.2", "gaps around the blobs"],
+)
+def test_the_header_of_every_writer_is_read(sizes: tuple[int, int, int]) -> None:
+    writer = ExtentWriter(UUID)
+    writer.add(1, 90, b"\7" * CLUSTER_BYTES)
+    archive = ArchiveReader(io.BytesIO(built_header(*sizes) + (writer.finish() or b"")))
+    assert archive.header == REAL_HEADER
+    assert [run.offset for extent in archive.extents() for run in extent.runs] == [90 * CLUSTER_BYTES]
+
+
+def test_the_written_header_equals_a_real_one_unless_old_nodes_must_read_it() -> None:
+    assert header.render(REAL_HEADER) == built_header()
+    assert header.render(REAL_HEADER, padded_blobs=True) == built_header(blobs_bytes=512)
+
+
+@pytest.mark.parametrize(
+    ("sizes", "message"),
+    [
+        ((12288, 513, 12800), "contradict"),
+        ((12288, 453, 12288), "contradict"),
+        ((12288, 0, 100), "contradict"),
+        ((8192, 453, 12800), "contradict"),
+        ((12288, 453, 0xFFFFFE00), "contradict"),
+        ((12288, 452, 12800), "beyond its end"),
+    ],
+)
+def test_a_header_with_impossible_sizes_is_refused(sizes: tuple[int, int, int], message: str) -> None:
+    with pytest.raises(DamagedArchive, match=message):
+        ArchiveReader(io.BytesIO(built_header(*sizes)))
 
 
 def test_another_program_reads_it() -> None:

@@ -108,6 +108,16 @@ class World(ImagesWorld):
         self.assert_nothing_noted()
 
 
+async def test_the_disk_map_is_found_after_the_settings_as_in_a_real_backup(tmp_path: Path) -> None:
+    world = World(tmp_path / "world")
+    await world.setup()
+    config = "#note\nscsi0: local-lvm:vm-100-disk-0,size=1M\n#qmdump#map:scsi0:drive-scsi0:local:qcow2:\n"
+    write_archive(world.root / "web.vma.zst", config, {"drive-scsi0": DISKS["drive-scsi0"]})
+    await world.restore(storage="")
+    assert world.config().disks["scsi0"].file == "local:100/vm-100-disk-0.qcow2"
+    assert world.config().document.description == "note\n"
+
+
 async def test_a_backup_of_another_server_becomes_a_guest_here(tmp_path: Path) -> None:
     world = World(tmp_path / "world")
     await world.setup()

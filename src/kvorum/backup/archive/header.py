@@ -3,6 +3,9 @@
 The header begins with a fixed part of 12288 bytes. The *blob buffer* follows. It stores the name of each
 disk, and the name and content of each configuration file. Each of these values is one blob: a length, then
 the bytes. The lengths of blobs are little-endian, and all other numbers are big-endian.
+
+Zeros pad the header to a multiple of 512 bytes. The header's size includes this padding, and the blob
+buffer's size does not. For example, a real archive has a blob buffer of 453 bytes and a header of 12800.
 """
 
 from __future__ import annotations
@@ -23,6 +26,7 @@ MAX_BLOB_BYTES = 65535
 MAX_BLOBS_BYTES = 32 << 20
 """The size limit of the blob buffer. Even 256 configuration files of 64 KiB each fill only half of it."""
 
+_SECTOR_BYTES = 512
 _START = struct.Struct(">4sI16sQ16sIII")
 _MD5 = slice(32, 48)
 _OFFSETS = struct.Struct(f">{MAX_CONFIGS}I")
@@ -52,8 +56,11 @@ class Header:
     devices: tuple[Device, ...]
 
 
-def render(header: Header) -> bytes:
-    """Returns the header's bytes. Raises ``BackupError`` for content that the format does not allow."""
+def render(header: Header, *, padded_blobs: bool = False) -> bytes:
+    """Returns the header's bytes. Raises ``BackupError`` for content that the format does not allow.
+
+    With ``padded_blobs``, the padding counts as part of the blob buffer. Kvorum 0.2 reads no other header.
+    """
     if len(header.configs) > MAX_CONFIGS or len(header.devices) > MAX_DEVICES:
         raise BackupError(f"a VMA archive has at most {MAX_CONFIGS} files and {MAX_DEVICES} disks")
     blobs = bytearray(1)
@@ -75,14 +82,15 @@ def render(header: Header) -> bytes:
         _DEVICE.pack_into(
             fixed, offset, add(_encode_name(device.name), "a disk's name"), 0, device.size_bytes
         )
-    blobs.extend(bytes(-len(blobs) % 512))
+    padding = bytes(-len(blobs) % _SECTOR_BYTES)
     _OFFSETS.pack_into(fixed, _NAMES_OFFSET, *names)
     _OFFSETS.pack_into(fixed, _CONTENTS_OFFSET, *contents)
-    size = FIXED_BYTES + len(blobs)
+    size = FIXED_BYTES + len(blobs) + len(padding)
+    blobs_bytes = size - FIXED_BYTES if padded_blobs else len(blobs)
     _START.pack_into(
-        fixed, 0, MAGIC, 1, header.uuid, header.created, bytes(16), FIXED_BYTES, len(blobs), size
+        fixed, 0, MAGIC, 1, header.uuid, header.created, bytes(16), FIXED_BYTES, blobs_bytes, size
     )
-    data = fixed + blobs
+    data = fixed + blobs + padding
     data[_MD5] = hashlib.md5(data, usedforsecurity=False).digest()
     return bytes(data)
 
@@ -98,7 +106,7 @@ def total_bytes(fixed: bytes) -> int:
     _, version, _, _, _, blobs_offset, blobs_bytes, size = _START.unpack_from(fixed)
     if version != 1:
         raise DamagedArchive(f"is a VMA archive of version {version}; only version 1 is supported")
-    if (blobs_offset, size) != (FIXED_BYTES, FIXED_BYTES + blobs_bytes) or blobs_bytes > MAX_BLOBS_BYTES:
+    if blobs_offset < FIXED_BYTES or not blobs_offset + blobs_bytes <= size <= FIXED_BYTES + MAX_BLOBS_BYTES:
         raise DamagedArchive("is damaged: the sizes in its header contradict each other")
     return int(size)
 
@@ -107,12 +115,12 @@ def parse(data: bytes) -> Header:
     """Parse a whole header. Raises ``DamagedArchive``."""
     if len(data) < total_bytes(data):
         raise DamagedArchive("is incomplete: it was not written or copied completely")
-    _, _, uuid, created, md5, _, _, _ = _START.unpack_from(data)
+    _, _, uuid, created, md5, blobs_offset, blobs_bytes, _ = _START.unpack_from(data)
     unsigned = bytearray(data)
     unsigned[_MD5] = bytes(16)
     if hashlib.md5(unsigned, usedforsecurity=False).digest() != md5:
         raise DamagedArchive("is damaged: its header has a wrong checksum")
-    blobs = data[FIXED_BYTES:]
+    blobs = data[blobs_offset : blobs_offset + blobs_bytes]
     offsets = zip(
         _OFFSETS.unpack_from(data, _NAMES_OFFSET), _OFFSETS.unpack_from(data, _CONTENTS_OFFSET), strict=True
     )

@@ -121,6 +121,8 @@ class LiveRestore:
         # If the VM shuts itself down, its QEMU must keep running until the disks are restored.
         await guest.monitor.execute("set-action", {"shutdown": "pause"})
         await guest.resume()
+        if warning := self._manager.starter.emulation_warning(guest):
+            log_line(warning)
         log_line(f"VM {guest.vmid} started from the backup; its disks are restored while it runs")
         return guest
 

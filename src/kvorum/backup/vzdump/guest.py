@@ -25,6 +25,7 @@ from kvorum.guests.config.devices import render_size
 from kvorum.guests.config.drives import is_cloudinit
 from kvorum.guests.point_in_time import BACKUP, PointInTime, PointsInTime
 from kvorum.storage import Storages, prune
+from kvorum.store.node_versions import node_versions
 
 log = logging.getLogger(__name__)
 
@@ -54,7 +55,7 @@ class GuestBackups:
 
     async def target(self, vmid: int, options: BackupOptions) -> Target:
         """Returns the destination of a backup that starts now. Raises ``KvorumError``."""
-        return await target_of(self._storages, vmid, options)
+        return await target_of(self._storages, vmid, options, node_versions(self._manager.store))
 
     async def back_up(self, vmid: int, target: Target, hook: HookScript, log: InfoLog, who: str) -> int:
         """Back up a guest, and return the number of bytes written. Raises ``KvorumError``."""

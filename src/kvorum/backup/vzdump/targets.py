@@ -13,6 +13,7 @@ from kvorum.backup.errors import BackupError
 from kvorum.backup.vzdump.options import BackupOptions
 from kvorum.backup.worker.jobs import Disk, Pack, Packed, Save
 from kvorum.core.errors import KvorumError
+from kvorum.core.features import EXACT_VMA_HEADER, NodeVersions
 from kvorum.core.ids import VolumeId
 from kvorum.interface import TaskLog
 from kvorum.storage import StorageError, StorageKind, Storages
@@ -65,12 +66,14 @@ class Target(ABC):
 class _File(Target):
     stored: tuple[StorageKind, VolumeId] | None
     """The backup's storage and volume, or ``None`` if the directory belongs to no storage."""
+    padded_blobs: bool
 
     def job(self, point: str, configs: dict[str, str], disks: list[Disk]) -> Pack:
         options = self.options
         return Pack(
             archive=self.name, configs=configs, disks=disks, compress=options.compress,
             threads=options.threads, rate_bytes_s=options.rate_kib_s * 1024, ionice=options.ionice,
+            padded_blobs=self.padded_blobs,
         )  # fmt: skip
 
     async def complete(self, point: str, packed: Packed, notes: str) -> None:
@@ -110,8 +113,11 @@ class _Repository(Target):
                 await self.kind.reclaim(log.line, storage_is_full=True)
 
 
-async def target_of(storages: Storages, vmid: int, options: BackupOptions) -> Target:
-    """Returns the destination of a backup that starts now. Raises ``BackupError`` and ``StorageError``."""
+async def target_of(storages: Storages, vmid: int, options: BackupOptions, versions: NodeVersions) -> Target:
+    """Returns the destination of a backup that starts now. Raises ``BackupError`` and ``StorageError``.
+
+    The backup gets a format that all nodes in ``versions`` can restore.
+    """
     stem = f"vzdump-qemu-{vmid}-{time.strftime('%Y_%m_%d-%H_%M_%S')}"
     name = f"{stem}.vma.{options.compress}" if options.compress else f"{stem}.vma"
     if not options.storage:
@@ -125,7 +131,10 @@ async def target_of(storages: Storages, vmid: int, options: BackupOptions) -> Ta
         volume = VolumeId(kind.id, f"backup/{name}")
         path, stored = kind.path(volume), (kind, volume)
     log = path.with_name(f"{stem}.log")
-    return _File(options=options, name=str(path), log=log, unfinished=f"{path}.part", stored=stored)
+    return _File(
+        options=options, name=str(path), log=log, unfinished=f"{path}.part", stored=stored,
+        padded_blobs=not versions.all_have(EXACT_VMA_HEADER),
+    )  # fmt: skip
 
 
 def directory_of(storages: Storages, options: BackupOptions) -> str:

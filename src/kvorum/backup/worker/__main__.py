@@ -26,8 +26,11 @@ def main() -> int:
     threading.Thread(target=_end_with_parent, daemon=True).start()
     try:
         _send_report(_run_job(job))
+    except NbdError as error:
+        _send_report(Failed(cause=str(error), disk=True, path=error.path, code=error.code))
+        return 1
     except KvorumError as error:
-        _send_report(Failed(cause=str(error), disk=isinstance(error, NbdError)))
+        _send_report(Failed(cause=str(error)))
         return 1
     return 0
 

@@ -99,7 +99,9 @@ async def _send_job(
     while line := await process.stdout.readline():
         report = cast(Report, msgspec.json.decode(line, type=Report))
         if isinstance(report, Failed):
-            raise NbdError(report.cause) if report.disk else BackupError(report.cause)
+            raise (
+                NbdError(report.cause, report.path, report.code) if report.disk else BackupError(report.cause)
+            )
         if isinstance(report, Progress | Notice):
             on_report(report)
         if isinstance(report, result_type):

@@ -80,6 +80,8 @@ class Pack(_Writing, frozen=True, kw_only=True, tag="pack"):
 
     archive: str
     compress: Literal["", "zst", "gz", "lzo"] = "zst"
+    padded_blobs: bool = True
+    """Whether to write the header that Kvorum 0.2 can read (see ``header.render``)."""
 
     @property
     def unfinished(self) -> str:
@@ -163,6 +165,9 @@ class Failed(msgspec.Struct, frozen=True, kw_only=True, tag="failed"):
     cause: str
     disk: bool = False
     """Whether the error concerns a disk, and not the archive."""
+    path: str = ""
+    code: int = 0
+    """For an error of a disk, ``path`` and ``code`` are those of the ``NbdError``."""
 
 
 Result = Content | Extracted | Serving | Packed

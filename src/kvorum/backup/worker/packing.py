@@ -74,7 +74,7 @@ def _write(job: Pack, clients: list[NbdClient], file: BinaryIO, report: SendRepo
         writer_of(job.compress, file, job.threads) as writer,
     ):
         parts = _Parts(writer, writeback)
-        parts.write(header.render(archive))
+        parts.write(header.render(archive, padded_blobs=job.padded_blobs))
         for device, client in zip(devices, clients, strict=True):
             _write_disk(device.number, client, extents, parts, pace)
         if extent := extents.finish():
