@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+import fcntl
+import os
 import re
 import resource
 import shutil
+import struct
 from collections.abc import AsyncIterator, Callable
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
+from typing import IO, Any
 
 import guests_world
 import psutil
@@ -29,6 +32,7 @@ from kvorum.backup.vzdump.options import BackupOptions
 from kvorum.backup.vzdump.targets import backup_storage
 from kvorum.backup.worker import client
 from kvorum.core.errors import ParameterError
+from kvorum.core.features import Advertised, NodeVersion, NodeVersions, own_advertised
 from kvorum.core.sections import Section
 from kvorum.guests import GuestManager
 from kvorum.interface import Authority, Services, Work
@@ -68,6 +72,45 @@ INFO: archive file size: \d+MB
 INFO: Finished Backup of VM 100 \(00:00:\d\d\)
 INFO: Backup finished at .*
 INFO: Backup job finished successfully"""
+
+
+@pytest.mark.parametrize("old_node", [False, True])
+async def test_every_node_of_the_cluster_can_read_the_header_of_a_backup(
+    saved: Saved, monkeypatch: pytest.MonkeyPatch, old_node: bool
+) -> None:
+    current = own_advertised("0.3.0")
+    other = Advertised("0.2.0", ("replication",)) if old_node else current
+    versions = NodeVersions([NodeVersion("n1", True, current), NodeVersion("n2", False, other)])
+    monkeypatch.setattr("kvorum.backup.vzdump.guest.node_versions", lambda store: versions)
+    await saved.back_up(compress="0")
+    offset, blobs_bytes, size = struct.unpack_from(">III", saved.backups[0].read_bytes(), 48)
+    assert (offset + blobs_bytes == size) is old_node, "0.2 demands that the blobs fill the header"
+    saved.read(await saved.restored(saved.backups[0]), "scsi0", 1)
+
+
+@needs_qemu
+async def test_a_backup_names_the_cause_when_qemu_gives_up_the_point_in_time(
+    saved: Saved, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def unwritable(folder: Path, size_bytes: int) -> IO[bytes]:
+        descriptor = os.memfd_create("full", os.MFD_ALLOW_SEALING)
+        os.truncate(descriptor, size_bytes)
+        fcntl.fcntl(descriptor, fcntl.F_ADD_SEALS, fcntl.F_SEAL_WRITE)
+        return os.fdopen(descriptor, "rb", buffering=0)
+
+    async def pack_after_a_write(*arguments: Any) -> object:
+        line = {"command-line": 'qemu-io -d scsi0 "write 1M 1M"'}
+        await saved.node.manager.require_running(100).monitor.execute("human-monitor-command", line)
+        return await pack(*arguments)
+
+    pack = client.pack
+    monkeypatch.setattr("kvorum.guests.point_in_time.running._scratch_file", unwritable)
+    monkeypatch.setattr(client, "pack", pack_after_a_write)
+    await saved.node.manager.start(100)
+    with pytest.raises(BackupError):
+        await saved.back_up()
+    assert "scratch' can't be written (Operation not permitted)" in saved.log.text
+    saved.assert_free()
 
 
 async def test_a_restore_has_the_data_that_was_backed_up(saved: Saved) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import errno
 import fcntl
 import os
 import random
@@ -40,7 +41,7 @@ class PointGuest:
     def new_points(self) -> PointsInTime:
         return PointsInTime(self.node.manager, self.node.storages, self.world.root / "scratch")
 
-    async def setup(self) -> None:
+    async def setup(self, options: str = "") -> None:
         kind = self.node.storages.get("local")
         lines = ["memory: 32", "scsihw: virtio-scsi-pci", "serial0: socket", "vga: none"]
         for key, format in zip(KEYS, ("qcow2", "raw"), strict=True):
@@ -50,17 +51,32 @@ class PointGuest:
                 check=True, capture_output=True,
             )  # fmt: skip
             thread = ",iothread=1" if key.startswith("virtio") else ""
-            lines.append(f"{key}: {volume},cache=writeback,size=8M{thread}")
+            lines.append(f"{key}: {volume},cache=writeback,size=8M{thread}{options}")
         await self.world.shared.write("nodes/n1/qemu-server/100.conf", "\n".join(lines) + "\n")
 
     async def write(self, byte: int, at_mib: int = 0, length_mib: int = 1) -> None:
         """Have the guest write to both disks."""
-        monitor = self.node.manager.require_running(100).monitor
         for key in KEYS:
-            device = f"/machine/peripheral/{key}/virtio-backend" if key.startswith("virtio") else key
-            command = f'qemu-io -d {device} "write -P {byte} {at_mib}M {length_mib}M"'
-            output = await monitor.execute("human-monitor-command", {"command-line": command})
-            assert not output.strip(), output
+            await self.request(f"write -P {byte} {at_mib}M {length_mib}M", key)
+
+    async def request(self, command: str, key: str = "scsi0") -> None:
+        """Have the guest send one request, in the syntax of ``qemu-io``, and wait until it has succeeded."""
+        monitor = self.node.manager.require_running(100).monitor
+        device = f"/machine/peripheral/{key}/virtio-backend" if key.startswith("virtio") else key
+        line = {"command-line": f'qemu-io -d {device} "{command}"'}
+        output = await monitor.execute("human-monitor-command", line, deadline_s=60)
+        assert not output.strip(), output
+
+    async def put_below_scsi0(self, node: dict[str, object]) -> None:
+        """Put a block node between the device ``scsi0`` and its disk."""
+        monitor = self.node.manager.require_running(100).monitor
+        await monitor.execute("blockdev-add", {**node, "node-name": "drive-scsi0-moved", "discard": "unmap"})
+        await monitor.execute("qom-set", running._set_drive_arguments("scsi0", "drive-scsi0-moved"))
+
+    async def slow_down_scsi0(self, read_bytes_s: int) -> None:
+        group = {"qom-type": "throttle-group", "id": "slow", "limits": {"bps-read": read_bytes_s}}
+        await self.node.manager.require_running(100).monitor.execute("object-add", group)
+        await self.put_below_scsi0({"driver": "throttle", "throttle-group": "slow", "file": "drive-scsi0"})
 
     async def read(self, disk: PointDisk, at_mib: int = 0) -> int:
         """Returns the byte that fills one MiB of a disk."""
@@ -208,7 +224,7 @@ async def test_a_full_scratch_file_loses_the_point_and_not_the_guests_write(
         return os.fdopen(descriptor, "rb", buffering=0)
 
     monkeypatch.setattr(running, "_scratch_file", scratch_file)
-    with pytest.raises(GuestError, match=r"free some space"):
+    with pytest.raises(GuestError, match=r"scratch' can't be written \(Operation not permitted\); free some"):
         async with point_guest.points.take(100, "backup", point_guest.log) as point:
             await point_guest.write(2)
             await point_guest.read(point.disks["scsi0"])
@@ -217,6 +233,77 @@ async def test_a_full_scratch_file_loses_the_point_and_not_the_guests_write(
         monkeypatch.undo()
         point = await stack.enter_async_context(point_guest.points.take(100, "backup", point_guest.log))
         assert await point_guest.read(point.disks["scsi0"]) == 2
+
+
+@pytest.mark.parametrize("discard", ["ignore", "on"])
+async def test_a_trim_copies_nothing_and_frees_space_again_after_the_point(
+    point_guest: PointGuest, discard: str
+) -> None:
+    await point_guest.setup(f",discard={discard}")
+    await point_guest.node.manager.start(100)
+    async with point_guest.points.take(100, "backup", point_guest.log) as point:
+        for key in KEYS:
+            await point_guest.request("discard 0 8M", key)
+        assert [os.fstat(file.fileno()).st_blocks for file in point_guest.points._active[100].scratch] == [
+            0,
+            0,
+        ]
+        assert [await point_guest.read(disk) for disk in point.disks.values()] == [1, 1]
+    for key in KEYS:
+        await point_guest.request("discard 0 8M", key)
+    async with point_guest.points.take(100, "backup", point_guest.log) as point:
+        assert {await point_guest.read(disk) for disk in point.disks.values()} == {int(discard != "on")}
+
+
+async def test_zeroes_that_the_guest_writes_during_a_point_reach_its_disk(point_guest: PointGuest) -> None:
+    await point_guest.setup(",discard=on")
+    await point_guest.node.manager.start(100)
+    async with point_guest.points.take(100, "backup", point_guest.log) as point:
+        for key in KEYS:
+            await point_guest.request("write -z -u 0 8M", key)
+        assert [await point_guest.read(disk) for disk in point.disks.values()] == [1, 1]
+    async with point_guest.points.take(100, "backup", point_guest.log) as point:
+        assert [await point_guest.read(disk) for disk in point.disks.values()] == [0, 0]
+
+
+@pytest.mark.slow
+async def test_a_request_that_takes_six_seconds_on_a_slow_disk_keeps_the_point(
+    point_guest: PointGuest,
+) -> None:
+    await point_guest.node.manager.start(100)
+    await point_guest.slow_down_scsi0(MIB // 2)
+    async with point_guest.points.take(100, "backup", point_guest.log) as point:
+        await point_guest.request("write -z 0 4M")
+        assert await point_guest.read(point.disks["scsi0"]) == 1
+
+
+@pytest.mark.slow
+async def test_a_request_that_would_wait_too_long_goes_ahead_and_the_error_says_so(
+    point_guest: PointGuest, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(running, "COPY_DEADLINE_S", 1)
+    await point_guest.node.manager.start(100)
+    await point_guest.slow_down_scsi0(MIB)
+    with pytest.raises(GuestError, match=r"more than 1 s .* its storage is slow") as raised:
+        async with point_guest.points.take(100, "backup", point_guest.log) as point:
+            await point_guest.request("write -z 0 4M")
+            await point_guest.read(point.disks["scsi0"])
+    assert "space" not in str(raised.value)
+
+
+@pytest.mark.parametrize("guest_writes", [False, True])
+async def test_a_disk_that_fails_is_named_as_the_cause(point_guest: PointGuest, guest_writes: bool) -> None:
+    await point_guest.node.manager.start(100)
+    broken = {"event": "none", "iotype": "read", "errno": errno.EIO, "sector": 8}
+    await point_guest.put_below_scsi0(
+        {"driver": "blkdebug", "image": "drive-scsi0", "inject-error": [broken]}
+    )
+    with pytest.raises(GuestError, match=r"check the VM's storage") as raised:
+        async with point_guest.points.take(100, "backup", point_guest.log) as point:
+            if guest_writes:
+                await point_guest.request("write 0 1M")
+            await point_guest.read(point.disks["scsi0"])
+    assert "space" not in str(raised.value)
 
 
 async def test_a_scratch_that_would_fill_its_file_system_is_given_up(

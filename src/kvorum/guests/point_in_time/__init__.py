@@ -21,7 +21,7 @@ changed. A bitmap is lost when QEMU ends or the disk is moved. In that case ``in
 whole disk must be read.
 
 **The guest does not depend on the reader.** Before the guest overwrites a block, QEMU copies the old content
-to a scratch file on this node. If the scratch file runs out of space or is too slow, the point in time
+to a scratch file on this node. If the scratch file runs out of space or a copy takes 25 s, the point in time
 becomes invalid: reading raises ``GuestError``, and the guest continues. The point also becomes invalid if
 another operation needs the guest's disks (a snapshot, a migration, a resize) and the reader does not finish
 within 5 seconds. While the guest has the lock ``backup``, such operations are refused instead.

@@ -22,7 +22,7 @@ from kvorum.guests.errors import GuestError, GuestLocked, QmpLost
 from kvorum.guests.lifecycle.holds import locked
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.nbd import ALLOCATION, NbdClient, NbdError
-from kvorum.guests.point_in_time import running, storage_daemon
+from kvorum.guests.point_in_time import failure, running, storage_daemon
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.snapshots.quiesce import Quiesce
 from kvorum.interface import TaskLog
@@ -121,6 +121,7 @@ class _ActivePoint:
         self.guest = guest
         self.cleanup = contextlib.AsyncExitStack()
         self.scratch: list[IO[bytes]] = []
+        self.began = time.monotonic()
         self._closing = asyncio.Lock()
 
     async def close(self, reason: str = "") -> None:
@@ -376,7 +377,7 @@ class PointsInTime:
             space, active.point.scratch_bytes = await asyncio.to_thread(_scratch_usage, files)
             free, total = space.f_bavail * space.f_frsize, space.f_blocks * space.f_frsize
             if free < min(MIN_FREE_FRACTION * total, MIN_FREE_BYTES):
-                await asyncio.shield(self._close(active, self._no_space_message()))
+                await asyncio.shield(self._close(active, failure.little_space(self._scratch, free)))
                 return
 
     async def _failure_reason(self, active: _ActivePoint, error: NbdError) -> str:
@@ -387,14 +388,10 @@ class PointsInTime:
             return str(error)
         if await active.guest.process.wait(QEMU_EXIT_WAIT_S):
             return "the VM stopped while its disks were being read"
-        return f"{self._no_space_message()} ({error})"
-
-    def _no_space_message(self) -> str:
-        return (
-            "its disks can't be read any further: the VM overwrites blocks faster than their old content "
-            f"can be saved in '{self._scratch}', or no space is left there; free some space, or try "
-            "again when the VM writes less"
-        )
+        if error.code != failure.INVALID_VIEW or not active.scratch:
+            return failure.unreadable(error)
+        scratch_error = await asyncio.to_thread(failure.write_error, active.scratch[0].fileno())
+        return failure.not_preserved(self._scratch, scratch_error, time.monotonic() - active.began)
 
 
 def _scratch_usage(files: Sequence[int]) -> tuple[os.statvfs_result, int]:

@@ -2,8 +2,8 @@
 
 Each disk gets a ``copy-before-write`` filter below its device. Before a block is overwritten for the first
 time, the filter copies it into a scratch file. A ``snapshot-access`` node provides a view of the old disk: it
-reads overwritten blocks from the scratch file, and all others from the disk. If the scratch file is full or
-slow, the view becomes invalid, but the guest's write succeeds. The filter's option ``break-snapshot`` selects
+reads overwritten blocks from the scratch file, and all others from the disk. If a copy fails or takes too
+long, the view becomes invalid, but the guest's write succeeds. The filter's option ``break-snapshot`` selects
 this behaviour.
 
 The scratch file has no name, so it vanishes when QEMU closes it. The names of these block nodes and their
@@ -31,10 +31,12 @@ from kvorum.guests.qemu.qmp import Monitor
 from kvorum.guests.snapshots.quiesce import Quiesce
 
 SCRATCH, FILTER, VIEW = "point-scratch-", "point-filter-", "point-view-"
-SCRATCH_DEADLINE_S = 5
+COPY_DEADLINE_S = 25
 """How long a guest's write may wait while QEMU copies the data that the write will overwrite.
 
-If copying takes longer, the write goes ahead, and the point-in-time view of the disk becomes invalid.
+If copying takes longer, the write goes ahead, and the point-in-time view of the disk becomes invalid. The
+time covers the whole request, including the read from the guest's disk. It is shorter than the 30 s after
+which Linux aborts a request to a SCSI or SATA disk.
 """
 GRANULARITY_BYTES = 64 << 10
 DISCONNECT_TIMEOUT_S = 12.0
@@ -80,9 +82,11 @@ async def begin(
             "node-name": FILTER + key,
             "file": nodes[key],
             "target": SCRATCH + key,
-            "discard": "unmap",
+            # Drop the guest's trims, which a disk may always do. Otherwise QEMU would first copy each trimmed
+            # range, and one fstrim covers all free space of a file system.
+            "discard": "ignore",
             "on-cbw-error": "break-snapshot",
-            "cbw-timeout": SCRATCH_DEADLINE_S,
+            "cbw-timeout": _copy_timeout_s(guest),
         }
         await _open(monitor, key, files[-1].fileno(), SCRATCH, ("blockdev-add", filter_node))
     await quiesce.freeze()
@@ -135,6 +139,16 @@ def mixes_blocks(guest: RunningGuest) -> bool:
     requires QEMU 9, but ``kvorum serve`` also runs on Debian 12, which has QEMU 7.2.
     """
     return _is_older_than(guest, 9)
+
+
+def _copy_timeout_s(guest: RunningGuest) -> int:
+    """Returns the time-out for a guest's copy-before-write filters. 0 means no time-out.
+
+    QEMU 7.2 keeps the time-out in nanoseconds in 32 bits, so 25 s would become 3.5 s. Every version before 10
+    is assumed to do so.
+    """
+    overflows = _is_older_than(guest, 10) and COPY_DEADLINE_S * 10**9 >= 1 << 32
+    return 0 if overflows else COPY_DEADLINE_S
 
 
 def _is_older_than(guest: RunningGuest, major: int) -> bool:
