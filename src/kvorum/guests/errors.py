@@ -4,6 +4,7 @@ KvorumError
 └── GuestError            500, an operation on a guest failed
     ├── GuestConfigError  500, a configuration has an error; names the file, line, key and allowed values
     ├── GuestLocked       500, another operation holds the guest: ``VM is locked (migrate)``
+    ├── DiskLocked        500, somebody else has locked a disk on a file server
     ├── AgentAbsent       500, no guest agent answers
     ├── QmpError          500, a QMP command failed, in one of three ways:
     │   ├── QmpRefused    500, QEMU refused the command
@@ -31,6 +32,17 @@ class GuestConfigError(GuestError):
 
 class GuestLocked(GuestError):
     """Another operation is working on the guest, or the guest's configuration has a lock."""
+
+
+class DiskLocked(GuestError):
+    """Another guest, program or node has locked a disk on a file server. That node may be dead."""
+
+    def __init__(self, vmid: int, key: str, volume: str) -> None:
+        super().__init__(
+            f"VM {vmid}: {key}: '{volume}' is locked by another VM, or by a node that has failed; start the "
+            f"stopped VM with 'qm start {vmid}' to learn more"
+        )
+        self.vmid, self.key, self.volume = vmid, key, volume
 
 
 class AgentAbsent(GuestError):

@@ -23,7 +23,17 @@ import msgspec
 
 from kvorum.core import property_string
 from kvorum.core.ids import VolumeId
-from kvorum.storage import attributes, copied_snapshots, disk_files, images, in_use, inspection, prune, qcow2
+from kvorum.storage import (
+    attributes,
+    copied_snapshots,
+    disk_files,
+    image_locks,
+    images,
+    in_use,
+    inspection,
+    prune,
+    qcow2,
+)
 from kvorum.storage.disk_names import DiskName
 from kvorum.storage.disks import (
     DiskStorage,
@@ -280,7 +290,8 @@ class DirectoryStorage(DiskStorage):
             if self._snapshots_by_copy(volume):
                 yield Source(copied_snapshots.copy_of(path, snapshot), disk.format)
                 return
-        yield Source(path, disk.format, snapshot or "")
+        locking = not await asyncio.to_thread(image_locks.has_passed_lock, path)
+        yield Source(path, disk.format, snapshot or "", locking)
 
     async def annotate(self, volume: VolumeId, notes: str | None, protected: bool | None) -> None:
         path = self.path(volume)

@@ -12,7 +12,7 @@ import os
 from pathlib import Path
 
 from kvorum.core import durable
-from kvorum.storage import qcow2
+from kvorum.storage import lock_generations, qcow2
 from kvorum.storage.errors import StorageError
 
 
@@ -48,10 +48,12 @@ def rename(old: Path, new: Path) -> None:
             if new.exists():
                 raise StorageError(f"'{new}' already exists, so '{old}' keeps its name")
             make_folder(new.parent)
+            lock_generations.copy(old, new)
             old.rename(new)
         elif not new.exists():
             raise StorageError(f"'{old}' no longer exists")
         durable.sync_folder(new.parent)
+        lock_generations.forget(old)
         with contextlib.suppress(OSError):
             old.parent.rmdir()
         _make_removal_durable(old)
@@ -71,6 +73,7 @@ def remove(path: Path, is_disk: bool) -> bool:
         except FileNotFoundError:
             existed = False
         if is_disk:
+            lock_generations.forget(path)
             # Remove the folder before the fsync, so that a daemon that is killed during the fsync leaves no
             # empty folder.
             with contextlib.suppress(OSError):

@@ -13,7 +13,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from kvorum.core import durable
-from kvorum.storage import qemu_img, reflink, silence
+from kvorum.storage import image_locks, qemu_img, reflink, silence
 from kvorum.storage.direct_io import supports_direct_io
 from kvorum.storage.errors import StorageError
 from kvorum.storage.ova import Part
@@ -43,7 +43,8 @@ async def create(path: Path, format: str, size_bytes: int, preallocation: str = 
 async def grow(path: Path, format: str, size_bytes: int) -> None:
     """Enlarge an image. Raises ``StorageError`` on failure, or if the image is already larger."""
     try:
-        await qemu_img.run(["resize", "-q", "-f", format, "--", str(path), str(size_bytes)], CREATE_TIMEOUT_S)
+        image = await _image_options(path, format)
+        await qemu_img.run(["resize", "-q", "--image-opts", image, str(size_bytes)], CREATE_TIMEOUT_S)
     except qemu_img.Failed as error:
         if "--shrink" in str(error) or "Shrinking" in str(error):
             raise StorageError(f"'{path}' is larger than {size_bytes} bytes and can't be shrunk") from None
@@ -82,10 +83,22 @@ async def _snapshot(flag: str, verb: str, path: Path, name: str) -> None:
     # If qemu-img is interrupted, the image is left in either its old or its new state. At worst, some
     # clusters are leaked, because QEMU writes reference counts before the tables that depend on them.
     try:
-        image = f"driver=qcow2,file.driver=file,file.filename={str(path).replace(',', ',,')}"
+        image = await _image_options(path, "qcow2")
         await qemu_img.run(["snapshot", "--image-opts", "-q", flag, name, image], SNAPSHOT_TIMEOUT_S)
     except qemu_img.Failed as error:
         raise StorageError(f"could not {verb} snapshot '{name}' of '{path}': {error}") from None
+
+
+async def _image_options(path: Path, format: str, prefix: str = "") -> str:
+    """Returns the ``--image-opts`` that open an image, even if it has a dead node's passed lock."""
+    options = {
+        "driver": format,
+        "file.driver": protocol_of(await asyncio.to_thread(path.resolve)),
+        "file.filename": str(path).replace(",", ",,"),
+    }
+    if await asyncio.to_thread(image_locks.has_passed_lock, path):
+        options["file.locking"] = "off"
+    return ",".join(f"{prefix}{name}={value}" for name, value in options.items())
 
 
 async def convert(
@@ -123,9 +136,11 @@ async def convert(
         source_argument = ",".join((f"driver={source_format}", *qemu_img.part_options(source)))
     elif size_bytes:
         arguments.append("--image-opts")
-        protocol, path = protocol_of(await asyncio.to_thread(source.resolve)), str(source).replace(",", ",,")
-        source_argument = f"driver=raw,size={size_bytes},file.driver={source_format}"
-        source_argument += f",file.file.driver={protocol},file.file.filename={path}"
+        image = await _image_options(source, source_format, "file.")
+        source_argument = f"driver=raw,size={size_bytes},{image}"
+    elif not snapshot and await asyncio.to_thread(image_locks.has_passed_lock, source):
+        arguments.append("--image-opts")
+        source_argument = await _image_options(source, source_format)
     else:
         arguments += ["-f", source_format]
     if snapshot:

@@ -183,6 +183,10 @@ class StorageKind(ABC):
         Raises ``StorageError`` for an invalid name.
         """
 
+    async def lock_path(self, volume: VolumeId) -> Path:
+        """Returns the path through which a volume's locks reach other nodes. Raises ``StorageError``."""
+        return self.path(volume)
+
     def location(self, volume: VolumeId) -> str:
         """Returns a volume's location for display. Unlike ``path``, this also works for restic backups."""
         return str(self.path(volume))

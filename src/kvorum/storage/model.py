@@ -72,6 +72,8 @@ class Source:
     format: str
     snapshot: str = ""
     """The name of the internal snapshot to copy, or "" to copy the image's current content."""
+    locking: bool = True
+    """Whether QEMU may lock the image. ``False`` if a dead node's passed lock would stop it."""
 
 
 _SNAPSHOT_NAME = re.compile(r"[A-Za-z][A-Za-z0-9_-]{1,39}")

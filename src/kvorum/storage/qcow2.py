@@ -8,6 +8,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from kvorum.storage.delegations import open_to_read
+
 _MAGIC = b"QFI\xfb"
 _MAX_NAME_BYTES = 1023
 
@@ -17,14 +19,14 @@ def virtual_size(path: Path) -> int | None:
 
     This call blocks. Raises ``OSError`` if the file can't be read.
     """
-    with path.open("rb") as file:
+    with open_to_read(path) as file:
         header = file.read(32)
     return int.from_bytes(header[24:32], "big") if header[:4] == _MAGIC and len(header) == 32 else None
 
 
 def backing_file(path: Path) -> str:
     """Returns the backing file of an image, or "" if it has none. This call blocks. Raises ``OSError``."""
-    with path.open("rb") as file:
+    with open_to_read(path) as file:
         header = file.read(20)
         if header[:4] != _MAGIC or len(header) < 20:
             return ""

@@ -95,6 +95,7 @@ class Templates(Recoverer):
             config = await next_start.applied(
                 self._registry, self._storages, self.check(vmid, disk), log.line
             )
+            await self._manager.stale_locks.check_none_left(config)
             locked = config.edit({"template": "1", "lock": plan.LOCK})
             await self._record_disk(vmid, disk)
             try:

@@ -15,7 +15,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from kvorum.guests.errors import GuestError, QmpRefused
-from kvorum.guests.qemu import block_nodes, yank
+from kvorum.guests.qemu import block_nodes, descriptors, yank
 from kvorum.guests.qemu.qmp import Monitor, Subscription
 from kvorum.interface import TaskLog
 
@@ -90,6 +90,7 @@ async def complete(monitor: Monitor, key: str) -> None:
         if event.name == "BLOCK_JOB_ERROR" or "error" in event.data:
             raise GuestError(f"{key}: the copy failed: {event.data.get('error', 'I/O error')}")
     await close_others(monitor, key)
+    await descriptors.remove_fd_set(monitor, key)  # the old volume would stay open and locked
 
 
 async def cancel_move(monitor: Monitor, key: str) -> None:

@@ -177,6 +177,11 @@ async def mirror_to(
     # Both volumes must have the size that the guest sees.
     drive = await starter.drive(guest.vmid, key, disk, await block_nodes.size(monitor, key))
     assert drive is not None
+    if drive.pass_fd:  # the drive's fd set holds the old volume, so QEMU would mirror that onto itself
+        raise GuestError(
+            f"{key}: QEMU can't switch to '{disk.file}' while VM {guest.vmid} runs; shut the VM down first, "
+            "or choose another type of storage"
+        )
     name = mirror.free_name(await block_nodes.current(monitor, key), block_nodes.names(key))
     target = with_node_name(blockdev(key, disk, drive), name)
     await mirror.mirror_until_synced(monitor, key, target, log, rate_kib_s)

@@ -27,6 +27,7 @@ from kvorum.guests.lifecycle import hooks, next_start, stray_qemus
 from kvorum.guests.lifecycle.holds import GuestMutexes, locked
 from kvorum.guests.lifecycle.hooks import Phase
 from kvorum.guests.lifecycle.publisher import Publisher
+from kvorum.guests.lifecycle.stale_locks import StaleLocks
 from kvorum.guests.lifecycle.stray_qemus import StrayQemus
 from kvorum.guests.qemu import crash
 from kvorum.guests.qemu.agent import AgentChannel
@@ -61,6 +62,7 @@ class GuestManager:
         self._records = Records(self.registry, self._running, self._is_migrating_away)
         self._strays = StrayQemus(store)
         starter.on_begin = self._strays.check_none
+        self.stale_locks = StaleLocks(self.registry, starter, self._running.__contains__)
         self._agents: dict[int, AgentChannel] = {}
         self._publisher = Publisher(store, self._records, lambda text: self._report_crash(text))
         self._wake: Wake | None = None
@@ -223,16 +225,19 @@ class GuestManager:
             hibernated = self.registry.lock(vmid) == SUSPENDED and self._wake is not None
             self.check_lock(vmid, skiplock or hibernated)
             self.check_off(vmid)
+            await self.stale_locks.pass_if_fenced(vmid, log_line)
             config = self.registry.config(vmid)
             if hibernated and self._wake is not None:
-                await self._wake(config, log_line)
+                async with self.stale_locks.explaining():
+                    await self._wake(config, log_line)
                 return
             config = await next_start.applied(self.registry, self.starter.storages, config, log_line)
             if iothread_warning := ignored_iothread_warning(config):
                 log_line(iothread_warning)
             await hooks.run(self.starter.storages, config, Phase.PRE_START, log_line)
             config = await next_start.with_cloudinit(self.registry, self.starter.storages, config)
-            guest = await self.starter.start(config)
+            async with self.stale_locks.explaining():
+                guest = await self.starter.start(config)
             self.adopt(guest)
             try:
                 await self._check_still_here(vmid)
@@ -248,6 +253,13 @@ class GuestManager:
             record = guest.record
             log_line(f"VM {vmid} started ({record.machine}, {record.accelerator}, pid {record.pid})")
             await hooks.run_or_warn(self.starter.storages, config, Phase.POST_START, log_line)
+
+    async def break_disk_locks(self, vmid: int, log_line: LogLine) -> None:
+        """Pass a dead node's locks on a stopped guest's disks, as an administrator has confirmed."""
+        async with self.exclusive(vmid, "start"):
+            self.check_quorum()
+            self.check_off(vmid)
+            await self.stale_locks.pass_confirmed(vmid, log_line)
 
     async def _check_still_here(self, vmid: int) -> None:
         """Raise ``KvorumError`` unless this node still has quorum and still has the guest's configuration."""

@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 from typing import Annotated
 
 from pydantic import Field
@@ -29,6 +30,7 @@ from kvorum.interface import (
     NodeName,
     Parameters,
     Privilege,
+    RootBoolean,
     StorageName,
     TaskLog,
     Where,
@@ -58,6 +60,14 @@ _BetweenNodes = Annotated[
 
 class StartParameters(GuestPath):
     skiplock: SkipLock = False
+    break_locks: RootBoolean = Field(
+        default=False,
+        alias="break-locks",
+        description=(
+            "Confirm that the node which has locked the VM's disks on a file server is switched off. If it "
+            "still runs the VM, the disks are destroyed. Only for root."
+        ),
+    )
     timeout: int | None = Field(default=None, ge=0, description="Has no effect.")
     machine: Annotated[str | None, refused("set it for the VM first: 'qm set VMID --machine TYPE'")] = Field(
         None, description="Not supported here: use 'qm set VMID --machine TYPE'."
@@ -202,14 +212,20 @@ async def start(ctx: Context, p: StartParameters) -> Work:
     manager = ctx.service(GuestManager)
     manager.check_known(p.vmid)
     manager.check_quorum()
-    if (work := high_availability(ctx).work(HaRequest("start", p.vmid, ctx.identity.name))) is not None:
-        return work
-    check_start(manager, p.vmid, skiplock=p.skiplock)
 
-    async def run(log: TaskLog) -> None:
+    async def start_here(log: TaskLog) -> None:
         await manager.start(p.vmid, skiplock=p.skiplock, log_line=log.line)
 
-    return Work("qmstart", str(p.vmid), run)
+    by_ha = high_availability(ctx).work(HaRequest("start", p.vmid, ctx.identity.name))
+    if by_ha is None:
+        check_start(manager, p.vmid, skiplock=p.skiplock)
+    work = by_ha or Work("qmstart", str(p.vmid), start_here)
+
+    async def break_locks_first(log: TaskLog) -> None:
+        await manager.break_disk_locks(p.vmid, log.line)
+        await work.run(log)
+
+    return dataclasses.replace(work, run=break_locks_first) if p.break_locks else work
 
 
 @method(

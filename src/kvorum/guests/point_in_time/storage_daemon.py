@@ -38,6 +38,8 @@ def node(source: Source, *, read_only: bool = True) -> dict[str, object]:
     """Returns the ``--blockdev`` options that open an image as a block node."""
     protocol = protocol_of(source.path)
     file = {"driver": protocol, "filename": str(source.path), "read-only": read_only, "discard": "unmap"}
+    if not source.locking:
+        file["locking"] = "off"
     return {"driver": source.format, "read-only": read_only, "discard": "unmap", "file": file}
 
 

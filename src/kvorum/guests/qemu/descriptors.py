@@ -18,7 +18,8 @@ from pathlib import Path
 
 from kvorum.guests.config import Disk
 from kvorum.guests.errors import GuestError, QmpError
-from kvorum.guests.qemu.disks import Drive, blockdev, bypasses_host_cache, fd_set, is_read_only
+from kvorum.guests.qemu import locks
+from kvorum.guests.qemu.disks import Drive, blockdev, bypasses_host_cache, fd_set, is_read_only, lock_fd_set
 from kvorum.guests.qemu.process import Identity
 from kvorum.guests.qemu.qmp import Monitor
 
@@ -71,30 +72,35 @@ def arguments(fds: Mapping[str, int]) -> Iterator[str]:
 
 
 async def add_node(monitor: Monitor, vmid: int, key: str, disk: Disk, drive: Drive) -> None:
-    """Add a drive's block node to a running QEMU.
+    """Add a drive's block node to a running QEMU, together with the drive's lock on a file server.
 
     If ``drive.pass_fd`` is set, this function first opens the drive's file and passes the descriptor to QEMU.
-    On failure, it raises ``GuestError``, and QEMU keeps neither the block node nor the descriptor.
+    On failure, it raises ``GuestError``, and QEMU keeps neither the block node nor a descriptor.
     """
-    if drive.pass_fd:
-        descriptor = await asyncio.to_thread(open_one, vmid, key, disk, drive)
-        try:
-            await remove_fd_set(monitor, key)  # a killed daemon may have left a descriptor in this fd set
-            await monitor.send_fd(descriptor, "add-fd", {"fdset-id": fd_set(key), "opaque": key})
-        finally:
-            os.close(descriptor)
+    has_fds = drive.pass_fd or drive.lock is not None
+    if has_fds:
+        await remove_fd_set(monitor, key)  # a killed daemon may have left a descriptor in the fd sets
     try:
+        async with locks.taken(vmid, {key: disk}, {key: drive}) as lock_fds:
+            await locks.hand_to_qemu(monitor, lock_fds)
+        if drive.pass_fd:
+            descriptor = await asyncio.to_thread(open_one, vmid, key, disk, drive)
+            try:
+                await monitor.send_fd(descriptor, "add-fd", {"fdset-id": fd_set(key), "opaque": key})
+            finally:
+                os.close(descriptor)
         await monitor.execute("blockdev-add", blockdev(key, disk, drive))
     except BaseException:
-        if drive.pass_fd:
+        if has_fds:
             await remove_fd_set(monitor, key)
         raise
 
 
 async def remove_fd_set(monitor: Monitor, key: str) -> None:
-    """Have QEMU close the descriptor of a removed drive. Does nothing if QEMU has no such descriptor."""
-    with contextlib.suppress(QmpError):
-        await monitor.execute("remove-fd", {"fdset-id": fd_set(key)})
+    """Have QEMU close the descriptors of a removed drive and of its lock, if QEMU has any."""
+    for number in (fd_set(key), lock_fd_set(key)):
+        with contextlib.suppress(QmpError):
+            await monitor.execute("remove-fd", {"fdset-id": number})
 
 
 def with_permission_hint(message: str, identity: Identity | None) -> str:

@@ -14,6 +14,7 @@ from kvorum.guests.qemu.firmware import compact
 from kvorum.guests.qemu.iothreads import iothread_option, threads
 from kvorum.guests.qemu.peripherals import has_virtio_serial
 from kvorum.storage import protocol_of
+from kvorum.storage.image_locks import Lock
 
 _SCSI_CONTROLLERS = {
     "lsi": "lsi53c895a",
@@ -50,6 +51,10 @@ class Drive:
     """Whether the daemon opens the file and passes the descriptor to QEMU (``descriptors.py``)."""
     size_bytes: int = 0
     """The size to which QEMU limits a raw volume; 0 if the guest sees the whole volume."""
+    locking: bool = True
+    """Whether QEMU uses its own image locks."""
+    lock: Lock | None = None
+    """The lock of a writable disk on a file server (``locks.py``)."""
 
 
 def arguments(config: GuestConfig, drives: Mapping[str, Drive]) -> list[str]:
@@ -81,6 +86,11 @@ def fd_set(key: str) -> int:
     return 1000 * (1 + _FAMILIES.index(family)) + int(key[len(family) :])
 
 
+def lock_fd_set(key: str) -> int:
+    """Returns the id of the fd set that holds a drive's lock on a file server."""
+    return fd_set(key) + 500
+
+
 def is_read_only(disk: Disk) -> bool:
     """Returns whether the guest can only read the drive."""
     return disk.is_cdrom or disk.flag("ro")
@@ -107,6 +117,8 @@ def blockdev(key: str, disk: Disk, drive: Drive) -> dict[str, object]:
         "discard": discard,
         "read-only": read_only,
     }
+    if not drive.locking:
+        protocol["locking"] = "off"
     node: dict[str, object] = {
         "driver": drive.format,
         "node-name": node_name(key),

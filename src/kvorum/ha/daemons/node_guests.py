@@ -56,6 +56,7 @@ class NodeGuests:
         """
         await self._services.get(Failovers).settle(vmid, log)
         if self._manager.registry.lock(vmid) not in ("", SUSPENDED):
+            await self._manager.stale_locks.pass_if_fenced(vmid, log.line)  # the repair opens the disks
             await self._services.get(HostGuests).settle()
         await self._manager.start(vmid, log_line=log.line)
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from kvorum.guests.config.document import Document
+from kvorum.guests.lifecycle.stale_locks import fenced_record
 from kvorum.guests.registry import config_path
 from kvorum.ha.model import vmid_of
 from kvorum.ha.round import Lock, Takeover
@@ -23,3 +24,8 @@ def operations(file: File, takeover: Takeover) -> list[Operation]:
         unlocked = Document.parse(file.text).edit({}, frozenset({"lock"}))
         result.append(Write.of(target, unlocked.render()))
     return result
+
+
+def permit(takeover: Takeover) -> Operation:
+    """Returns the store operation that lets the guest pass its fenced node's locks on a file server."""
+    return fenced_record(vmid_of(takeover.sid), takeover.source, takeover.target)

@@ -5,10 +5,14 @@ passes the open file to QEMU.
 
 Linked clones, saved memory and TPM state need another kind of storage, because the guest's unprivileged
 processes open those files by path.
+
+A share with guests' disks is mounted with ``DISK_OPTIONS``. Its locks then stay on the node, so a second,
+read-only mount carries the one lock that other nodes must see (``image_locks``).
 """
 
 from __future__ import annotations
 
+import asyncio
 import dataclasses
 import re
 from collections.abc import Mapping
@@ -16,6 +20,7 @@ from pathlib import Path
 from typing import ClassVar
 
 from kvorum.core.ids import VolumeId
+from kvorum.storage import image_locks
 from kvorum.storage.directory import FOLDER_KEYS, DirectoryStorage
 from kvorum.storage.entry import StorageEntry
 from kvorum.storage.errors import StorageError
@@ -26,6 +31,12 @@ from kvorum.storage.network.mounts import Mount
 from kvorum.storage.network.settings import host, options_error, server_error
 
 VERSIONS = ("default", "2.0", "2.1", "3", "3.0", "3.11")
+DISK_OPTIONS = ("nobrl", "nolease")
+"""The mount options for a share with guests' disks.
+
+Without ``nobrl``, QEMU's locks reach the server, which then refuses QEMU's own writes to the locked bytes.
+Without ``nolease``, the server lets other nodes wait for a dead node before they may open its disks.
+"""
 _CREDENTIALS = frozenset((
     "credentials", "cred", "username", "user", "password", "pass", "password2", "domain", "dom", "workgroup",
 ))  # fmt: skip
@@ -73,8 +84,49 @@ class CifsStorage(NetworkStorage):
     ) -> VolumeId:
         raise StorageError(f"storage '{self.id}' can't make linked clones; make a full clone of '{volume}'")
 
+    async def snapshot(self, volume: VolumeId, name: str) -> None:
+        await self._check_not_locked(volume)
+        await super().snapshot(volume, name)
+
+    async def rollback(self, volume: VolumeId, name: str) -> None:
+        await self._check_not_locked(volume)
+        await super().rollback(volume, name)
+
+    async def delete_snapshot(self, volume: VolumeId, name: str) -> bool:
+        await self._check_not_locked(volume)
+        return await super().delete_snapshot(volume, name)
+
+    async def grow(self, volume: VolumeId, size_bytes: int) -> None:
+        await self._check_not_locked(volume)
+        await super().grow(volume, size_bytes)
+
+    async def _check_not_locked(self, volume: VolumeId) -> None:
+        """Raise ``StorageError`` if a guest uses a volume. qemu-img can't see the locks of other nodes."""
+        image = image_locks.Image(self.path(volume), await self.lock_path(volume))
+        lock = await self.access(image_locks.inspect, image)
+        if lock is not None and lock.is_held:
+            raise StorageError(
+                f"'{volume}' is locked by a running VM, or by a node that has failed; stop that VM, or "
+                "start the volume's VM once with 'qm start VMID --break-locks 1'"
+            )
+
+    async def lock_path(self, volume: VolumeId) -> Path:
+        path = self.root.with_name(f".{self.root.name}.locks")
+        mount = dataclasses.replace(self._mount_with("nolease", "brl,ro"), path=path, purpose="locks")
+        await asyncio.to_thread(self._mounts.ensure, mount)
+        return path / self.path(volume).relative_to(self.root)
+
+    def missing_disk_options(self) -> list[str]:
+        """Returns the ``DISK_OPTIONS`` that this node's mount needs and lacks. This call blocks."""
+        in_use = self._mounts.options_in_use(self.mount) if "images" in self.entry.content else None
+        return [] if in_use is None else [option for option in DISK_OPTIONS if option not in in_use]
+
     @property
     def mount(self) -> Mount:
+        return self._mount_with(",".join(DISK_OPTIONS) if "images" in self.entry.content else "", "")
+
+    def _mount_with(self, defaults: str, overrides: str) -> Mount:
+        """Returns the share's mount. The administrator's options stand between the two given ones."""
         options = self.entry.options
         server, user = host(options["server"]), options.get("username", "")
         version, domain = options.get("smbversion", "default"), options.get("domain")
@@ -84,7 +136,9 @@ class CifsStorage(NetworkStorage):
             domain and f"domain={domain}",
             version != "default" and f"vers={version}",
             "file_mode=0600,dir_mode=0700",
+            defaults,
             options.get("options"),
+            overrides,
             "nosuid,nodev",
         )
         return Mount(

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import contextlib
 import os
-import re
 import threading
 import time
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
@@ -20,9 +19,11 @@ from typing import NamedTuple, Protocol
 
 import msgspec
 
+from kvorum.storage import mount_table
 from kvorum.storage.disk_files import make_traversable_dir
 from kvorum.storage.errors import StorageError
 from kvorum.storage.model import StorageStatus
+from kvorum.storage.mount_table import Mounted
 from kvorum.storage.network import programs
 from kvorum.storage.network.programs import ProgramFailed, ProgramTimedOut
 
@@ -33,7 +34,6 @@ ERROR_CACHE_TTL_S = 15.0
 
 The daemon probes each storage at a shorter interval, and a successful probe clears the error.
 """
-_OCTAL = re.compile(r"\\([0-7]{3})")
 
 
 class Run(Protocol):
@@ -63,6 +63,8 @@ class Mount:
     program: str = ""
     """The mount helper to run, such as ``mount.nfs``."""
     has_password: bool = field(default=False, compare=False)
+    purpose: str = ""
+    """What a storage's second mount is for, such as ``locks``; empty for its main mount."""
 
     @property
     def timeout_message(self) -> str:
@@ -71,15 +73,6 @@ class Mount:
             f"storage '{self.storage}' does not answer; "
             f"check the server '{self.server}', or disable the storage"
         )
-
-
-@dataclass(frozen=True, slots=True)
-class Mounted:
-    """One entry of the kernel's mount table."""
-
-    path: str
-    type: str
-    device: int
 
 
 class MountStatus(NamedTuple):
@@ -110,7 +103,7 @@ class Mounts:
         self,
         records_dir: Path,
         password: Callable[[str], str] = lambda storage: "",
-        table: Path = Path("/proc/self/mountinfo"),
+        table: Path = mount_table.TABLE,
         run: Run = programs.run,
     ) -> None:
         self._records_dir = records_dir
@@ -150,6 +143,21 @@ class Mounts:
             raise StorageError(cached_error.message)
         return self.probe(mount)
 
+    def ensure(self, mount: Mount) -> None:
+        """Make a mount if it is missing, without probing it. Raises ``StorageError``."""
+        with self._locked(mount):
+            try:
+                self._ensure_mounted(mount)
+            except ProgramTimedOut:
+                raise StorageError(mount.timeout_message) from None
+            except StorageError as failure:
+                raise StorageError(f"storage '{mount.storage}': {failure}") from None
+
+    def options_in_use(self, mount: Mount) -> frozenset[str] | None:
+        """Returns the options that the kernel uses for a mount, or ``None`` if it is not mounted."""
+        mounted = self._find(mount.path)
+        return mounted.options if mounted is not None else None
+
     def release(self, needed: Collection[tuple[str, str]]) -> None:
         """Unmount the storages that are no longer needed.
 
@@ -157,8 +165,10 @@ class Mounts:
         are skipped, and so are mounts that Kvorum did not make.
         """
         for file in self._records_dir.glob("*.json"):
-            storage, record = file.stem, _read_record(file)
+            (storage, _, purpose), record = file.stem.partition("@"), _read_record(file)
             if record is None or (storage, record.path) in needed:
+                continue
+            if purpose and any(storage == name for name, _ in needed):
                 continue
             with contextlib.suppress(StorageError):
                 self._unmount(Path(record.path))
@@ -239,13 +249,13 @@ class Mounts:
     def _find(self, path: Path) -> Mounted | None:
         """Returns the mount at a path. If several are stacked there, returns the topmost one."""
         topmost, mount_point = None, str(Path(os.path.realpath(path.parent), path.name))
-        for mounted in _read_table(self._table):
+        for mounted in mount_table.read(self._table):
             if mounted.path == mount_point:
                 topmost = mounted
         return topmost
 
     def _record_path(self, mount: Mount) -> Path:
-        return self._records_dir / f"{mount.storage}.json"
+        return self._records_dir / f"{mount.storage}{mount.purpose and '@'}{mount.purpose}.json"
 
     @contextlib.contextmanager
     def _locked(self, mount: Mount) -> Iterator[None]:
@@ -257,16 +267,6 @@ class Mounts:
             yield
         finally:
             lock.release()
-
-
-def _read_table(table: Path) -> Iterator[Mounted]:
-    """Yields the entries of the kernel's mount table. For the format, see proc_pid_mountinfo(5)."""
-    for line in table.read_text(errors="surrogateescape").splitlines():
-        mount_fields, _, rest = line.partition(" - ")
-        fields = mount_fields.split()
-        major, _, minor = fields[2].partition(":")
-        path = _OCTAL.sub(lambda match: chr(int(match[1], 8)), fields[4])
-        yield Mounted(path, rest.split()[0], os.makedev(int(major), int(minor)))
 
 
 def _make_record(mount: Mount) -> MountRecord:

@@ -1,0 +1,152 @@
+"""Keeps a second writer away from a disk image on a file server, where locks outlive their node.
+
+QEMU locks some bytes near the start of each image. On a local file system, that is all there is to it. On a
+file server, two things differ:
+
+- A dead node's locks stay: on NFS 4 until its lease ends, on NFS 3 and SMB for hours or for ever. No client
+  can remove them.
+- SMB locks are mandatory, so QEMU's locks would make its own writes to the first sector fail.
+
+So Kvorum has a lock of its own: one byte far behind the end of the image. Which byte that is depends on the
+image's *generation* (``lock_generations``). To *pass* a dead node's lock means to advance the generation.
+From then on, the old lock means nothing, and the lock of the new generation keeps a second writer away.
+
+    file server   generation   QEMU locks the image   the guest holds
+    NFS           0            yes                    nothing else
+    NFS           1 or more    no                     Kvorum's byte, and QEMU's bytes for other programs
+    SMB           any          on this node only      Kvorum's byte
+
+An image on NFS returns to generation 0 as soon as nobody has a lock on it.
+
+All locks are shared locks on an open file description, like QEMU's. So the source and the target of a
+migration can hold them together, and they end with the last process that has the descriptor. The daemon
+takes the locks, and passes the descriptor to QEMU.
+
+All functions block, and hang while the server is down. They raise ``OSError``.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import os
+import struct
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+from kvorum.storage import lock_generations, mount_table
+
+NFS_TYPES = ("nfs", "nfs4")
+SMB_TYPES = ("cifs", "smb3")
+_QEMU_BYTES = (101, 201)
+"""The bytes with which QEMU says "I write" and "nobody else may write" (block/file-posix.c in QEMU)."""
+_GENERATION_0_BYTE = 1 << 60
+_FLOCK = struct.Struct("hhqqi4x")
+
+
+@dataclass(frozen=True, slots=True)
+class Image:
+    """The paths of a disk image."""
+
+    path: Path
+    lock_path: Path
+    """The same file in a mount that sends locks to the server (``StorageKind.lock_path``)."""
+
+
+@dataclass(frozen=True, slots=True)
+class Lock:
+    """How a writer locks an image on a file server, and whether somebody has done so."""
+
+    path: Path
+    """The image's ``lock_path``."""
+    generation: int
+    is_held: bool
+    """Whether a writer holds the lock. The writer's node may be dead."""
+    by_qemu: bool
+    """Whether QEMU may use its own locks (its option ``locking``)."""
+    offsets: tuple[int, ...]
+    """The bytes that the daemon must lock for a guest."""
+
+
+def inspect(image: Image) -> Lock | None:
+    """Returns the lock of an image, or ``None`` if the image is missing or not on a file server."""
+    mounted = mount_table.of_file(image.path)
+    if mounted is None or mounted.type not in (*NFS_TYPES, *SMB_TYPES):
+        return None
+    generation = lock_generations.current(image.path)
+    own_byte = _GENERATION_0_BYTE + generation
+    with _opened(image.lock_path) as descriptor:
+        if mounted.type in SMB_TYPES:
+            # Never test QEMU's bytes here. The client tests a byte by locking it, which fails guests' writes.
+            is_held = _is_locked(descriptor, own_byte)
+            return Lock(image.lock_path, generation, is_held, "nobrl" in mounted.options, (own_byte,))
+        has_qemu_lock = any(_is_locked(descriptor, offset) for offset in _QEMU_BYTES)
+        if generation and has_qemu_lock:
+            is_held = _is_locked(descriptor, own_byte)
+            return Lock(image.lock_path, generation, is_held, False, (*_QEMU_BYTES, own_byte))
+    if generation:
+        lock_generations.forget(image.path)
+    return Lock(image.lock_path, 0, has_qemu_lock, True, ())
+
+
+def inspect_all(images: Iterable[Image]) -> list[Lock | None]:
+    """Returns the result of ``inspect`` for each image."""
+    return [inspect(image) for image in images]
+
+
+def take(lock: Lock, *, shared: bool) -> int:
+    """Lock ``lock.offsets``, and return the descriptor that holds the locks. The caller closes it.
+
+    Raises ``BlockingIOError`` if somebody else holds the lock, unless ``shared`` is set.
+    """
+    descriptor = _open(lock.path)
+    try:
+        if not shared and _is_locked(descriptor, _GENERATION_0_BYTE + lock.generation):
+            raise BlockingIOError
+        for offset in lock.offsets:
+            fcntl.fcntl(descriptor, fcntl.F_OFD_SETLK, _FLOCK.pack(fcntl.F_RDLCK, os.SEEK_SET, offset, 1, 0))
+    except BaseException:
+        os.close(descriptor)
+        raise
+    return descriptor
+
+
+def has_passed_lock(path: Path) -> bool:
+    """Returns whether a dead node's lock was passed, and would still stop a program that locks like QEMU.
+
+    The result is ``False`` while a guest uses the image, because such a program must then be stopped.
+    It is also ``False`` after an error, which the program will then report.
+    """
+    mounted = mount_table.of_file(path)
+    try:
+        if mounted is None or mounted.type not in NFS_TYPES or not lock_generations.current(path):
+            return False
+        lock = inspect(Image(path, path))
+    except OSError:
+        return False
+    return lock is not None and not lock.by_qemu and not lock.is_held
+
+
+def is_locked_here(path: Path, table: Path = Path("/proc/locks")) -> bool:
+    """Returns whether a process on this node has a lock on a file. For the table, see proc_locks(5)."""
+    info = path.stat()
+    return f" {os.major(info.st_dev):02x}:{os.minor(info.st_dev):02x}:{info.st_ino} " in table.read_text()
+
+
+def _is_locked(descriptor: int, offset: int) -> bool:
+    request = _FLOCK.pack(fcntl.F_WRLCK, os.SEEK_SET, offset, 1, 0)
+    return bool(_FLOCK.unpack(fcntl.fcntl(descriptor, fcntl.F_OFD_GETLK, request))[0] != fcntl.F_UNLCK)
+
+
+def _open(path: Path) -> int:
+    return os.open(path, os.O_RDONLY | os.O_DIRECT | os.O_CLOEXEC)  # for O_DIRECT, see ``delegations``
+
+
+@contextlib.contextmanager
+def _opened(path: Path) -> Iterator[int]:
+    descriptor = _open(path)
+    try:
+        yield descriptor
+    finally:
+        os.close(descriptor)

@@ -1,0 +1,46 @@
+"""Reads the kernel's mount table, which is readable even while a file server is down."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+TABLE = Path("/proc/self/mountinfo")
+_OCTAL = re.compile(r"\\([0-7]{3})")
+
+
+@dataclass(frozen=True, slots=True)
+class Mounted:
+    """One entry of the kernel's mount table."""
+
+    path: str
+    type: str
+    device: int
+    options: frozenset[str] = frozenset()
+    """The options that the file system really uses, such as ``vers=4.2``."""
+
+
+def read(table: Path = TABLE) -> Iterator[Mounted]:
+    """Yields the entries of the mount table. For the format, see proc_pid_mountinfo(5)."""
+    for line in table.read_text(errors="surrogateescape").splitlines():
+        mount_fields, _, rest = line.partition(" - ")
+        fields, system_fields = mount_fields.split(), rest.split()
+        major, _, minor = fields[2].partition(":")
+        path = _OCTAL.sub(lambda match: chr(int(match[1], 8)), fields[4])
+        device, options = os.makedev(int(major), int(minor)), frozenset(system_fields[-1].split(","))
+        yield Mounted(path, system_fields[0], device, options)
+
+
+def of_file(path: Path) -> Mounted | None:
+    """Returns the mount that holds a file, or ``None`` if the file is missing or its device is not listed.
+
+    This call blocks, and hangs while the file's server is down.
+    """
+    try:
+        device = path.stat().st_dev
+    except OSError:
+        return None
+    return next((mounted for mounted in read() if mounted.device == device), None)
