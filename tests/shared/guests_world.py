@@ -47,7 +47,7 @@ async def qemu_facts() -> NodeFacts:
 
 
 async def _accelerator_of(facts: NodeFacts) -> Accelerator:
-    return Accelerator(facts.accelerator, facts.reason, facts.remedy)
+    return Accelerator(facts.accelerator, facts.reason, facts.remedy, facts.processor)
 
 
 async def spice_facts() -> NodeFacts:
@@ -147,7 +147,7 @@ class Node:
             self.storages,
             RunFiles(self.paths.guests_run),
             facts or FACTS,
-            lambda: _accelerator_of(starter.facts),
+            lambda load_module: _accelerator_of(starter.facts),
         )
         self.manager = GuestManager(self.store, starter)
         self.incoming = Incoming(self.manager, self.storages, self.paths.state)

@@ -45,6 +45,11 @@ COMPRESSED_RECORDS = Feature("compressed-records", "Reports about many guests of
 REPLICATION = Feature("replication", "Replication", "0.2")
 GENERATIONS = Feature("replicated-generations", "A new vmgenid for replicated VMs", "0.2")
 EXACT_VMA_HEADER = Feature("exact-vma-header", "A backup with the exact sizes in its header", "0.3")
+LATE_WATCHDOGS = Feature("late-watchdogs", "A longer wait for a slow watchdog", "0.3")
+FENCE_SETTINGS = Feature("fence-settings", "This setting of a fence device", "0.3")
+PROBLEM_REPORTS = Feature("problem-reports", "The list of problems", "0.3")
+KEPT_CPU = Feature("kept-cpu", "A live migration that keeps the VM's CPU", "0.3")
+FILE_SERVER_LOCKS = Feature("file-server-locks", "Kvorum's own locks on file servers", "0.3")
 FEATURES: tuple[Feature, ...] = (
     SIGNED_PARAMETERS,
     HIGH_AVAILABILITY,
@@ -52,6 +57,11 @@ FEATURES: tuple[Feature, ...] = (
     REPLICATION,
     GENERATIONS,
     EXACT_VMA_HEADER,
+    LATE_WATCHDOGS,
+    FENCE_SETTINGS,
+    PROBLEM_REPORTS,
+    KEPT_CPU,
+    FILE_SERVER_LOCKS,
 )
 """The features that were added after 0.1.0. Only append to this list: older nodes rely on these names."""
 
@@ -88,6 +98,14 @@ class NodeVersions:
         """Returns whether all nodes, including offline ones, support the feature."""
         return not self._nodes_lacking(feature)
 
+    def has(self, node: str, feature: Feature) -> bool:
+        """Returns whether one node supports the feature."""
+        return all(entry.node != node for entry in self._nodes_lacking(feature))
+
+    def node_has(self, node: str, feature: Feature) -> bool:
+        """Returns whether one node supports the feature."""
+        return all(entry.node != node for entry in self._nodes_lacking(feature))
+
     def missing_feature_message(self, feature: Feature) -> str:
         """Returns a message that names the nodes that lack the feature, or "" if all nodes support it."""
         unsupported = self._nodes_lacking(feature)
@@ -105,14 +123,21 @@ class NodeVersions:
             )
         return message
 
+    def newest(self) -> str:
+        """Returns the newest version that any node has, or "" if no node has published its version."""
+        return max((entry.advertised.version for entry in self.nodes), key=_version_key, default="")
+
+    def outdated(self) -> list[NodeVersion]:
+        """Returns the nodes that are known to have an older version than ``newest``."""
+        newest = self.newest()
+        return [entry for entry in self.nodes if entry.advertised.version not in ("", newest)]
+
     def version_mismatch_message(self) -> str:
         """Returns a message that names the nodes with an older version, or "" if all versions are equal."""
-        versioned = [entry for entry in self.nodes if entry.advertised.version]
-        newest = max((entry.advertised.version for entry in versioned), key=_version_key, default="")
-        older = [entry for entry in versioned if entry.advertised.version != newest]
+        newest, older = self.newest(), self.outdated()
         if not older:
             return ""
-        latest = [entry for entry in versioned if entry.advertised.version == newest]
+        latest = [entry for entry in self.nodes if entry.advertised.version == newest]
         return (
             f"The nodes have different versions of Kvorum: {_describe_versions(latest)}, "
             f"{_describe_versions(older)}. "

@@ -12,6 +12,7 @@ from kvorum.core.background import cancelled_on_exit, keep_running
 from kvorum.core.errors import KvorumError
 from kvorum.core.paths import Paths
 from kvorum.core.recovery import Recovery
+from kvorum.guests import emulation
 from kvorum.guests.change import Changes
 from kvorum.guests.clone.clone import Clones
 from kvorum.guests.clone.running import cancel_stale_clone_jobs
@@ -24,6 +25,7 @@ from kvorum.guests.high_availability import HighAvailability
 from kvorum.guests.lifecycle.attach import attach_all, stop_if_half_started
 from kvorum.guests.lifecycle.host_boot import HostGuests
 from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.lifecycle.recalls import Recalls
 from kvorum.guests.migration.recovery import recover_source, recover_stopped
 from kvorum.guests.migration.target import Incoming
 from kvorum.guests.point_in_time import PointsInTime
@@ -76,6 +78,7 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
         manager.on_crash(lambda text: cluster_log.note("root@pam", text, Severity.ERROR))
         incoming = Incoming(manager, storages, paths.state)
         services.add(GuestManager, manager)
+        services.checks.add("kvm", lambda: emulation.check_kvm(manager), every_s=emulation.CHECK_EVERY_S)
         services.add(Incoming, incoming)
         services.add(SerialPorts, SerialPorts(manager))
         services.add(SpiceSessions, SpiceSessions())
@@ -136,6 +139,8 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
         recoveries[_STOPPED_MIGRATIONS] = recover_stopped(manager)
         tasks = [
             keep_running("recovery of guests", recovery.run),
+            keep_running("locks of fenced nodes", manager.stale_locks.run),
+            keep_running("recall of NFS delegations", Recalls(store, storages).run),
             keep_running("guests' statistics", manager.publish_forever),
             *(
                 asyncio.create_task(_log_errors(label, coroutine), name=label)
@@ -209,7 +214,7 @@ async def _facts(kvm_test: KvmTest) -> NodeFacts:
         facts = await find_facts(kvm_test)
     except KvorumError as error:
         log.error("guests can't run on this node: %s", error)
-        return NodeFacts(BINARY, "", "tcg", {}, str(error))
+        return NodeFacts(BINARY, "", "tcg", {}, str(error), remedy="install qemu-system-x86")
     reason = f": {facts.reason}" if facts.reason else ""
     log.info("guests run with %s under QEMU %s%s", facts.accelerator, facts.version, reason)
     return facts

@@ -13,6 +13,7 @@ import pytest
 
 from kvorum.guests.qemu import accelerator, kvm_host
 from kvorum.guests.qemu.accelerator import Accelerator, KvmTest
+from kvorum.guests.qemu.processor import Processor
 
 QEMU = "qemu-system-x86_64"
 needs_qemu = pytest.mark.skipif(not shutil.which(QEMU), reason="no qemu-system-x86_64 here")
@@ -37,7 +38,8 @@ def test_loading_a_segment_needs_no_write_to_the_firmware() -> None:
     assert [access & 1 for access in table[13::8]] == [1, 1, 1], "the accessed bit of each descriptor"
 
 
-KVM, HANGS = Accelerator("kvm"), Accelerator("tcg", "hangs", "look")
+KVM = Accelerator("kvm", processor=Processor(frozenset({"avx2"}), 39))
+HANGS = Accelerator("tcg", "hangs", "look")
 
 
 class Host:
@@ -49,9 +51,13 @@ class Host:
         self.deadlines: list[float] = []
         self.cache = tmp_path / "run" / "a.json"
         monkeypatch.setattr(accelerator, "probe", self._probe)
+        monkeypatch.setattr(accelerator, "_with_processor", self._with_processor)
         monkeypatch.setattr(kvm_host, "prepare", self._prepare)
 
-    async def _prepare(self) -> kvm_host.Obstacle | None:
+    async def _with_processor(self, binary: str) -> Accelerator:
+        return KVM
+
+    async def _prepare(self, *, load_module: bool) -> kvm_host.Obstacle | None:
         return self.obstacle
 
     async def _probe(self, binary: str, name: str, deadline_s: float) -> Accelerator:
@@ -73,6 +79,9 @@ async def test_a_success_holds_until_the_host_reboots(host: Host, monkeypatch: p
     monkeypatch.setattr(accelerator, "_boot_and_binary", lambda binary: ("another boot", ""))
     await host.daemon().find()
     assert len(host.deadlines) == 2
+    monkeypatch.setattr(kvm_host, "device_identity", lambda: "the module was loaded again")
+    await host.daemon().find()
+    assert len(host.deadlines) == 3
 
 
 async def test_a_failure_is_never_remembered_and_its_repetition_is_short(host: Host) -> None:

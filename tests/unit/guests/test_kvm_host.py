@@ -74,9 +74,9 @@ async def test_the_module_is_loaded_if_udev_is_late(host: Host, flag: str, modul
 @pytest.mark.parametrize(
     ("script", "text"),
     [
-        ("", "kvm_amd is blacklisted; run 'modprobe kvm_amd'"),
+        ("", "kvm_amd is not loaded; run 'modprobe kvm_amd'"),
         ("echo Operation not supported >&2; exit 1", "can't be loaded (Operation not supported)"),
-        ("mkdir kvm_amd; touch kvm_amd/initstate", "let its host pass the device"),
+        ("mkdir kvm_amd; touch kvm_amd/initstate", "let the host pass the device"),
     ],
 )
 async def test_a_missing_device_is_explained(host: Host, script: str, text: str) -> None:

@@ -142,6 +142,8 @@ class Hibernator(Recoverer):
                 raise
             guest.config = after
             await run_to_completion(self._finish_or_undo(vmid, DaemonLog(), committed=True))
+        if warning := self._manager.starter.emulation_warning(guest):
+            log_line(warning)
         log_line(
             f"VM {vmid} started ({guest.record.machine}, {guest.record.accelerator}, pid {guest.record.pid})"
         )

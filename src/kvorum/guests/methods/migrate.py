@@ -18,6 +18,7 @@ from kvorum.guests.methods.parameters import GuestPath, storage_map
 from kvorum.guests.methods.rate import copied_storages, rate_kib_s
 from kvorum.guests.methods.transport import transport
 from kvorum.guests.migration.copies import Copies
+from kvorum.guests.migration.fit import cpu_obstacles
 from kvorum.guests.migration.options import MigrationOptions
 from kvorum.guests.volumes.references import volume_references
 from kvorum.guests.volumes.unfinished import Unfinished
@@ -99,6 +100,9 @@ class MigrateParameters(GuestPath):
 async def preconditions(ctx: Context, p: PreconditionParameters) -> dict[str, object]:
     """List a VM's possible migration targets: the online nodes that have all of the VM's storages.
 
+    For a running VM, a node must also be able to give the VM its CPU. ``not_allowed_nodes`` has the reasons
+    in ``cpu_obstacles``.
+
     The answer also lists the VM's local volumes, and the host USB devices that are passed through to the VM.
     """
     manager, storages = ctx.service(GuestManager), ctx.service(Storages)
@@ -120,7 +124,11 @@ async def preconditions(ctx: Context, p: PreconditionParameters) -> dict[str, ob
             refused[member.name] = {"unavailable_storages": missing}
         else:
             allowed.append(member.name)
-    answer: dict[str, object] = {"running": manager.running(p.vmid) is not None, "local_disks": local}
+    if guest := manager.running(p.vmid):
+        for node, reasons in (await cpu_obstacles(manager, ctx.service(Peers), guest, allowed)).items():
+            allowed.remove(node)
+            refused[node] = {"unavailable_storages": [], "cpu_obstacles": reasons}
+    answer: dict[str, object] = {"running": guest is not None, "local_disks": local}
     answer |= {
         "local_resources": [*config.host_usbs],
         "mapped-resources": [],

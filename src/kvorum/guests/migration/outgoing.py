@@ -7,20 +7,23 @@ import asyncio
 import msgspec
 
 from kvorum.core import plain_text
+from kvorum.core.features import FILE_SERVER_LOCKS
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import is_cloudinit, is_disk_key, owner
 from kvorum.guests.errors import GuestError
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.migration import secret
+from kvorum.guests.migration.fit import needed_processor, old_target_obstacle
 from kvorum.guests.migration.options import MigrationOptions
 from kvorum.guests.migration.request import DiskRequest, Request, copied_attached, with_pending_volumes
-from kvorum.guests.qemu import block_nodes
+from kvorum.guests.qemu import block_nodes, locks
 from kvorum.guests.qemu.firmware import guest_visible_bytes
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.qemu.peripherals import TPM_BYTES
 from kvorum.guests.volumes.references import VolumeReference, check_own, volume_references
 from kvorum.storage import Storages
+from kvorum.store.node_versions import node_versions
 
 SIZE_DEADLINE_S = 60.0
 MAX_NAMED = 3
@@ -54,6 +57,7 @@ class Outgoing:
                 f"can't migrate VM {options.vmid} while it runs: it uses devices of this node "
                 f"({', '.join(usb_keys)}); remove them first, or shut the VM down before you migrate it"
             )
+        await self._check_target_knows_locks()
         if config.template:
             await self._check_no_linked_clones(request)
         with_snapshots = [
@@ -79,6 +83,9 @@ class Outgoing:
                 f"can't migrate VM {options.vmid} while it runs: {serial[0]} is a device of this node; "
                 "remove it first, or shut the VM down before you migrate it"
             )
+        guest = self._manager.running(options.vmid)
+        if guest and (obstacle := old_target_obstacle(self._manager, guest, options.target)):
+            raise GuestError(obstacle)
         await self.check_qemu_allows()
 
     async def check_qemu_allows(self) -> None:
@@ -94,6 +101,19 @@ class Outgoing:
             raise GuestError(
                 f"can't migrate VM {vmid} while it runs: QEMU does not allow it ({reasons}); remove {cause}, "
                 "or shut the VM down before you migrate it"
+            )
+
+    async def _check_target_knows_locks(self) -> None:
+        """Raise ``GuestError`` if the guest holds a file server lock that an older target would hit."""
+        vmid, target = self._options.vmid, self._options.target
+        guest = self._manager.running(vmid)
+        if guest is None or node_versions(self._manager.store).node_has(target, FILE_SERVER_LOCKS):
+            return
+        if keys := await locks.held_by(guest.monitor):
+            raise GuestError(
+                f"can't migrate VM {vmid} while it runs: node '{target}' needs Kvorum "
+                f"{FILE_SERVER_LOCKS.since} to take over the locks of {', '.join(keys)} on the file server; "
+                "upgrade that node, or shut the VM down before you migrate it"
             )
 
     async def _check_no_linked_clones(self, request: Request) -> None:
@@ -145,6 +165,7 @@ class Outgoing:
             bridges={key: nic.bridge for key, nic in config.nics.items() if nic.bridge},
             machine=record.machine if record else "",
             accelerator=record.accelerator if record else "",
+            cpu=record.cpu if record else "",
             version=record.version if record else "",
             memory_mib=config.memory_mib,
             key=secret.new_key(),
@@ -197,6 +218,12 @@ class Outgoing:
         """Returns the guest's own volumes that must be removed from this node after the migration."""
         volumes = [VolumeId.parse(disk.volid) for disk in request.disks if not disk.shared]
         return [volume for volume in volumes if owner(volume) == self._options.vmid]
+
+    async def with_processor(self, request: Request) -> Request:
+        """Returns the request with what the guest needs of the target's processor."""
+        guest = self._manager.running(self._options.vmid)
+        needed = await needed_processor(self._manager, guest) if guest else None
+        return msgspec.structs.replace(request, processor=needed)
 
     async def with_actual_sizes(self, request: Request) -> Request:
         """Returns the request with the actual size of each disk that will be copied.

@@ -17,7 +17,7 @@ from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import is_cloudinit
 from kvorum.guests.errors import GuestError, MigrationFailed
 from kvorum.guests.lifecycle.manager import GuestManager
-from kvorum.guests.migration import network, secret
+from kvorum.guests.migration import network, processors, secret
 from kvorum.guests.migration.request import (
     Answer,
     DiskRequest,
@@ -56,6 +56,8 @@ class Preparation:
                 if not await asyncio.to_thread(path.exists):
                     missing.append(disk.volid)
         starter = self._manager.starter
+        if request.accelerator == "kvm":
+            await starter.check_kvm()
         facts = TargetFacts(
             node=self._manager.store.node,
             version=starter.facts.version,
@@ -63,6 +65,7 @@ class Preparation:
             reason=starter.facts.reason,
             machine_types=starter.facts.machine_types,
             has_spice=starter.facts.has_spice,
+            processor=starter.facts.processor,
             storages=errors,
             free_bytes=free,
             missing=missing,
@@ -132,12 +135,16 @@ class Preparation:
         for key in session.volumes.keys() & config.disks.keys():
             if is_cloudinit(config.disks[key]):
                 await CloudInit(self._storages).write(config, key)
+        cpu = processors.argument_on_target(
+            config, request.cpu, request.accelerator, request.processor, starter.facts.processor
+        )
         saving = asyncio.create_task(asyncio.to_thread(session.save))
         try:
             guest = await starter.start(
                 config,
                 machine=request.machine,
                 accel_override=request.accelerator,
+                cpu=cpu if request.online else "",
                 incoming=True,
                 only_disks=not request.online,
                 source=request.source,

@@ -11,8 +11,9 @@ import msgspec
 
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import migrates_without_copy
-from kvorum.guests.migration import network
+from kvorum.guests.migration import network, processors
 from kvorum.guests.qemu import spice
+from kvorum.guests.qemu.processor import Processor
 from kvorum.guests.volumes.references import renamed, volume_references
 
 
@@ -60,6 +61,10 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
     """The number of additional channels for the memory (multifd)."""
     copies: dict[str, str] = {}
     """Maps each replicated disk's key to its volume on the target. For these disks, only changes are sent."""
+    cpu: str = ""
+    """The running guest's ``-cpu`` argument. An older source omits it, and an older target ignores it."""
+    processor: Processor | None = None
+    """What a guest that runs under KVM needs of the target's processor."""
 
 
 def with_pending_volumes(config: GuestConfig) -> GuestConfig:
@@ -150,6 +155,7 @@ class TargetFacts(msgspec.Struct, frozen=True, kw_only=True):
     """The target's addresses in all its networks."""
     has_spice: bool = True
     """Whether the target's QEMU supports SPICE."""
+    processor: Processor = Processor()
 
 
 def problems(request: Request, facts: TargetFacts) -> list[str]:
@@ -207,8 +213,9 @@ def _machine_problems(request: Request, facts: TargetFacts) -> list[str]:
             f"QEMU {facts.version} on node '{facts.node}' does not support the machine type "
             f"'{request.machine}' (this node has QEMU {request.version}); upgrade QEMU there"
         )
-    if request.accelerator == "kvm" and facts.accelerator != "kvm":
-        reasons.append(f"the VM runs with KVM, which node '{facts.node}' does not support: {facts.reason}")
+    if request.accelerator == "kvm":
+        offer = processors.Offer(facts.accelerator, facts.reason, facts.processor)
+        reasons += processors.obstacles(request.processor, facts.node, offer)
     if spice.wanted(GuestConfig.parse(request.vmid, request.config)) and not facts.has_spice:
         reasons.append(
             f"the VM has a SPICE display, which QEMU on node '{facts.node}' does not support; install "

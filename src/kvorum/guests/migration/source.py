@@ -241,6 +241,7 @@ class Migration:
     async def _lock(self) -> None:
         file = self._manager.registry.file(self._options.vmid)
         self._request = await self._outgoing.with_actual_sizes(self._request)
+        self._request = await self._outgoing.with_processor(self._request)
         if self._guest is not None:
             note_paused(self._manager, self._options.vmid, not self._request.running)
         await self._manager.registry.edit(

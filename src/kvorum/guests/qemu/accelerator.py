@@ -5,7 +5,7 @@ guests never get past 16-bit code.
 
 The test guest consists only of a 64 KiB firmware. The firmware switches from real mode through protected mode
 to 64-bit mode, computes a value with a 64-bit shift, and writes the value to QEMU's isa-debug-exit port. A
-success is cached until the host reboots or the QEMU binary changes. A failure is never cached.
+success is cached until the host reboots, or the KVM module or QEMU changes. A failure is never cached.
 """
 
 from __future__ import annotations
@@ -19,16 +19,17 @@ from pathlib import Path
 import msgspec
 
 from kvorum.core.background import cancelled_on_exit
+from kvorum.guests.errors import StartFailed
 from kvorum.guests.qemu import kvm_host
+from kvorum.guests.qemu.inquiry import ask
+from kvorum.guests.qemu.processor import EXPANSION, Processor, expanded_features, expansion_arguments
 
 DEADLINE_S = 3.0
 REPEAT_DEADLINE_S = 0.5
 """The deadline after a failed test, so that a KVM that hangs delays each start only briefly."""
 BUSY_S = 10.0
 """The maximum extra time that the KVM test gets after its deadline, in case the node is just busy."""
-_TEST_REMEDY = (
-    "see 'dmesg | grep -i kvm'; if this node is itself a VM, check its host's nested virtualization"
-)
+_TEST_REMEDY = "see 'dmesg | grep -i kvm', and check the host's nested virtualization if this node is a VM"
 _EXIT_PORT = 0x501
 _PROBE_VALUE = 0x2A
 _PROBE_STATUS = _PROBE_VALUE << 1 | 1  # QEMU, hw/misc/debugexit.c
@@ -42,6 +43,8 @@ class Accelerator(msgspec.Struct, frozen=True):
     name: str
     reason: str = ""
     remedy: str = ""
+    processor: Processor = Processor()
+    """What the processor offers to guests under KVM."""
 
 
 class _Cached(msgspec.Struct, frozen=True):
@@ -60,27 +63,45 @@ class KvmTest:
         self._failures = 0
         self._last_failure = Accelerator("tcg")
 
-    async def find(self) -> Accelerator:
+    async def find(self, load_module: bool = True) -> Accelerator:
         """Returns the accelerator to use: ``kvm`` if KVM works, else ``tcg`` with the reason.
 
         Calls that overlap share one run of the test guest.
         """
         failures_before = self._failures
-        if obstacle := await kvm_host.prepare():
+        if obstacle := await kvm_host.prepare(load_module=load_module):
             return Accelerator("tcg", obstacle.reason, obstacle.remedy)
         async with self._lock:
             boot, version = await asyncio.to_thread(_boot_and_binary, self._binary)
-            success = _Cached(boot, version, Accelerator("kvm"))
-            if await asyncio.to_thread(_read_cache, self._cache) == success:
-                return success.result
+            version += f":{kvm_host.device_identity()}"
+            cached = await asyncio.to_thread(_read_cache, self._cache)
+            if cached and (cached.boot, cached.binary, cached.result.name) == (boot, version, "kvm"):
+                return cached.result
             if self._failures > failures_before:
                 return self._last_failure
             result = await probe(self._binary, "kvm", REPEAT_DEADLINE_S if self._failures else DEADLINE_S)
-            if result == success.result:
-                await asyncio.to_thread(_write_cache, self._cache, msgspec.json.encode(success))
+            if result.name == "kvm":
+                result = await _with_processor(self._binary)
+            if result.name == "kvm":
+                data = msgspec.json.encode(_Cached(boot, version, result))
+                await asyncio.to_thread(_write_cache, self._cache, data)
             else:
                 self._failures, self._last_failure = self._failures + 1, result
             return result
+
+
+async def _with_processor(binary: str) -> Accelerator:
+    """Returns ``kvm`` with what the processor offers, or ``tcg`` if QEMU can't tell that."""
+    try:
+        answers = await ask(binary, {EXPANSION: expansion_arguments("host")}, "none,accel=kvm")
+    except StartFailed as error:
+        return Accelerator("tcg", str(error), _TEST_REMEDY)
+    if EXPANSION not in answers.results:
+        return Accelerator(
+            "tcg", f"KVM does not list the processor's features: {answers.errors}", _TEST_REMEDY
+        )
+    features = expanded_features(answers.results[EXPANSION])
+    return Accelerator("kvm", processor=Processor(features, await asyncio.to_thread(kvm_host.address_bits)))
 
 
 async def probe(binary: str, accelerator: str = "kvm", deadline_s: float = DEADLINE_S) -> Accelerator:
@@ -176,17 +197,12 @@ def firmware() -> bytes:
     return bytes(image)
 
 
-def current_boot_id() -> str:
-    """Returns the kernel's id of this boot. This call blocks."""
-    return Path("/proc/sys/kernel/random/boot_id").read_text().strip()
-
-
 def _boot_and_binary(binary: str) -> tuple[str, str]:
     """Returns the host's boot id and a fingerprint of the QEMU binary (path, size and modification time).
 
     The cached result of the KVM test is valid as long as both stay the same.
     """
-    boot = current_boot_id()
+    boot = Path("/proc/sys/kernel/random/boot_id").read_text().strip()
     path = shutil.which(binary)  # skips directories that this user can't read
     if path is None:
         return boot, binary

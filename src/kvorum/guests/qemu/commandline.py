@@ -26,6 +26,7 @@ from kvorum.guests.qemu.memory import memory
 from kvorum.guests.qemu.nic import arguments as cards
 from kvorum.guests.qemu.nic.arguments import Link
 from kvorum.guests.qemu.peripherals import VIRTIO_SERIAL, has_virtio_serial, iommu, peripherals
+from kvorum.guests.qemu.processor import Processor
 
 SANDBOX = "on,obsolete=deny,elevateprivileges=deny,spawn=deny,resourcecontrol=deny"
 VNC_OPTIONS = "none,share=force-shared"
@@ -66,6 +67,8 @@ class NodeFacts:
     """Whether QEMU's SPICE module is installed."""
     remedy: str = ""
     """What the administrator can do to make KVM work."""
+    processor: Processor = field(default_factory=Processor)
+    """What the processor offers to guests under KVM."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -149,10 +152,11 @@ def command_line(
         arguments += ["-mon", f"chardev={name},mode=control"]
     arguments += ["-machine", f"type={machine_type(config, facts, machine)}{machine_options(config, accel)}"]
     arguments += ["-accel", accel]
-    arguments += ["-cpu", cpu or cpu_argument(config, accel)]
+    cpu = cpu or cpu_argument(config, accel, facts.processor.address_bits)
+    arguments += ["-cpu", cpu]
     arguments += ["-smp", f"{config.cpus},sockets={config.sockets},cores={config.cores},"
                   f"maxcpus={config.cores * config.sockets}"]  # fmt: skip
-    arguments += [*memory(config), "-msg", "timestamp=on"]
+    arguments += [*memory(config, cpu), "-msg", "timestamp=on"]
     arguments += descriptors.arguments(wiring.drive_fds)
     arguments += [*platform(config, accel), *uefi(config, _uefi_variables(config, wiring))]
     arguments += iommu(config, accel)

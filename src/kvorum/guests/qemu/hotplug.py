@@ -25,7 +25,7 @@ from kvorum.guests.qemu.disks import controllers, disk_device, node_name
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.qemu.host_resources import LIMITS, close_links
 from kvorum.guests.qemu.iothreads import thread_name, thread_of
-from kvorum.guests.qemu.memory import dimms
+from kvorum.guests.qemu.memory import check_slots, dimms
 from kvorum.guests.qemu.nic.arguments import nic_device
 from kvorum.guests.qemu.plug import (
     change_cpus,
@@ -92,6 +92,7 @@ class Hotplug:
             with self._awaiting_release(key):
                 await change_cpus(self._monitor, vcpus, self._guest.record.accelerator)
         elif key == "memory":
+            check_slots(after, self._guest.record.cpu)
             with self._awaiting_release(key):
                 await change_memory(self._monitor, before, after)
         elif key == "balloon":

@@ -7,6 +7,7 @@ runs a test guest after they have passed.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import os
 import stat
 from dataclasses import dataclass
@@ -39,7 +40,7 @@ def processor_obstacle() -> Obstacle | None:
     if not flags & _MODULE_OF_FLAG.keys():
         return Obstacle(
             "the processor offers no hardware virtualization (neither vmx nor svm)",
-            "this node is itself a VM, so enable nested virtualization on its host"
+            "enable nested virtualization on the host, because this node is itself a VM"
             if "hypervisor" in flags
             else "enable VT-x or AMD-V (SVM) in the server's firmware",
         )
@@ -51,17 +52,17 @@ def processor_obstacle() -> Obstacle | None:
     return None
 
 
-async def prepare() -> Obstacle | None:
+async def prepare(*, load_module: bool = True) -> Obstacle | None:
     """Make /dev/kvm ready for guests. Returns the obstacle if that is not possible.
 
     At boot, the daemon may be quicker than udev. So this function loads the module unless it is blacklisted,
-    and waits until udev has set the device's permissions.
+    and waits until udev has set the device's permissions. Without ``load_module``, it changes nothing.
     """
     if obstacle := await asyncio.to_thread(processor_obstacle):
         return obstacle
     if not await asyncio.to_thread(DEVICE.exists):
         module = await asyncio.to_thread(_vendor_module)
-        error = await _run("modprobe", "--use-blacklist", module)
+        error = await _run("modprobe", "--use-blacklist", module) if load_module else ""
         if not await asyncio.to_thread(DEVICE.exists):
             return _missing_device(module, error)
     if not _guests_have_access() and await asyncio.to_thread(_UDEV.exists):
@@ -71,6 +72,18 @@ async def prepare() -> Obstacle | None:
             "guests may not open /dev/kvm", "run 'chgrp kvm /dev/kvm' and 'chmod g+rw /dev/kvm' as root"
         )
     return None
+
+
+def address_bits() -> int:
+    """Returns the width of the processor's physical addresses. This call blocks."""
+    return int(_cpuinfo("address sizes").split()[0])  # such as "39 bits physical, 48 bits virtual"
+
+
+def device_identity() -> str:
+    """Returns a text that changes when the module is loaded again, perhaps with other options."""
+    with contextlib.suppress(OSError):
+        return str(DEVICE.stat().st_ino)
+    return ""
 
 
 def device_groups() -> tuple[int, ...]:
@@ -96,7 +109,7 @@ def _missing_device(module: str, error: str) -> Obstacle:
     if (_MODULES / module / "initstate").exists():
         return Obstacle(
             f"this node has no /dev/kvm, although the module {module} is loaded",
-            "if the node is a container, let its host pass the device",
+            "let the host pass the device, if this node is a container",
         )
     if error:
         return Obstacle(
@@ -104,15 +117,19 @@ def _missing_device(module: str, error: str) -> Obstacle:
             "see 'dmesg | grep -i kvm', and check that virtualization is enabled in the server's firmware",
         )
     return Obstacle(
-        f"the module {module} is blacklisted",
-        f"run 'modprobe {module}', and remove the entry from /etc/modprobe.d or the kernel's command line",
+        f"the module {module} is not loaded",
+        f"run 'modprobe {module}', and check that neither /etc/modprobe.d nor the kernel's command line "
+        "blacklists it",
     )
 
 
 def _processor_flags() -> frozenset[str]:
+    return frozenset(_cpuinfo("flags").split())
+
+
+def _cpuinfo(key: str) -> str:
     with _CPUINFO.open() as lines:
-        line = next((line for line in lines if line.startswith("flags")), "")
-    return frozenset(line.partition(":")[2].split())
+        return next((line for line in lines if line.startswith(key)), "").partition(":")[2]
 
 
 def _vendor_module() -> str:

@@ -5,26 +5,30 @@ DIMMs have 512 MiB each, the next 32 have 1 GiB each, and so on, doubling up to 
 
 So the same amount of memory always results in the same DIMMs, no matter which changes led to it. This is
 necessary because the target node of a migration knows only the amount.
+
+The number of DIMM slots depends on the guest's address bits, which are part of its ``-cpu`` argument. So a
+guest that keeps this argument also keeps its slots.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
+from itertools import accumulate
 
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.hardware import NumaNode
 from kvorum.guests.errors import GuestConfigError
+from kvorum.guests.qemu.cpu import address_bits
+from kvorum.guests.qemu.processor import DEFAULT_ADDRESS_BITS
 
 STATIC_MIB = 1024
 _FIRST_MIB, _DIMMS_PER_SIZE, _SIZE_COUNT = 512, 32, 5
 SLOTS = _DIMMS_PER_SIZE * _SIZE_COUNT
-"""The number of DIMM slots.
-
-With this number, all DIMMs fit below 1 TiB, even if aligning their addresses leaves gaps between them. A CPU
-with 40 address bits can't reach more than 1 TiB.
-"""
-_MAX_MIB = STATIC_MIB + sum(_DIMMS_PER_SIZE * (_FIRST_MIB << size) for size in range(_SIZE_COUNT))
+"""The number of DIMM slots of a guest with 40 or more address bits."""
+_DIMM_MIB = tuple(_FIRST_MIB << (number // _DIMMS_PER_SIZE) for number in range(SLOTS))
+_MAX_MIB = STATIC_MIB + sum(_DIMM_MIB)
+_AREA_START_MIB, _ALIGNMENT_MIB, _PCI_WINDOW_MIB = 4096, 1024, 32768
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,7 +55,7 @@ def dimms(config: GuestConfig) -> tuple[Dimm, ...]:
     modules: list[Dimm] = []
     remaining_mib = max(0, config.memory_mib - STATIC_MIB)
     while remaining_mib > 0 and len(modules) < SLOTS:
-        modules.append(Dimm(len(modules), _FIRST_MIB << (len(modules) // _DIMMS_PER_SIZE)))
+        modules.append(Dimm(len(modules), _DIMM_MIB[len(modules)]))
         remaining_mib -= modules[-1].mib
     if remaining_mib:
         nearest_mib = config.memory_mib - remaining_mib if remaining_mib < 0 else _MAX_MIB
@@ -62,11 +66,38 @@ def dimms(config: GuestConfig) -> tuple[Dimm, ...]:
     return tuple(modules)
 
 
-def memory(config: GuestConfig) -> list[str]:
-    """Returns the arguments for the memory's size, the NUMA nodes and the DIMMs."""
-    modules = dimms(config)
+def slots(cpu: str) -> int:
+    """Returns the number of DIMM slots that fit into the address space of the ``-cpu`` argument ``cpu``.
+
+    QEMU's area for DIMMs begins at 4 GiB, and has 1 GiB more for each slot, for alignment. The window for
+    64-bit PCI devices lies above. QEMU gives it 32 GiB, and OVMF an eighth of the address space.
+    """
+    space_mib = (1 << (address_bits(cpu) or DEFAULT_ADDRESS_BITS)) >> 20
+    area_mib = space_mib - _AREA_START_MIB - max(_PCI_WINDOW_MIB, space_mib // 8)
+    return sum(end <= area_mib for end in accumulate(mib + _ALIGNMENT_MIB for mib in _DIMM_MIB))
+
+
+def check_slots(config: GuestConfig, cpu: str) -> None:
+    """Raise ``GuestConfigError`` if the guest's DIMMs don't fit with the ``-cpu`` argument ``cpu``."""
+    count = slots(cpu)
+    if "memory" in config.hotplug and max(len(dimms(config)), 1) > count:
+        remedy = "set less memory, or remove" if count else "remove"
+        raise GuestConfigError(
+            f"VM {config.vmid}: memory: with memory hotplug, a CPU with {address_bits(cpu)} address bits has "
+            f"room for {STATIC_MIB + sum(_DIMM_MIB[:count])} MiB at most; {remedy} 'memory' from 'hotplug'"
+        )
+
+
+def memory(config: GuestConfig, cpu: str) -> list[str]:
+    """Returns the arguments for the memory's size, the NUMA nodes and the DIMMs.
+
+    ``cpu`` is the guest's ``-cpu`` argument.
+    """
+    check_slots(config, cpu)
+    modules, count = dimms(config), slots(cpu)
     base = config.memory_mib - sum(dimm.mib for dimm in modules)
-    pluggable = f",slots={SLOTS},maxmem={_MAX_MIB}M" if "memory" in config.hotplug else ""
+    max_mib = STATIC_MIB + sum(_DIMM_MIB[:count])
+    pluggable = f",slots={count},maxmem={max_mib}M" if "memory" in config.hotplug else ""
     arguments = ["-m", f"size={base}M{pluggable}"]
     for key, node in _nodes(config, base).items():
         arguments += ["-object", _backend(f"ram-{key}", node), "-numa", _numa(key, node)]

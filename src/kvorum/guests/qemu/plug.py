@@ -12,6 +12,7 @@ from collections.abc import Container
 
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.errors import GuestError, QmpError, QmpLate, QmpRefused, RemovalRequested
+from kvorum.guests.qemu.limits import with_vhost_hint
 from kvorum.guests.qemu.memory import Dimm, dimms
 from kvorum.guests.qemu.qmp import Monitor
 
@@ -189,9 +190,11 @@ async def _plug_dimm(monitor: Monitor, dimm: Dimm) -> None:
         await monitor.execute(
             "device_add", {"driver": "pc-dimm", "id": dimm.name, "memdev": backend, "node": 0}
         )
-    except BaseException:
+    except BaseException as error:
         with contextlib.suppress(QmpError):
             await monitor.execute("object-del", {"id": backend})
+        if isinstance(error, QmpRefused):
+            raise QmpRefused(with_vhost_hint(str(error)), error.kind) from error
         raise
 
 

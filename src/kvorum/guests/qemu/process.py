@@ -217,11 +217,11 @@ def end(pid: int) -> None:
             os.close(descriptor)
 
 
-def last_output(log: Path) -> str:
-    """Returns the last lines of a log file, at most 4 KiB."""
+def last_output(log: Path, max_bytes: int = LAST_OUTPUT_BYTES) -> str:
+    """Returns the last lines of a log file, by default at most 4 KiB."""
     try:
         with log.open("rb") as file:
-            file.seek(max(0, file.seek(0, os.SEEK_END) - LAST_OUTPUT_BYTES))
+            file.seek(max(0, file.seek(0, os.SEEK_END) - max_bytes))
             return file.read().decode(errors="replace").strip()
     except OSError:
         return ""

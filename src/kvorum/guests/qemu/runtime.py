@@ -68,6 +68,8 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
     ``prelaunch`` when a paused guest is reset, and such a guest keeps the status when it migrates. So this
     flag is set by a reset and by an incoming migration.
     """
+    cpu: str = ""
+    """QEMU's ``-cpu`` argument. Records from older versions lack it; see ``with_cpu``."""
 
 
 def decode_record(data: bytes) -> RunRecord:
@@ -94,7 +96,17 @@ def rebuild_record(vmid: int, pid: int) -> RunRecord:
         machine=machine[1] if machine else "",
         accelerator=_option_value("-accel", argv).partition(",")[0],
         version="",
+        cpu=_option_value("-cpu", argv),
     )
+
+
+def with_cpu(record: RunRecord) -> RunRecord:
+    """Returns the record with its ``cpu``. If it lacks one, the value comes from QEMU's command line."""
+    if not record.cpu:
+        with contextlib.suppress(psutil.Error):
+            argv = psutil.Process(record.pid).cmdline()
+            return msgspec.structs.replace(record, cpu=_option_value("-cpu", argv))
+    return record
 
 
 def _option_value(option: str, argv: list[str]) -> str:

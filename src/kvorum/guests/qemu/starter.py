@@ -23,7 +23,7 @@ from kvorum.core.ids import VolumeId
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import content_type_error, owner
 from kvorum.guests.errors import GuestConfigError, GuestError, QmpLost, QmpRefused, StartFailed
-from kvorum.guests.qemu import descriptors, tpm, usb
+from kvorum.guests.qemu import descriptors, locks, tpm, usb
 from kvorum.guests.qemu.accelerator import Accelerator
 from kvorum.guests.qemu.commandline import (
     NodeFacts,
@@ -33,21 +33,25 @@ from kvorum.guests.qemu.commandline import (
     machine_type,
     socket_names,
 )
+from kvorum.guests.qemu.cpu import accelerator_of, cpu_argument, without_enforce
 from kvorum.guests.qemu.disks import Drive
 from kvorum.guests.qemu.firmware import check_installed, guest_visible_bytes
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.qemu.heartbeat import NoMonitor
 from kvorum.guests.qemu.host_resources import HostResources, close_links
+from kvorum.guests.qemu.limits import missing_features, with_vhost_hint
 from kvorum.guests.qemu.nic.announce import Announcer
 from kvorum.guests.qemu.nic.arguments import Link
 from kvorum.guests.qemu.process import Process, last_output, set_affinity, start_time
 from kvorum.guests.qemu.qmp import Monitor
-from kvorum.guests.qemu.runtime import RunFiles, RunRecord, rebuild_record
+from kvorum.guests.qemu.runtime import RunFiles, RunRecord, rebuild_record, with_cpu
 from kvorum.guests.qemu.throttle import limited
 from kvorum.storage import StorageError, StorageKind, Storages, supports_guest_direct_io
+from kvorum.storage.delegations import open_to_read
 
 log = logging.getLogger(__name__)
 
+_START_OUTPUT_BYTES = 1 << 16  # QEMU prints a line for each CPU feature that is missing
 READY_DEADLINE_S = 30.0
 ATTACH_DEADLINE_S = 1.0
 """How long the daemon waits for each running QEMU to answer when the daemon starts.
@@ -75,7 +79,7 @@ class QemuStarter:
         storages: Storages,
         files: RunFiles,
         facts: NodeFacts,
-        find_accelerator: Callable[[], Awaitable[Accelerator]],
+        find_accelerator: Callable[[bool], Awaitable[Accelerator]],
     ) -> None:
         self.resources = resources
         self.storages = storages
@@ -89,16 +93,19 @@ class QemuStarter:
         raises ``KvorumError`` if the guest must not be started.
         """
 
-    async def check_kvm(self) -> NodeFacts:
+    async def check_kvm(self, *, load_module: bool = True) -> NodeFacts:
         """Find out whether KVM works at the moment. Returns the updated ``facts``."""
-        found = await self._find_accelerator()
+        found = await self._find_accelerator(load_module)
         if found.name != self.facts.accelerator:
             log.info("guests now start with %s%s", found.name, f": {found.reason}" if found.reason else "")
-        self.facts = replace(self.facts, accelerator=found.name, reason=found.reason, remedy=found.remedy)
+        self.facts = replace(
+            self.facts, accelerator=found.name, reason=found.reason, remedy=found.remedy,
+            processor=found.processor,
+        )  # fmt: skip
         return self.facts
 
     def emulation_warning(self, guest: RunningGuest) -> str:
-        """Returns a warning if a newly started guest is emulated although it allows KVM, or else ""."""
+        """Returns a warning if a guest is emulated although it allows KVM, or else ""."""
         if guest.record.accelerator == "kvm" or not guest.config.flag("kvm", True):
             return ""
         cause = f"{self.facts.reason}; {self.facts.remedy}"
@@ -121,6 +128,8 @@ class QemuStarter:
     ) -> RunningGuest:
         """Start the guest's QEMU, with the guest paused. Cleans up completely after an error.
 
+        ``machine``, ``accel_override`` and ``cpu`` keep the hardware of a guest that brings its memory along.
+
         Four parameters are for the target node of a migration:
 
         - ``source`` is the node from which the guest migrates.
@@ -136,24 +145,38 @@ class QemuStarter:
         await self._check_not_running(config.vmid, source)
         if config.template:
             raise GuestConfigError(f"VM {config.vmid} is a template; clone it and start the clone")
-        await self.check_kvm()
-        accel_override = accel_override or accelerator(config, self.facts)
+        accel_override, cpu = await self._accelerator_and_cpu(config, accel_override, cpu)
+        cpu = without_enforce(cpu) if only_disks else cpu
         drives = await self._drives(config, sizes)
         self.files.prepare()
-        drive_fds = await asyncio.to_thread(descriptors.open_all, config.vmid, config.disks, drives)
-        try:
-            processes = await self._launch(
-                config, drives, drive_fds, only_disks, announcer,
-                machine=machine, accel_override=accel_override, cpu=cpu, incoming=incoming,
-            )  # fmt: skip
-        finally:
-            descriptors.close_all(drive_fds)
-        try:
-            return await self._finish_start(config, processes, machine, accel_override, incoming)
-        except BaseException:
-            await asyncio.shield(_kill(processes))
-            self.files.remove(config.vmid)
-            raise
+        async with locks.taken(config.vmid, config.disks, drives, shared=bool(source)) as lock_fds:
+            drive_fds = await asyncio.to_thread(descriptors.open_all, config.vmid, config.disks, drives)
+            try:
+                processes = await self._launch(
+                    config, drives, drive_fds, only_disks, announcer,
+                    machine=machine, accel_override=accel_override, cpu=cpu, incoming=incoming,
+                )  # fmt: skip
+            finally:
+                descriptors.close_all(drive_fds)
+            try:
+                guest = await self._finish_start(config, processes, machine, accel_override, cpu, incoming)
+                await locks.hand_to_qemu(guest.monitor, lock_fds)
+                return guest
+            except BaseException:
+                await asyncio.shield(_kill(processes))
+                self.files.remove(config.vmid)
+                raise
+
+    async def _accelerator_and_cpu(self, config: GuestConfig, accel: str, cpu: str) -> tuple[str, str]:
+        """Returns the accelerator and the ``-cpu`` argument for a start. Values that are given are kept."""
+        facts = await self.check_kvm()
+        accel = accel or (accelerator_of(cpu) if cpu else accelerator(config, facts))
+        if accel == "kvm" and facts.accelerator != "kvm":
+            raise StartFailed(
+                f"VM {config.vmid}: its memory comes from a run with KVM, which this node can't use: "
+                f"{facts.reason}; {facts.remedy}"
+            )
+        return accel, cpu or cpu_argument(config, accel, facts.processor.address_bits)
 
     async def _launch(
         self,
@@ -250,7 +273,7 @@ class QemuStarter:
         except BaseException:
             process.detach()
             raise
-        guest = RunningGuest(config, record, process, monitor, swtpm, address)
+        guest = RunningGuest(config, with_cpu(record), process, monitor, swtpm, address)
         if guest.responsive.is_set():
             try:
                 await guest.refresh(ATTACH_DEADLINE_S)
@@ -269,6 +292,7 @@ class QemuStarter:
         processes: Sequence[Process],
         machine: str,
         accel_override: str,
+        cpu: str,
         incoming: bool,
     ) -> RunningGuest:
         """Complete a start: move QEMU and swtpm into the guest's systemd scope, and connect by QMP.
@@ -285,6 +309,7 @@ class QemuStarter:
             running_since=time.time(),
             machine=machine_type(config, self.facts, machine),
             accelerator=accel_override,
+            cpu=cpu,
             version=self.facts.version,
             incoming=incoming,
             tpm_pid=swtpm.pid if swtpm else 0,
@@ -298,17 +323,19 @@ class QemuStarter:
         except Exception as error:
             if isinstance(error, QmpLost):
                 await process.wait(3.0)
-            output = last_output(self.files.path(vmid, "log"))
+            output = last_output(self.files.path(vmid, "log"), _START_OUTPUT_BYTES)
             if swtpm is not None and swtpm.ended.is_set():
                 output += "\nswtpm: " + last_output(self.files.path(vmid, "tpm.log"))
             if process.ended.is_set() or output:
-                message = descriptors.with_permission_hint(
-                    _last_lines(output) or str(error), self.resources.identity(vmid)
+                message = missing_features(
+                    config, output, self.facts.processor, booting=not incoming
+                ) or descriptors.with_permission_hint(
+                    with_vhost_hint(_last_lines(output)) or str(error), self.resources.identity(vmid)
                 )
                 raise StartFailed(f"VM {vmid}: QEMU did not start: {message}") from error
             raise
         guest = RunningGuest(config, record, process, monitor, swtpm, address)
-        if warning := self.emulation_warning(guest):
+        if not incoming and (warning := self.emulation_warning(guest)):
             log.warning("%s", warning)
         await guest.refresh()
         if config.affinity:
@@ -393,7 +420,10 @@ class QemuStarter:
         if volume is not None and format == "qcow2" and (base := kind.parent(volume)) is not None:
             backing = await self.drive_of_base(vmid, key, base)
         size = await asyncio.to_thread(_size_limit, path, key, size_bytes) if format == "raw" else 0
-        return Drive(str(path), format, direct, backing, pass_fd, size)
+        drive = Drive(str(path), format, direct, backing, pass_fd, size)
+        if volume is not None and kind.capabilities.shared:
+            return await locks.with_lock(vmid, key, disk, drive, kind, volume)
+        return drive
 
     async def add_drive(self, guest: RunningGuest, key: str, disk: Disk, drive: Drive) -> None:
         """Have a running guest's QEMU open a drive's file. Raises ``GuestError``."""
@@ -443,7 +473,7 @@ def _size_limit(path: Path, key: str, size_bytes: int) -> int:
 
     This call blocks.
     """
-    with path.open("rb") as file:
+    with open_to_read(path) as file:
         file_bytes = file.seek(0, os.SEEK_END)
     visible_bytes = guest_visible_bytes(key, size_bytes or file_bytes)
     return visible_bytes if visible_bytes < file_bytes else 0

@@ -248,6 +248,8 @@ class Snapshots(Recoverer):
             )
             raise
         starter.update_record(guest, msgspec.structs.replace(guest.record, needs_resume=False))
+        if warning := starter.emulation_warning(guest):
+            log.line(warning)
         log.line(f"VM {config.vmid} is running again ({guest.record.machine}, pid {guest.record.pid})")
         await hooks.run_or_warn(self._storages, config, Phase.POST_START, log.line)
 

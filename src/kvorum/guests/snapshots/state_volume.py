@@ -12,7 +12,7 @@ import msgspec
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.lifecycle.manager import GuestManager
-from kvorum.guests.qemu.cpu import cpu_argument
+from kvorum.guests.qemu.cpu import old_cpu_argument
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.snapshots import memory, tree
 from kvorum.guests.snapshots.memory import MemorySaver
@@ -68,7 +68,7 @@ def state_settings(volume: VolumeId, guest: RunningGuest, config: GuestConfig) -
     return {
         "vmstate": str(volume),
         "runningmachine": guest.record.machine,
-        "runningcpu": cpu_argument(config, guest.record.accelerator),
+        "runningcpu": guest.record.cpu or old_cpu_argument(config, guest.record.accelerator),
     }
 
 
