@@ -15,6 +15,7 @@ from typing import Self
 import aiohttp
 
 from kvorum.cluster.certificates import format_fingerprint
+from kvorum.core.connection_errors import describe
 from kvorum.core.errors import AuthenticationError, KvorumError, Unreachable
 
 PORT = 8006
@@ -34,7 +35,7 @@ async def peer_fingerprint(host: str, port: int = PORT, *, timeout: float = 10.0
         async with asyncio.timeout(timeout):
             _, writer = await asyncio.open_connection(host, port, ssl=context)
     except (OSError, TimeoutError) as error:
-        raise Unreachable(f"can't connect to {host}:{port}: {str(error) or 'no answer in time'}") from None
+        raise _cannot_connect(host, port, error) from None
     try:
         connection = writer.get_extra_info("ssl_object")
         return format_fingerprint(hashlib.sha256(connection.getpeercert(True)).digest())
@@ -53,7 +54,7 @@ class RemoteNode:
     def __init__(self, host: str, password: str | None, fingerprint: str, *, port: int = PORT) -> None:
         if not _FINGERPRINT.fullmatch(fingerprint):
             raise KvorumError(f"'{fingerprint}' is not a SHA-256 fingerprint: 32 hex pairs with colons")
-        self.host = host
+        self.host, self._port = host, port
         self._fingerprint = fingerprint.upper()
         self._password = password
         bare = host.strip("[]")
@@ -100,8 +101,10 @@ class RemoteNode:
                 f"{format_fingerprint(error.got)} instead of {self._fingerprint}; compare it with "
                 "'pvenode cert info' on that node"
             ) from None
+        except (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError) as error:
+            raise _cannot_connect(self.host, self._port, error) from None
         except (aiohttp.ClientError, TimeoutError, OSError, ValueError) as error:
-            raise Unreachable(f"{self.host}: {str(error) or 'no answer in time'}") from None
+            raise Unreachable(f"{self.host}: {describe(error)}") from None
 
     async def _log_in(self, password: str) -> None:
         try:
@@ -120,6 +123,13 @@ class RemoteNode:
             self.clock_ahead_s = parsedate_to_datetime(date).timestamp() - time.time()
         except (ValueError, TypeError):
             self.clock_ahead_s = None
+
+
+def _cannot_connect(host: str, port: int, error: Exception) -> Unreachable:
+    return Unreachable(
+        f"can't connect to {host}:{port}: {describe(error)}; check the address, and that Kvorum runs there "
+        f"and its firewall allows TCP port {port}"
+    )
 
 
 def _keepalive_socket(info: aiohttp.AddrInfoType) -> socket.socket:

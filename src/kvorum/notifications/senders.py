@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from kvorum.access import read_users
+from kvorum.core.connection_errors import describe
 from kvorum.core.errors import KvorumError
 from kvorum.interface import ROOT
 from kvorum.notifications import mail, webhook
@@ -136,7 +137,9 @@ class Senders:
         except aiosmtplib.SMTPResponseException as error:
             raise Refused(f"'{server}' refuses the mail: {error.code} {error.message}") from None
         except (aiosmtplib.SMTPException, OSError, ValueError) as error:
-            raise DeliveryError(f"can't use '{server}' port {port}: {error}") from None
+            raise DeliveryError(
+                f"can't use '{server}' port {port}: {describe(error.__cause__ or error)}"
+            ) from None
         finally:
             await _close(client)
         if refused:
@@ -165,7 +168,7 @@ class Senders:
         except aiohttp.InvalidURL:
             raise KvorumError("the URL must have the form https://SERVER/PATH") from None
         except (aiohttp.ClientError, OSError, ValueError) as error:
-            raise DeliveryError(f"can't connect to the server: {error}") from None
+            raise DeliveryError(f"can't connect to the server: {describe(error)}") from None
 
 
 async def _close(client: aiosmtplib.SMTP) -> None:

@@ -13,6 +13,7 @@ import aiohttp
 from aiohttp import hdrs, web
 from multidict import CIMultiDict, CIMultiDictProxy
 
+from kvorum.core.connection_errors import describe
 from kvorum.core.errors import DeadlineExceeded, KvorumError, Unreachable
 from kvorum.server.credentials import FORWARDED_FOR
 from kvorum.server.liveness import LivenessProbe
@@ -103,7 +104,7 @@ class DaemonForwarder:
         except TimeoutError:
             raise DeadlineExceeded(f"pvedaemon did not answer within {ANSWER_TIMEOUT_S:g} s") from None
         except aiohttp.ClientError as error:
-            raise KvorumError(f"pvedaemon did not complete its answer: {error}") from None
+            raise KvorumError(f"pvedaemon did not complete its answer: {describe(error)}") from None
 
     async def close(self) -> None:
         """Close the connections."""
@@ -147,7 +148,9 @@ class NodeForwarder:
         except (aiohttp.ClientConnectorError, aiohttp.ServerTimeoutError, TimeoutError) as error:
             raise unreachable(node, address, error) from None
         except aiohttp.ClientError as error:
-            raise Unreachable(f"node '{node}' ({address}) did not complete its answer: {error}") from None
+            raise Unreachable(
+                f"node '{node}' ({address}) did not complete its answer: {describe(error)}"
+            ) from None
         except Unreachable as error:
             if request.transport is None or request.transport.is_closing():
                 raise ConnectionResetError(str(error)) from None  # too late to send an error response
@@ -215,9 +218,11 @@ def unreachable(node: str, address: str, error: Exception) -> KvorumError:
     if isinstance(error, aiohttp.SocketTimeoutError):
         return DeadlineExceeded(f"node '{node}' ({address}) did not answer within {ANSWER_TIMEOUT_S:g} s")
     if isinstance(error, aiohttp.ClientConnectorCertificateError):
-        return Unreachable(f"node '{node}' ({address}) shows no certificate of this cluster: {error}")
+        return Unreachable(
+            f"node '{node}' ({address}) shows no certificate of this cluster: {describe(error)}"
+        )
     if isinstance(error, aiohttp.ClientConnectorError):
-        return Unreachable(f"can't reach node '{node}' ({address}): {error.os_error.strerror or error}")
+        return Unreachable(f"can't reach node '{node}' ({address}): {describe(error)}")
     return Unreachable(f"can't reach node '{node}' ({address}) within {CONNECT_TIMEOUT_S:g} s")
 
 
@@ -281,7 +286,7 @@ async def _relay(
                 request.transport.abort()
             if isinstance(error, asyncio.CancelledError):
                 raise
-            raise ConnectionResetError(f"the answer was interrupted: {error}") from None
+            raise ConnectionResetError(f"the answer was interrupted: {describe(error)}") from None
         return response
 
 

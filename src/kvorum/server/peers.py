@@ -13,6 +13,7 @@ from aiohttp import hdrs
 from yarl import URL
 
 from kvorum.access import Authentication, NodeCall
+from kvorum.core.connection_errors import describe
 from kvorum.core.errors import (
     AuthenticationError,
     DeadlineExceeded,
@@ -124,7 +125,9 @@ class NodePeers(Peers):
                 f"node '{node}' ({address}) did not answer '{verb} {path}' within {timeout:g} s"
             ) from None
         except aiohttp.ClientError as error:
-            raise Unreachable(f"node '{node}' ({address}) did not complete its answer: {error}") from None
+            raise Unreachable(
+                f"node '{node}' ({address}) did not complete its answer: {describe(error)}"
+            ) from None
         return _data(node, response.status, response.reason or "", body)
 
 

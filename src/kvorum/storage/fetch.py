@@ -10,6 +10,7 @@ from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import unquote, urlsplit, urlunsplit
 
+from kvorum.core.connection_errors import describe
 from kvorum.storage.errors import StorageError
 
 if TYPE_CHECKING:
@@ -148,7 +149,7 @@ async def _request(
                 f"'{redact_url(url)}' leads to {refused[0]}, which is an address of this node, the cluster "
                 "or a local network; only root may download from there"
             ) from None
-        raise StorageError(f"'{redact_url(url)}' can't be downloaded: {error}") from None
+        raise StorageError(f"'{redact_url(url)}' can't be downloaded: {describe(error)}") from None
 
 
 async def _addresses(host: str) -> list[str]:

@@ -13,6 +13,7 @@ import msgspec
 
 from kvorum.access.files.domains_cfg import RealmEntry
 from kvorum.access.openid.state import Attempt
+from kvorum.core.connection_errors import describe
 from kvorum.core.errors import AuthenticationError, KvorumError
 
 ALGORITHMS = ("RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "EdDSA")
@@ -178,8 +179,7 @@ async def _fetch_json(verb: str, url: str, **options: Any) -> dict[str, Any]:
             if response.status == 200:
                 return msgspec.json.decode(data, type=dict[str, Any])
     except (aiohttp.ClientError, TimeoutError, msgspec.MsgspecError) as error:
-        cause = str(error) or "no answer in time"
-        raise KvorumError(f"the provider does not answer at {url}: {cause}") from None
+        raise KvorumError(f"the provider does not answer at {url}: {describe(error)}") from None
     text = data[:200].decode("utf-8", "replace")
     message = f"the provider refused the request to {url} with status {response.status}: {text}"
     raise AuthenticationError(message) if verb == "POST" else KvorumError(message)

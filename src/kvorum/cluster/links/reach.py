@@ -11,6 +11,7 @@ import ssl
 from collections.abc import Mapping
 
 from kvorum.cluster.node_files import local_addresses, trusting_nodes
+from kvorum.core.connection_errors import describe
 from kvorum.store import Store
 
 PORT = 8006
@@ -59,6 +60,6 @@ async def _connect_error(context: ssl.SSLContext, source: str, node: str, addres
     except ssl.SSLError as error:
         return f"another machine answers at this address ({error.reason or error})"
     except OSError as error:
-        return error.strerror or str(error)
+        return describe(error)
     writer.close()
     return ""
