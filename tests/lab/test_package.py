@@ -190,11 +190,17 @@ def started_units(systemd_calls: Path) -> list[str]:
 
 def test_the_first_installation_prints_the_pages_address(machine: Path, systemd_calls: Path) -> None:
     (machine / "dev/fuse").touch()
+    hostname = machine / "usr/bin/hostname"
+    hostname.unlink()
+    hostname.write_text('#!/bin/sh\n[ "$1" = -I ] && echo "192.0.2.1 2001:db8::1 10.0.0.1 " || echo srv1\n')
+    hostname.chmod(0o755)
     output = in_root(machine, ["dpkg", "--install", "/kvorum.deb"], "install")
-    assert re.search(r"open https://\S+:8006 and log in as root", output)
+    assert "open https://192.0.2.1:8006 or https://[2001:db8::1]:8006 or https://srv1:8006 and log" in output
     assert started_units(systemd_calls) == [*SERVICES, "pve-guests.service"]
     again = in_root(machine, ["dpkg", "--install", "/kvorum.deb"], "upgrade")
     assert "log in as root" not in again
+    for printed in (output, again):  # no daemon runs here, and the installation succeeds all the same
+        assert "the check did not finish; run 'pvenode problems' later" in printed
 
 
 def test_without_fuse_nothing_is_started_and_one_sentence_says_why(

@@ -58,7 +58,7 @@ PROGRAMS: Mapping[str, Program] = {
     "pvenode": Program(
         "manage a node",
         "Changes the settings and the certificate of this node, shows its tasks, and starts or stops all its "
-        "VMs.",
+        "VMs. Also lists the problems of the whole cluster.",
         "reference/files.md",
         {
             "/etc/pve/nodes/NODE/config": "the settings of a node",

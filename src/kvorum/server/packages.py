@@ -15,11 +15,14 @@ from kvorum.store import Store
 
 METHODS = (
     "access", "tasks", "storage", "guests", "notifications", "replication", "backup", "cluster", "ha", "node",
-    "server",
+    "problems", "server",
 )  # fmt: skip
 """The packages that declare methods."""
 
-SERVICES = ("tasks", "storage", "guests", "notifications", "replication", "backup", "cluster", "ha", "node")
+SERVICES = (
+    "tasks", "storage", "guests", "notifications", "replication", "backup", "cluster", "ha", "node",
+    "problems",
+)  # fmt: skip
 """The packages that run services in pvedaemon. They start in this order, and stop in the reverse order."""
 
 Running = Callable[[Services, Store, Paths], AbstractAsyncContextManager[None]]

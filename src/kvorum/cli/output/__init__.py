@@ -49,6 +49,7 @@ _PRINTERS = {
     "ha-manager crm-command relocate": "ha:move",
     "link status": "links:status",
     "permissions": "access:permissions",
+    "problems": "problems:listing",
     "pvecm keys renew": "plain:without_warnings",
     "pvenode cert info": "plain:certificates",
     "pvenode task status": "boxes:table",

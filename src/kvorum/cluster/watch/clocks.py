@@ -7,7 +7,7 @@ answers is the most exact.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 
 SKEW_S, SKEW_CLEAR_S = 1.0, 0.5
@@ -53,6 +53,11 @@ def offset(answers: Sequence[Answer]) -> Offset | None:
     return Offset(best.peer_time_s - best.asked_s - round_trip / 2, round_trip / 2)
 
 
+def median(offsets: Collection[float]) -> float:
+    """Returns the offset that counts as the right time: the middle one, or the lower of the middle two."""
+    return sorted(offsets)[(len(offsets) - 1) // 2]
+
+
 def wrong(local_node: str, offsets: Mapping[str, Offset], previous: frozenset[str]) -> frozenset[str]:
     """Returns the nodes whose clocks differ from the median of all clocks by ``SKEW_S`` or more.
 
@@ -61,12 +66,11 @@ def wrong(local_node: str, offsets: Mapping[str, Offset], previous: frozenset[st
     ``SKEW_CLEAR_S`` (hysteresis).
     """
     ahead = {local_node: 0.0} | {node: peer_offset.ahead_s for node, peer_offset in offsets.items()}
-    ordered = sorted(ahead.values())
-    median = 0.0 if len(ordered) == 2 else ordered[(len(ordered) - 1) // 2]
+    right = 0.0 if len(ahead) == 2 else median(ahead.values())
     wrong_nodes = set()
     for node, seconds in ahead.items():
         error_s = offsets[node].error_s if node in offsets else 0.0
-        if abs(seconds - median) - error_s >= (SKEW_CLEAR_S if node in previous else SKEW_S):
+        if abs(seconds - right) - error_s >= (SKEW_CLEAR_S if node in previous else SKEW_S):
             wrong_nodes.add(node)
     return frozenset(wrong_nodes)
 
@@ -78,8 +82,7 @@ def sentence(node: str, local_node: str, offsets: Mapping[str, Offset]) -> str:
         ((other, peer_offset),) = offsets.items()
         return f"The clocks of {local_node} and {other} differ by {_seconds(peer_offset.ahead_s)}, {advice}"
     ahead = {local_node: 0.0} | {name: peer_offset.ahead_s for name, peer_offset in offsets.items()}
-    ordered = sorted(ahead.values())
-    difference = ahead[node] - ordered[(len(ordered) - 1) // 2]
+    difference = ahead[node] - median(ahead.values())
     direction = "ahead of" if difference > 0 else "behind"
     return f"The clock of {node} is {_seconds(difference)} {direction} the others, {advice}"
 

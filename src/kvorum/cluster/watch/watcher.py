@@ -4,7 +4,8 @@ The watcher polls Corosync's link statistics every 10 s, because Corosync has no
 
 Every minute, the watcher asks each peer for its time over TLS. The measured clock difference is accurate to
 within half the request's round-trip time. The peers could publish their time in the store instead, but the
-delay of a published value is unknown.
+delay of a published value is unknown. While a clock is wrong, the watcher asks every 10 s, so that the
+warning ends soon after the clock is set.
 
 The request for the time carries no login ticket. A peer whose clock is minutes off would refuse a ticket, so
 the watcher could not measure the clocks that are furthest off.
@@ -25,6 +26,7 @@ from kvorum.cluster.node_files import trusting_nodes
 from kvorum.cluster.watch import clocks, links
 from kvorum.cluster.watch.counted import read_link_stats
 from kvorum.cluster.watch.report import KEY, ClockRow, LinkRow, Report, Warning, encode
+from kvorum.core.connection_errors import describe
 from kvorum.core.errors import KvorumError
 from kvorum.corosync import Configuration, CorosyncError, DocumentError
 from kvorum.store import Member, Store
@@ -89,7 +91,7 @@ class Watcher:
         except (CorosyncError, TimeoutError):
             sample = links.Sample(now, {})  # Corosync has ended or is frozen
         self._samples = links.with_sample(self._samples, sample)
-        if now - self._clocks_checked_at >= CLOCKS_EVERY_S:
+        if now - self._clocks_checked_at >= CLOCKS_EVERY_S or self._wrong_clocks:
             self._clocks_checked_at = now
             await self._ask_clocks([member for member in others if member.online])
         report = self._report(others, len(link_numbers))
@@ -182,7 +184,7 @@ class Watcher:
                     body = await response.json(content_type=None)
                     answers.append(clocks.Answer(asked, float(body["data"]), time.time()))
         except (aiohttp.ClientError, TimeoutError, OSError, ValueError, KeyError, TypeError) as error:
-            _logger.info("can't ask node '%s' for its time: %s", member.name, error)
+            _logger.info("can't ask node '%s' for its time: %s", member.name, describe(error))
         return answers
 
 

@@ -1,0 +1,47 @@
+"""Formats ``pvenode problems``: each problem with its remedy."""
+
+from __future__ import annotations
+
+import shutil
+import textwrap
+from collections import Counter
+
+from kvorum.cli.arguments import Presentation
+
+_INDENT = " " * len("WARNING  ")
+_MAX_COLUMNS = 110
+
+
+def listing(value: object, presentation: Presentation) -> str:
+    """Returns a paragraph for each problem, and a last line that counts them."""
+    rows = [row for row in value if isinstance(row, dict)] if isinstance(value, list) else []
+    if not rows:
+        return "No problems found.\n"
+    counts = Counter(str(row["severity"]) for row in rows)
+    total = ", ".join(f"{count} {severity}{'s' * (count > 1)}" for severity, count in counts.items())
+    return "\n".join([*map(_paragraph, rows), f"{total}.\n"])
+
+
+def _paragraph(row: dict[str, object]) -> str:
+    nodes, subject = row["nodes"], row["object"]
+    assert isinstance(nodes, list) and isinstance(subject, dict)
+    label = str(row["severity"]).upper().ljust(len(_INDENT))
+    lines = [_wrap(f"{row['message']} [{row['code']}]", label)]
+    if nodes and (subject["type"] != "node" or nodes != [subject["id"]]):
+        title = "Seen from" if subject["type"] == "node" else "Affected nodes"
+        lines.append(_wrap(f"{title}: {', '.join(nodes)}", _INDENT))
+    # Not wrapped, so that a command can be copied in one piece.
+    lines.append(f"{_INDENT}Remedy: {row['remedy']}")
+    return "\n".join(lines) + "\n"
+
+
+def _wrap(text: str, first_indent: str) -> str:
+    width = max(40, min(shutil.get_terminal_size((_MAX_COLUMNS, 0)).columns, _MAX_COLUMNS))
+    return textwrap.fill(
+        text,
+        width,
+        initial_indent=first_indent,
+        subsequent_indent=_INDENT,
+        break_long_words=False,
+        break_on_hyphens=False,
+    )

@@ -1,0 +1,120 @@
+"""Checks the node's host name, as far as Kvorum depends on it.
+
+Nodes find each other by the addresses in corosync.conf. So a name that Debian's installer has mapped to
+127.0.1.1 is no problem, unless the node needs the name to choose among several addresses.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import ipaddress
+import socket
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+
+from kvorum.cluster import local_addresses
+from kvorum.cluster.methods.models import configuration_of
+from kvorum.core.problems import Object, Problem, Severity
+from kvorum.storage.probe import Probe
+from kvorum.store import Store
+
+LOOKUP_S = 5.0
+
+
+@dataclass(frozen=True, slots=True)
+class Names:
+    """The facts about a node's name."""
+
+    node: str
+    host_name: str
+    """The kernel's host name, without the domain."""
+    resolved: Sequence[str]
+    """The addresses to which the node's name resolves."""
+    local: Sequence[str]
+    """The node's addresses, without loopback and link-local ones."""
+    links: Mapping[str, Sequence[str]] | None
+    """Maps this node's addresses in corosync.conf to what they resolve to. ``None`` if standalone."""
+
+
+def judge(names: Names) -> list[Problem]:
+    """Returns the problems that follow from the facts. Does no I/O."""
+    node = names.node
+    if names.host_name != node:
+        return [_changed(node, names.host_name)]
+    links = names.links or {}
+    if unusable := [name for name, addresses in links.items() if all(map(_is_loopback, addresses))]:
+        return [_link_unresolved(node, name) for name in unusable]
+    if not names.resolved:
+        return [_unresolved(node)]
+    if names.links is None and len(names.local) > 1 and set(names.resolved).isdisjoint(names.local):
+        return [_ambiguous(node, ", ".join(names.local))]
+    return []
+
+
+async def check(store: Store) -> list[Problem]:
+    """Returns the problems of this node's name."""
+    node, cluster = store.node, configuration_of(store)
+    own = cluster.node(node) if cluster is not None else None
+    link_names = list(own.addresses.values()) if own is not None else []
+    resolved, *of_links = await asyncio.gather(*map(_resolve, [node, *link_names]))
+    links = dict(zip(link_names, of_links, strict=True)) if cluster is not None else None
+    local = await asyncio.to_thread(local_addresses)
+    return judge(Names(node, socket.gethostname().partition(".")[0], resolved, local, links))
+
+
+async def _resolve(name: str) -> list[str]:
+    """Returns a name's addresses. A name server that does not answer in time counts as "no address"."""
+    # A thread of its own, so that a dead name server does not occupy the daemon's thread pool.
+    lookup = Probe(name, lambda: socket.getaddrinfo(name, None, type=socket.SOCK_STREAM))
+    return [str(address[0]) for *_, address in (await lookup.ask(LOOKUP_S)).value or ()]
+
+
+def _is_loopback(address: str) -> bool:
+    return ipaddress.ip_address(address.partition("%")[0]).is_loopback
+
+
+def _changed(node: str, host_name: str) -> Problem:
+    return Problem(
+        code="host-name-changed",
+        severity=Severity.ERROR,
+        object=Object.node(node),
+        message=f"Node {node} now has the host name '{host_name}', so it will not find its guests after a "
+        "reboot.",
+        remedy=f"Run 'hostnamectl set-hostname {node}' on the node. To rename a node, use 'pvecm rename'.",
+        values={"node": node, "name": host_name},
+    )
+
+
+def _link_unresolved(node: str, name: str) -> Problem:
+    return Problem(
+        code="link-name-unresolved",
+        severity=Severity.ERROR,
+        object=Object.node(node),
+        message=f"Node {node} has the address '{name}' in corosync.conf, which resolves to loopback or not "
+        "at all.",
+        remedy=f"Map '{name}' to the node's address in /etc/hosts on every node, before Corosync restarts.",
+        values={"node": node, "name": name},
+    )
+
+
+def _unresolved(node: str) -> Problem:
+    return Problem(
+        code="host-name-unresolved",
+        severity=Severity.NOTICE,
+        object=Object.node(node),
+        message=f"The name of node {node} does not resolve, so its certificate and mails lack its domain.",
+        remedy=f"Add the line 'ADDRESS {node}.DOMAIN {node}' to /etc/hosts on {node}.",
+        values={"node": node},
+    )
+
+
+def _ambiguous(node: str, addresses: str) -> Problem:
+    return Problem(
+        code="host-name-ambiguous",
+        severity=Severity.NOTICE,
+        object=Object.node(node),
+        message=f"The name of node {node} resolves to none of its addresses ({addresses}), so it can't "
+        "choose one for a cluster.",
+        remedy=f"In /etc/hosts, map '{node}' to the address at which other nodes should reach it.",
+        values={"node": node, "addresses": addresses},
+    )

@@ -1,0 +1,154 @@
+"""Checks that this node has the optional packages that its guests, jobs and notifications need.
+
+A package is only missed when something is configured that needs it. ``storages`` does the same for storages.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable, Iterator, Mapping
+
+from kvorum.access import read_users
+from kvorum.backup.jobs import backup_jobs
+from kvorum.backup.vzdump.defaults import DefaultsFile
+from kvorum.cluster.methods.models import configuration_of
+from kvorum.cluster.qdevice.local import LocalDevice
+from kvorum.core.errors import KvorumError
+from kvorum.core.problems import Object, Problem, Severity
+from kvorum.guests import GuestManager
+from kvorum.guests.qemu import spice, tpm_setup
+from kvorum.notifications import configuration as notifications
+from kvorum.notifications.senders import SENDMAIL
+from kvorum.problems.checks import programs
+from kvorum.store import Store
+from kvorum.tasks.schedule import enabled
+
+Options = Mapping[str, object]
+
+
+async def check(store: Store, guests: GuestManager, device: LocalDevice) -> list[Problem]:
+    """Returns an entry for each package that this node needs and lacks."""
+    node = store.node
+    missing = await programs.missing(("lzop", tpm_setup.PROGRAM, str(SENDMAIL)))
+    problems = await _of_guests(guests, node, has_tpm_tools=tpm_setup.PROGRAM not in missing)
+    backups = await _backup_options(store)
+    if "lzop" in missing:
+        problems += [_lzop(job) for job, options in backups.items() if options.get("compress") == "lzo"]
+    if str(SENDMAIL) in missing and _wants_mail(store, backups.values()):
+        problems.append(_mail())
+    cluster = configuration_of(store)
+    if cluster is not None and cluster.device is not None and not await asyncio.to_thread(device.installed):
+        problems.append(_qdevice(node))
+    return problems
+
+
+async def _of_guests(guests: GuestManager, node: str, *, has_tpm_tools: bool) -> list[Problem]:
+    has_spice = guests.starter.facts.has_spice
+    problems, has_tpm = [], False
+    for vmid in () if has_spice and has_tpm_tools else guests.registry.vmids():
+        await asyncio.sleep(0)  # there may be thousands of guests
+        try:
+            config = guests.registry.config(vmid)
+            if not has_spice and spice.wanted(config):
+                problems.append(_spice(vmid, node))
+            has_tpm = has_tpm or "tpmstate0" in config.disks
+        except KvorumError:
+            continue  # the guest has just left, or its status shows the error in its configuration
+    return problems + ([_tpm_tools(node)] if has_tpm and not has_tpm_tools else [])
+
+
+async def _backup_options(store: Store) -> dict[str, Options]:
+    """Returns the options of each backup job that runs on this node, with the defaults of vzdump.conf."""
+    jobs = {
+        id: job.options
+        for id, job in backup_jobs(store).items()
+        if enabled(job) and job.options.get("node", store.node) == store.node
+    }
+    defaults = await asyncio.to_thread(DefaultsFile().read) if jobs else {}
+    return {id: {**defaults, **options} for id, options in jobs.items()}
+
+
+def _wants_mail(store: Store, backups: Iterable[Options]) -> bool:
+    """Returns whether an administrator has asked for mail through the local sendmail.
+
+    The built-in target alone does not count, because every fresh node has it. It counts once root has a mail
+    address.
+    """
+    if any(job.get("mailto") and job.get("notification-mode") != "notification-system" for job in backups):
+        return True
+    root = read_users(store).users.get("root@pam")
+    return any(
+        target.origin != "builtin" or (root is not None and bool(root.email))
+        for target in _used_targets(store)
+        if target.type == "sendmail"
+    )
+
+
+def _used_targets(store: Store) -> Iterator[notifications.Entry]:
+    file = store.read(notifications.FILE)
+    settings = notifications.Configuration.parse(file.text if file else "")
+    used = {
+        name
+        for matcher in settings.matchers.values()
+        if not matcher.disabled
+        for name in matcher.all("target")
+    }
+    return (target for name, target in settings.targets.items() if name in used and not target.disabled)
+
+
+def _spice(vmid: int, node: str) -> Problem:
+    return Problem(
+        code="spice-package-missing",
+        severity=Severity.ERROR,
+        object=Object.guest(vmid),
+        message=f"VM {vmid} can't start, because it has a SPICE display and QEMU on node {node} lacks SPICE.",
+        remedy=f"Run 'apt install {spice.PACKAGE}' and 'systemctl restart pvedaemon' on {node}, or run "
+        f"'qm set {vmid} --vga std'.",
+        values={"vmid": vmid, "node": node, "packages": spice.PACKAGE},
+    )
+
+
+def _tpm_tools(node: str) -> Problem:
+    return Problem(
+        code="tpm-package-missing",
+        severity=Severity.NOTICE,
+        object=Object.node(node),
+        message=f"Node {node} has VMs with a TPM but lacks swtpm-tools, so new TPMs get no certificate for "
+        "attestation.",
+        remedy=f"Run 'apt install swtpm-tools' on {node}.",
+        values={"node": node, "packages": "swtpm-tools"},
+    )
+
+
+def _lzop(job: str) -> Problem:
+    return Problem(
+        code="backup-package-missing",
+        severity=Severity.ERROR,
+        object=Object.cluster(),
+        message=f"Backup job '{job}' can't compress its backups, because a package is missing: lzop.",
+        remedy="Run 'apt install lzop' on the affected nodes, or change the job's compression to zstd.",
+        values={"job": job, "packages": "lzop"},
+    )
+
+
+def _mail() -> Problem:
+    return Problem(
+        code="mail-package-missing",
+        severity=Severity.WARNING,
+        object=Object.cluster(),
+        message="Notifications can't be mailed, because no mail server provides /usr/sbin/sendmail.",
+        remedy="Run 'apt install postfix' on the affected nodes. Or send mail through a target of type smtp, "
+        "and disable the targets of type sendmail.",
+        values={"packages": "postfix"},
+    )
+
+
+def _qdevice(node: str) -> Problem:
+    return Problem(
+        code="qdevice-package-missing",
+        severity=Severity.ERROR,
+        object=Object.node(node),
+        message=f"Node {node} lacks the QDevice's vote, because a package is missing: corosync-qdevice.",
+        remedy=f"Run 'apt install corosync-qdevice' on {node}.",
+        values={"node": node, "packages": "corosync-qdevice"},
+    )

@@ -1,0 +1,123 @@
+"""Keeps a test port open, with which the other nodes check that they could migrate guests to this node.
+
+Migrations and replications listen on a port that the kernel chooses. Connecting to a closed port of that
+range would prove nothing, because a firewall that rejects gives the same answer as a closed port. So each
+node of a cluster listens on one such port, and publishes it. The node closes every connection at once, and
+reads nothing.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+from collections.abc import Mapping
+from pathlib import Path
+
+import msgspec
+
+from kvorum.core.errors import KvorumError
+from kvorum.guests.methods.transport import cluster_transport
+from kvorum.guests.migration import network
+from kvorum.store import Store
+
+log = logging.getLogger(__name__)
+
+KEY = "test-ports"
+INTERVAL_S, TTL_S = 10.0, 25.0
+
+
+class Endpoint(msgspec.Struct, frozen=True):
+    """An address at which a node receives migrations, with an open port and the range of possible ports."""
+
+    address: str
+    port: int
+    first_port: int
+    last_port: int
+
+
+def endpoints(store: Store, node: str) -> list[Endpoint]:
+    """Returns the test ports that a node has published. A node with Kvorum 0.2 has none."""
+    try:
+        return msgspec.msgpack.decode(store.published(KEY).get(node, b""), type=list[Endpoint])
+    except msgspec.MsgspecError:
+        return []
+
+
+def transfer_networks(store: Store) -> Mapping[str, str]:
+    """Maps the cluster's options ``migration`` and ``replication`` to their networks, if they name one."""
+    networks = {}
+    for option in ("migration", "replication"):
+        with contextlib.suppress(KvorumError):  # the watch of edited files reports an invalid option
+            networks[option] = cluster_transport(store, option).get("network", "")
+    return {option: cidr for option, cidr in networks.items() if cidr}
+
+
+class _Close(asyncio.Protocol):
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        transport.close()
+
+
+class PortListener:
+    """Listens on one port at each address at which this node receives migrations and replications."""
+
+    def __init__(self, store: Store) -> None:
+        self._store = store
+        self._servers: dict[str, asyncio.Server] = {}
+
+    async def run(self) -> None:
+        """Keep the ports open and published, until cancelled."""
+        try:
+            while True:
+                await self.update()
+                await asyncio.sleep(INTERVAL_S)
+        finally:
+            await self.close()
+
+    async def update(self) -> None:
+        """Open and close ports to match the node's addresses, and publish the open ones."""
+        wanted, had_ports = await self._addresses(), bool(self._servers)
+        for address in self._servers.keys() - wanted:
+            self._servers.pop(address).close()
+        for address in wanted - self._servers.keys():
+            try:
+                self._servers[address] = await asyncio.get_running_loop().create_server(_Close, address, 0)
+            except OSError as error:
+                log.info("can't open a test port at %s: %s", address, error)
+        if self._servers or had_ports:
+            await self._publish()
+
+    async def close(self) -> None:
+        """Close the ports, and tell the other nodes, which would otherwise report them as blocked."""
+        servers, self._servers = self._servers, {}
+        try:
+            if servers:
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout(1.0):
+                        await self._publish()
+        finally:
+            for server in servers.values():
+                server.close()
+
+    async def _addresses(self) -> set[str]:
+        membership = self._store.membership
+        if len(membership.members) < 2:
+            return set()
+        networks = transfer_networks(self._store)
+        addresses = set() if "migration" in networks else {membership.address_of(self._store.node)}
+        own = await asyncio.to_thread(network.own_addresses) if networks else []
+        return (addresses | {a for cidr in networks.values() for a in network.within(cidr, own)[:1]}) - {""}
+
+    async def _publish(self) -> None:
+        first, last = await asyncio.to_thread(_port_range)
+        names = [server.sockets[0].getsockname() for _, server in sorted(self._servers.items())]
+        data = msgspec.msgpack.encode([Endpoint(name[0], name[1], first, last) for name in names])
+        try:
+            await self._store.publish(KEY, data, TTL_S)
+        except KvorumError as error:
+            log.info("can't publish the test ports: %s", error)
+
+
+def _port_range() -> tuple[int, int]:
+    first, last = Path("/proc/sys/net/ipv4/ip_local_port_range").read_text().split()  # also applies to IPv6
+    return int(first), int(last)

@@ -1,0 +1,112 @@
+"""Checks that this node can connect to the other nodes: to their API, and to their ports for migrations.
+
+Corosync tests its own links, and ``problems.cluster`` lists their faults. An entry's object is the node with
+the closed port. So when all nodes find the same port closed, their entries become one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+
+from kvorum.cluster.reachability import PORT, PROBE_S
+from kvorum.core.problems import Object, Problem, Severity
+from kvorum.guests.migration import network
+from kvorum.problems.checks.port_listener import Endpoint, endpoints, transfer_networks
+from kvorum.store import Member, Store
+
+AGAIN_S = 1.0
+"""The pause before a failed test is repeated, in seconds. A daemon may just be restarting."""
+
+
+async def check(store: Store, api_port: int = PORT) -> list[Problem]:
+    """Returns the ports of other nodes that don't accept a connection from this node."""
+    others = [member for member in store.membership.members if member.name != store.node and member.address]
+    results = await asyncio.gather(*(_check_twice(store, member, api_port) for member in others))
+    return [problem for problems in results for problem in problems]
+
+
+async def _check_twice(store: Store, member: Member, api_port: int) -> list[Problem]:
+    if not (first := await _check_node(store, member, api_port)):
+        return []
+    await asyncio.sleep(AGAIN_S)
+    return [problem for problem in await _check_node(store, member, api_port) if problem in first]
+
+
+async def _check_node(store: Store, member: Member, api_port: int) -> list[Problem]:
+    node, was_online = member.name, store.membership.is_online(member.name)
+    tests = endpoints(store, node) if was_online else []
+    api_is_open, *are_open = await asyncio.gather(
+        _accepts(member.address, api_port), *(_accepts(test.address, test.port) for test in tests)
+    )
+    if store.membership.is_online(node) != was_online:
+        return []  # the change of the membership starts another run
+    if not was_online:
+        return [_outside(node)] if api_is_open and store.membership.is_online(store.node) else []
+    problems = [] if api_is_open else [_api_closed(node, member.address, api_port)]
+    closed = [test for test, is_open in zip(tests, are_open, strict=True) if not is_open]
+    return problems + [_migration_closed(node, test) for test in closed]
+
+
+async def _accepts(address: str, port: int) -> bool:
+    try:
+        async with asyncio.timeout(PROBE_S):
+            _, writer = await asyncio.open_connection(address, port)
+    except OSError:  # includes TimeoutError
+        return False
+    writer.close()
+    return True
+
+
+async def check_networks(store: Store) -> list[Problem]:
+    """Returns an entry for each network for migrations or replication in which this node has no address."""
+    networks = transfer_networks(store) if len(store.membership.members) > 1 else {}
+    own = await asyncio.to_thread(network.own_addresses) if networks else []
+    counts = {option: len(network.within(cidr, own)) for option, cidr in networks.items()}
+    return [_no_address(store.node, option, networks[option], n) for option, n in counts.items() if n != 1]
+
+
+def _api_closed(node: str, address: str, port: int) -> Problem:
+    return Problem(
+        code="api-port-closed",
+        severity=Severity.ERROR,
+        object=Object.node(node),
+        message=f"Other nodes can't connect to port {port} of node {node} ({address}), so they can't "
+        "manage it.",
+        remedy=f"Allow TCP port {port} between the nodes, and check 'systemctl status pveproxy' on {node}.",
+        values={"node": node, "address": address, "port": port},
+    )
+
+
+def _migration_closed(node: str, test: Endpoint) -> Problem:
+    return Problem(
+        code="migration-ports-closed",
+        severity=Severity.WARNING,
+        object=Object.node(node),
+        message=f"Other nodes can't connect to the migration ports of node {node} ({test.address}), so live "
+        "migration and replication to it fail.",
+        remedy=f"Allow TCP ports {test.first_port} to {test.last_port} between the nodes.",
+        values={"node": node, "address": test.address, "first": test.first_port, "last": test.last_port},
+    )
+
+
+def _outside(node: str) -> Problem:
+    return Problem(
+        code="corosync-unreachable",
+        severity=Severity.ERROR,
+        object=Object.node(node),
+        message=f"The address of node {node} answers, but the node does not take part in the cluster.",
+        remedy=f"Allow UDP ports 5405 to 5412 between the nodes, and check 'systemctl status corosync "
+        f"pve-cluster' on {node}.",
+        values={"node": node},
+    )
+
+
+def _no_address(node: str, option: str, cidr: str, count: int) -> Problem:
+    return Problem(
+        code="migration-network-unusable",
+        severity=Severity.WARNING,
+        object=Object.node(node),
+        message=f"Node {node} needs one address in the {option} network {cidr}, but has {count}.",
+        remedy=f"Give {node} exactly one address in {cidr}, or change the cluster's option '{option}'.",
+        values={"node": node, "option": option, "network": cidr, "count": count},
+    )

@@ -1,0 +1,234 @@
+"""Derives problems from what every node knows about the cluster. Does no I/O.
+
+These problems need no check, so they are found also for nodes that are offline or run an older version.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import NamedTuple
+
+from kvorum.cluster.watch import report as watch
+from kvorum.cluster.watch.clocks import median
+from kvorum.core.features import PROBLEM_REPORTS, NodeVersions
+from kvorum.core.problems import Object, Problem, Severity
+from kvorum.notifications.cluster_state import FULL_USAGE
+from kvorum.problems import report
+from kvorum.storage import StorageRecord
+from kvorum.store import Membership
+
+
+class Finding(NamedTuple):
+    """A problem, and the nodes on which it shows."""
+
+    problem: Problem
+    nodes: tuple[str, ...]
+
+
+def reported(
+    local: str, membership: Membership, versions: NodeVersions, reports: Mapping[str, bytes]
+) -> Iterator[Finding]:
+    """Yields the problems that the nodes have published, and an entry for each node without a report.
+
+    ``local`` is the node that answers. The last report of an offline node is ignored.
+    """
+    advertised = {entry.node: entry.advertised for entry in versions.nodes}
+    if not membership.quorate:
+        yield Finding(_read_only(local, membership.reason), (local,))
+    for node in sorted({local, *membership.nodes}):
+        known = advertised.get(node)
+        if node != local and not membership.is_online(node):
+            yield Finding(_offline(node), (node,))
+        elif known and known.version and PROBLEM_REPORTS.name not in (known.features or ()):
+            yield Finding(_too_old(node, known.version), (node,))
+        elif (problems := report.decode(node, reports.get(node, b""))) is None:
+            yield Finding(_silent(node), (node,))
+        else:
+            yield from (Finding(problem, (node,)) for problem in problems)
+
+
+def _read_only(node: str, reason: str) -> Problem:
+    reason = reason.rstrip(".") or "no quorum"
+    return Problem(
+        code="read-only",
+        severity=Severity.ERROR,
+        object=Object.node(node),
+        message=f"Node {node} can't change the configuration or start guests: {reason}.",
+        remedy=f"Run 'pvecm status' on {node}. It says which nodes have to come back, or what else is wrong.",
+        values={"node": node, "reason": reason},
+    )
+
+
+def _offline(node: str) -> Problem:
+    return Problem(
+        code="node-offline",
+        severity=Severity.ERROR,
+        object=Object.node(node),
+        message=f"Node {node} is offline.",
+        remedy=f"Start {node}, or check its network. If it is lost for good, run 'pvecm delnode {node}'.",
+        values={"node": node},
+    )
+
+
+def _too_old(node: str, version: str) -> Problem:
+    return Problem(
+        code="node-too-old",
+        severity=Severity.NOTICE,
+        object=Object.node(node),
+        message=f"Node {node} runs Kvorum {version}, which does not report its problems.",
+        remedy=f"Upgrade {node} to Kvorum {PROBLEM_REPORTS.since} or newer.",
+        values={"node": node, "version": version, "needed": PROBLEM_REPORTS.since},
+    )
+
+
+def _silent(node: str) -> Problem:
+    return Problem(
+        code="node-silent",
+        severity=Severity.WARNING,
+        object=Object.node(node),
+        message=f"Node {node} is online, but does not report its problems.",
+        remedy=f"If {node} has just started, wait a moment. Otherwise run 'systemctl status pvedaemon "
+        "pve-cluster' there.",
+        values={"node": node},
+    )
+
+
+def versions_differ(versions: NodeVersions) -> Iterator[Finding]:
+    """Yields one entry if some nodes run an older version of Kvorum than others."""
+    if older := tuple(entry.node for entry in versions.outdated()):
+        names, newest = ", ".join(older), versions.newest()
+        problem = Problem(
+            code="versions-differ",
+            severity=Severity.NOTICE,
+            object=Object.cluster(),
+            message=f"Some nodes run an older version than Kvorum {newest}: {names}.",
+            remedy=f"Upgrade these nodes to {newest}, one after the other.",
+            values={"nodes": names, "version": newest},
+        )
+        yield Finding(problem, older)
+
+
+def full_storages(records: Mapping[str, Sequence[StorageRecord]]) -> Iterator[Finding]:
+    """Yields the storages that are nearly full. ``records`` has the storages of each online node."""
+    percents: dict[tuple[str, str], dict[str, int]] = defaultdict(dict)
+    for node, node_records in records.items():
+        for record in node_records:
+            if record.available and record.maxdisk and record.disk / record.maxdisk >= FULL_USAGE:
+                place = "" if record.shared else node
+                percents[record.storage, place][node] = 100 * record.disk // record.maxdisk
+    for (storage, _), by_node in percents.items():
+        percent = max(by_node.values())
+        problem = Problem(
+            code="storage-full",
+            severity=Severity.WARNING,
+            object=Object.storage(storage),
+            message=f"Storage '{storage}' is {percent} % full.",
+            remedy="Remove old backups, snapshots or unused disks, or enlarge the storage. Guests pause when "
+            "their storage has no space left.",
+            values={"storage": storage, "percent": percent},
+        )
+        yield Finding(problem, tuple(sorted(by_node)))
+
+
+def faulty_links(reports: Mapping[str, watch.Report]) -> Iterator[Finding]:
+    """Yields the faults of Corosync's links. ``reports`` has the measurements of each online node.
+
+    One loose cable breaks a node's link to all other nodes. So the node that is part of the most faults gets
+    one entry for all of them.
+    """
+    pairs: dict[tuple[str, int], list[tuple[str, ...]]] = defaultdict(list)
+    for warning in watch.warnings(reports):
+        if warning.link is not None and warning.kind in _LINK_FAULTS and set(warning.nodes) <= reports.keys():
+            pairs[warning.kind, warning.link].append(warning.nodes)
+    for (kind, link), remaining in pairs.items():
+        while remaining:
+            ((node, _),) = Counter(name for pair in remaining for name in pair).most_common(1)
+            peers = sorted(name for pair in remaining if node in pair for name in pair if name != node)
+            remaining = [pair for pair in remaining if node not in pair]
+            problem = _LINK_FAULTS[kind](node, link, ", ".join(peers))
+            yield Finding(problem, tuple(sorted((node, *peers))))
+
+
+def _link_down(node: str, link: int, peers: str) -> Problem:
+    return Problem(
+        code="link-down",
+        severity=Severity.WARNING,
+        object=Object.node(node),
+        message=f"Corosync's link {link} between node {node} and {peers} is down.",
+        remedy="Check the cable, switch and addresses of this link ('pvecm link status'), and that the "
+        "firewalls allow UDP ports 5405 to 5412.",
+        values={"node": node, "link": link, "peers": peers},
+    )
+
+
+def _link_loss(node: str, link: int, peers: str) -> Problem:
+    return Problem(
+        code="link-loss",
+        severity=Severity.WARNING,
+        object=Object.node(node),
+        message=f"Corosync's link {link} between node {node} and {peers} loses packets.",
+        remedy="Check the cable, switch and load of this link. 'pvecm link status' shows the loss.",
+        values={"node": node, "link": link, "peers": peers},
+    )
+
+
+def _link_slow(node: str, link: int, peers: str) -> Problem:
+    return Problem(
+        code="link-slow",
+        severity=Severity.WARNING,
+        object=Object.node(node),
+        message=f"Corosync's link {link} between node {node} and {peers} is slow.",
+        remedy="Keep backups and migrations off this network. 'pvecm link status' shows the latency.",
+        values={"node": node, "link": link, "peers": peers},
+    )
+
+
+_LINK_FAULTS = {"link-down": _link_down, "link-loss": _link_loss, "link-slow": _link_slow}
+
+
+def wrong_clocks(reports: Mapping[str, watch.Report]) -> Iterator[Finding]:
+    """Yields the clocks that differ from the others. ``reports`` has the measurements of each online node."""
+    single: dict[str, Finding] = {}
+    pairs: dict[tuple[str, ...], Finding] = {}
+    for reporter, measured in reports.items():
+        ahead_ms = {reporter: 0.0} | {row.to: row.ahead_ms for row in measured.clocks}
+        for warning in measured.warnings:
+            nodes = warning.nodes
+            if warning.kind != "clock-apart" or not set(nodes) <= ahead_ms.keys() & reports.keys():
+                continue
+            if len(nodes) == 1:
+                seconds = _seconds(ahead_ms[nodes[0]] - median(ahead_ms.values()))
+                single.setdefault(nodes[0], Finding(_clock_wrong(nodes[0], seconds), nodes))
+            else:
+                seconds = _seconds(ahead_ms[nodes[0]] - ahead_ms[nodes[1]])
+                pairs.setdefault(nodes, Finding(_clocks_differ(nodes, seconds), nodes))
+    yield from single.values()
+    yield from (finding for nodes, finding in pairs.items() if single.keys().isdisjoint(nodes))
+
+
+def _seconds(milliseconds: float) -> int:
+    return max(1, round(abs(milliseconds) / 1000))
+
+
+def _clock_wrong(node: str, seconds: int) -> Problem:
+    return Problem(
+        code="clock-wrong",
+        severity=Severity.WARNING,
+        object=Object.node(node),
+        message=f"The clock of node {node} differs from the other nodes' clocks by {seconds} s.",
+        remedy=f"Set the clock by NTP: run 'timedatectl set-ntp true' on {node}.",
+        values={"node": node, "seconds": seconds},
+    )
+
+
+def _clocks_differ(nodes: Iterable[str], seconds: int) -> Problem:
+    node, peer = nodes
+    return Problem(
+        code="clocks-differ",
+        severity=Severity.WARNING,
+        object=Object.node(node),
+        message=f"The clocks of the nodes {node} and {peer} differ by {seconds} s.",
+        remedy="Set the clocks by NTP: run 'timedatectl set-ntp true' on both nodes.",
+        values={"node": node, "peer": peer, "seconds": seconds},
+    )

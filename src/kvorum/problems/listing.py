@@ -1,0 +1,131 @@
+"""Builds the list of problems that one user sees. Does no I/O.
+
+A user sees the entries of the objects that the user may audit. A tenant may not see that a node is offline,
+but an empty list would then be a lie. So a hidden entry that leaves a guest's or a storage's state unknown is
+replaced by an entry about that guest or storage.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import dataclass
+
+from kvorum.core.problems import Object, ObjectType, Problem, Severity
+from kvorum.problems.cluster import Finding
+from kvorum.problems.report import urgency
+from kvorum.storage import StorageEntry
+
+MAX_ENTRIES = 1000
+"""The most entries in one answer. One more entry counts the rest."""
+
+_UNREACHABLE = frozenset({"node-offline", "read-only", "store-down"})
+"""The codes which say that a node's guests can't be managed."""
+_INCOMPLETE = frozenset({"node-silent", "node-too-old", "check-failed", "check-hangs", "report-too-long"})
+"""The codes which say that a node may have further problems."""
+
+Rights = Callable[[str, str], bool]
+
+
+@dataclass(frozen=True, slots=True)
+class Placement:
+    """Says where the guests and storages are. The functions are only called if a node's entry is hidden."""
+
+    owners: Callable[[], Mapping[int, str]]
+    """Returns the node of each guest, by VM id."""
+    storages: Callable[[], Iterable[StorageEntry]]
+
+
+def may_see(is_allowed: Rights, object: Object) -> bool:
+    """Returns whether a user may see an object's entries. ``is_allowed`` is from ``Context.rights``."""
+    match object.type:
+        case ObjectType.CLUSTER:
+            return is_allowed("/", "Sys.Audit")
+        case ObjectType.NODE:
+            return is_allowed(f"/nodes/{object.id}", "Sys.Audit")
+        case ObjectType.STORAGE:
+            return is_allowed(f"/storage/{object.id}", "Datastore.Audit")
+        case ObjectType.GUEST:
+            return is_allowed(f"/vms/{object.id}", "VM.Audit")
+
+
+def listing(
+    findings: Iterable[Finding], is_allowed: Rights, placement: Placement, only_node: str | None = None
+) -> list[Finding]:
+    """Returns a user's list, the most urgent entry first. Equal problems of several nodes become one entry.
+
+    ``only_node`` limits the list to the problems of that node, and those that show on that node.
+    """
+    visible, hidden = [], []
+    for finding in findings:
+        (visible if may_see(is_allowed, finding.problem.object) else hidden).append(finding)
+    nodes: dict[Problem, set[str]] = defaultdict(set)
+    for finding in (*visible, *_replacements(hidden, is_allowed, placement)):
+        nodes[finding.problem].update(finding.nodes)
+    entries = [
+        Finding(problem, tuple(sorted(nodes[problem])))
+        for problem in sorted(nodes, key=urgency)
+        if only_node is None or only_node in nodes[problem] or problem.object == Object.node(only_node)
+    ]
+    rest = entries[MAX_ENTRIES:]
+    return entries[:MAX_ENTRIES] + ([Finding(_too_long(rest), ())] if rest else [])
+
+
+def _replacements(hidden: list[Finding], is_allowed: Rights, placement: Placement) -> Iterator[Finding]:
+    """Yields an entry for each of the user's guests and storages on a node whose state is in doubt."""
+    unreachable = {f.problem.object.id for f in hidden if f.problem.code in _UNREACHABLE}
+    in_doubt = unreachable | {f.problem.object.id for f in hidden if f.problem.code in _INCOMPLETE}
+    if not in_doubt:
+        return
+    for vmid, node in placement.owners().items():
+        if node in in_doubt and may_see(is_allowed, Object.guest(vmid)):
+            describe = _guest_unreachable if node in unreachable else _guest_unchecked
+            yield Finding(describe(vmid, node), (node,))
+    for entry in placement.storages():
+        nodes = tuple(node for node in in_doubt if entry.available_on(node))
+        if nodes and may_see(is_allowed, Object.storage(entry.id)):
+            yield Finding(_storage_unchecked(entry.id), nodes)
+
+
+def _guest_unreachable(vmid: int, node: str) -> Problem:
+    return Problem(
+        code="guest-unreachable",
+        severity=Severity.ERROR,
+        object=Object.guest(vmid),
+        message=f"VM {vmid} can't be managed, because its node {node} is offline or read-only.",
+        remedy=f"Ask the administrator of node {node}.",
+        values={"vmid": vmid, "node": node},
+    )
+
+
+def _guest_unchecked(vmid: int, node: str) -> Problem:
+    return Problem(
+        code="guest-unchecked",
+        severity=Severity.NOTICE,
+        object=Object.guest(vmid),
+        message=f"VM {vmid} may have problems that its node {node} does not report.",
+        remedy=f"If this entry stays, ask the administrator of node {node}.",
+        values={"vmid": vmid, "node": node},
+    )
+
+
+def _storage_unchecked(storage: str) -> Problem:
+    return Problem(
+        code="storage-unchecked",
+        severity=Severity.NOTICE,
+        object=Object.storage(storage),
+        message=f"Storage '{storage}' may have problems that some nodes do not report.",
+        remedy="If this entry stays, ask the administrator of these nodes.",
+        values={"storage": storage},
+    )
+
+
+def _too_long(rest: list[Finding]) -> Problem:
+    return Problem(
+        code="list-too-long",
+        severity=rest[0].problem.severity,
+        object=Object.cluster(),
+        message=f"There are more problems than this list can hold; it leaves out {len(rest)}.",
+        remedy="Mend the listed problems, or list those of one node with 'pvenode problems --node NODE'.",
+        values={"count": len(rest)},
+    )

@@ -1,0 +1,26 @@
+"""Tests that the manual's table of problems has exactly the codes that the product reports."""
+
+from __future__ import annotations
+
+import ast
+import re
+
+from manual import ROOT
+
+
+def codes_in_the_source() -> set[str]:
+    codes = set()
+    for path in (ROOT / "src/kvorum").rglob("*.py"):
+        if "kvorum.core.problems import" not in (source := path.read_text()):
+            continue
+        for call in ast.walk(ast.parse(source)):
+            if isinstance(call, ast.Call) and ast.unparse(call.func) == "Problem":
+                given = [*call.args[:1], *(word.value for word in call.keywords if word.arg == "code")]
+                codes |= {code.value for code in given if isinstance(code, ast.Constant)}
+    return codes
+
+
+def test_the_manual_explains_every_code() -> None:
+    table = (ROOT / "docs/troubleshooting.md").read_text().partition("| code | meaning |")[2].split("\n\n")[0]
+    cells = " ".join(re.findall(r"^\|([^|]*)\|", table, re.M))
+    assert set(re.findall(r"`([^`]+)`", cells)) == codes_in_the_source()

@@ -1,0 +1,250 @@
+"""Tests ``GET /cluster/problems``: what it derives from the cluster's state, and who sees which entry."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+import msgspec
+import pytest
+
+import kvorum
+from kvorum.access import AccessAuthority
+from kvorum.cli.arguments import Presentation
+from kvorum.cli.output.problems import listing as printed
+from kvorum.cluster.watch import report as watch
+from kvorum.core.errors import ParameterError
+from kvorum.core.features import NODE_RECORD_KEY, Advertised, own_advertised
+from kvorum.core.problems import Object, Problem, Severity
+from kvorum.interface import Context, Identity, Services
+from kvorum.interface.encode import plain
+from kvorum.problems import report
+from kvorum.problems.listing import MAX_ENTRIES
+from kvorum.problems.methods import ProblemFilter, list_problems
+from kvorum.storage import StorageRecord, statistics
+from kvorum.store import Member, Membership
+from kvorum.store.memory import MemoryStore
+
+USERS = """user:anna@pve:1:0::::::
+user:nina@pve:1:0::::::
+user:nobody@pve:1:0::::::
+token:anna@pve!narrow:0:1::
+token:anna@pve!full:0:0::
+pool:shop::300::
+acl:1:/vms/100:anna@pve,anna@pve!narrow:PVEAuditor:
+acl:1:/vms/200:anna@pve!narrow:PVEAuditor:
+acl:1:/pool/shop:anna@pve:PVEAuditor:
+acl:1:/storage/nas:anna@pve:PVEAuditor:
+acl:1:/nodes/n2:nina@pve:PVEAuditor:
+"""
+ROOT, ANNA = Identity("root@pam"), Identity("anna@pve")
+
+
+class Cluster(MemoryStore):
+    """The store of n1 in a cluster whose nodes are all online and report no problems."""
+
+    def __init__(self, size: int = 3) -> None:
+        super().__init__("n1")
+        self.all = [f"n{number}" for number in range(1, size + 1)]
+        self.values: dict[str, dict[str, bytes]] = {}
+        self.lose()
+        for node in self.all:
+            self.runs(node, own_advertised(kvorum.__version__))
+            self.reports(node)
+
+    def published(self, key: str) -> Mapping[str, bytes]:
+        return self.values.setdefault(key, {})
+
+    def put(self, key: str, node: str, value: bytes) -> None:
+        self.values.setdefault(key, {})[node] = value
+
+    def lose(self, *offline: str, reason: str = "") -> None:
+        members = tuple(Member(name, i, "", name not in offline) for i, name in enumerate(self.all, 1))
+        self.set_membership(Membership("lab", members, not reason, 1, reason))
+
+    def runs(self, node: str, version: Advertised) -> None:
+        self.put(NODE_RECORD_KEY, node, msgspec.msgpack.encode(version))
+
+    def reports(self, node: str, *problems: Problem) -> None:
+        self.put(report.KEY, node, report.encode(node, problems))
+
+
+def fault(object: Object, code: str = "fault", severity: Severity = Severity.WARNING) -> Problem:
+    return Problem(code, severity, object, "It fails.", "Mend it.", {"id": object.id})
+
+
+async def rows(store: MemoryStore, who: Identity = ROOT, node: str | None = None) -> Any:
+    context = Context(store, Services(), who, AccessAuthority(store))
+    return plain(await list_problems(context, ProblemFilter(node=node)))
+
+
+async def seen(store: MemoryStore, who: Identity = ROOT, node: str | None = None) -> list[str]:
+    return [f"{row['code']} {row['object']['id']}".strip() for row in await rows(store, who, node)]
+
+
+@pytest.fixture
+async def cluster() -> Cluster:
+    store = Cluster()
+    await store.write("user.cfg", USERS)
+    await store.write("storage.cfg", "dir: nas\n\tpath /nas\n\tnodes n1,n3\n\ndir: other\n\tpath /other\n")
+    for node, vmid in (("n1", 100), ("n2", 200), ("n3", 300)):
+        await store.write(f"nodes/{node}/qemu-server/{vmid}.conf", "memory: 64\n")
+    return store
+
+
+async def test_a_healthy_cluster_has_no_entries(cluster: Cluster) -> None:
+    assert await rows(cluster) == []
+    assert printed([], Presentation()) == "No problems found.\n"
+
+
+async def test_a_standalone_node_is_silent_until_it_has_reported() -> None:
+    store = MemoryStore("n1")
+    assert await seen(store) == ["node-silent n1"]
+    await store.publish(report.KEY, report.encode("n1", []))
+    assert await seen(store) == []
+
+
+async def test_equal_entries_of_several_nodes_become_one(cluster: Cluster) -> None:
+    for node in ("n1", "n3"):
+        cluster.reports(node, fault(Object.storage("nas")))
+    assert await rows(cluster) == [
+        {
+            "code": "fault",
+            "severity": "warning",
+            "object": {"type": "storage", "id": "nas"},
+            "nodes": ["n1", "n3"],
+            "message": "It fails.",
+            "remedy": "Mend it.",
+            "values": {"id": "nas"},
+        }
+    ]
+
+
+async def test_the_command_prints_each_entry_with_its_nodes_and_remedy(cluster: Cluster) -> None:
+    cluster.reports("n1", fault(Object.storage("nas")), fault(Object.node("n2"), "port", Severity.ERROR))
+    cluster.reports("n2", fault(Object.node("n2")))
+    assert printed(await rows(cluster), Presentation()) == (
+        "ERROR    It fails. [port]\n         Seen from: n1\n         Remedy: Mend it.\n\n"
+        "WARNING  It fails. [fault]\n         Remedy: Mend it.\n\n"
+        "WARNING  It fails. [fault]\n         Affected nodes: n1\n         Remedy: Mend it.\n\n"
+        "1 error, 2 warnings.\n"
+    )
+
+
+async def test_an_offline_node_is_an_entry_and_its_last_report_is_dropped(cluster: Cluster) -> None:
+    cluster.reports("n3", fault(Object.node("n3")))
+    cluster.lose("n3")
+    assert await seen(cluster) == ["node-offline n3"]
+
+
+async def test_a_node_without_quorum_answers(cluster: Cluster) -> None:
+    cluster.reports("n1", fault(Object.node("n1")))
+    cluster.lose("n1", "n2", "n3", reason="no quorum")  # without Corosync, n1 is no member itself
+    assert await seen(cluster) == ["read-only n1", "node-offline n2", "node-offline n3", "fault n1"]
+
+
+async def test_a_silent_and_an_old_node_are_entries(cluster: Cluster) -> None:
+    cluster.put(report.KEY, "n2", b"junk")
+    del cluster.values[report.KEY]["n3"]
+    cluster.runs("n3", Advertised("0.2.0", ("replication",)))
+    assert await seen(cluster) == ["node-silent n2", "versions-differ", "node-too-old n3"]
+
+
+@pytest.mark.parametrize(
+    ("who", "expected"),
+    [
+        (ROOT, ["", "n1", "n2", "nas", "other", "100", "200", "300"]),
+        (ANNA, ["nas", "100", "300"]),
+        (Identity("anna@pve", "full"), ["nas", "100", "300"]),
+        (Identity("anna@pve", "narrow"), ["100"]),
+        (Identity("nina@pve"), ["n2"]),
+        (Identity("nobody@pve"), []),
+    ],
+)
+async def test_users_and_tokens_see_only_their_own_objects(
+    cluster: Cluster, who: Identity, expected: list[str]
+) -> None:
+    objects = [Object.cluster(), *map(Object.node, ("n1", "n2")), *map(Object.storage, ("nas", "other"))]
+    cluster.reports("n1", *map(fault, [*objects, *map(Object.guest, (100, 200, 300))]))
+    assert [row["object"]["id"] for row in await rows(cluster, who)] == expected
+
+
+async def test_a_tenant_learns_that_the_node_of_her_guest_is_offline(cluster: Cluster) -> None:
+    cluster.lose("n2", "n3")
+    assert await seen(cluster, ANNA) == ["guest-unreachable 300", "storage-unchecked nas"]
+    assert await seen(cluster, Identity("nobody@pve")) == []
+
+
+@pytest.mark.parametrize("code", ["check-failed", "check-hangs", "report-too-long"])
+async def test_a_tenant_learns_that_a_report_is_incomplete(cluster: Cluster, code: str) -> None:
+    cluster.reports("n1", fault(Object.node("n1"), code))
+    assert await seen(cluster, ANNA) == ["storage-unchecked nas", "guest-unchecked 100"]
+
+
+async def test_the_list_can_be_limited_to_one_node(cluster: Cluster) -> None:
+    cluster.reports("n1", fault(Object.node("n1")), fault(Object.node("n2"), "port"))
+    cluster.reports("n2", fault(Object.guest(200)))
+    assert await seen(cluster, node="n2") == ["port n2", "fault 200"]
+    with pytest.raises(ParameterError, match="there is no node 'n9'; use one of: n1, n2, n3"):
+        await rows(cluster, node="n9")
+
+
+async def test_the_list_of_a_large_cluster_is_limited_and_counts_the_rest() -> None:
+    cluster = Cluster(32)
+    for index, node in enumerate(cluster.all):
+        cluster.reports(node, *(fault(Object.guest(vmid)) for vmid in range(100 + index, 2100, 32)))
+    cluster.lose("n32")
+    first, *_, last = answer = await rows(cluster)
+    assert (len(answer), first["code"]) == (MAX_ENTRIES + 1, "node-offline")
+    assert (last["code"], last["values"]) == ("list-too-long", {"count": 2000 - 62 + 1 - MAX_ENTRIES})
+
+
+async def test_one_loose_cable_is_one_entry() -> None:
+    cluster = Cluster(5)
+    for node in ("n1", "n2", "n4", "n5"):
+        warning = watch.Warning("link-down", tuple(sorted((node, "n3"))), 1, "")
+        cluster.put(watch.KEY, node, watch.encode(watch.Report(warnings=(warning,))))
+    (row,) = await rows(cluster)
+    assert row["message"] == "Corosync's link 1 between node n3 and n1, n2, n4, n5 is down."
+    cluster.lose("n3")
+    assert await seen(cluster) == ["node-offline n3"]
+
+
+@pytest.mark.parametrize(
+    ("ahead_ms", "wrong", "message"),
+    [
+        (
+            {"n2": 4, "n3": -42_000},
+            ("n3",),
+            "The clock of node n3 differs from the other nodes' clocks by 42 s.",
+        ),
+        (
+            {"n2": 7000, "n3": 7000},
+            ("n1",),
+            "The clock of node n1 differs from the other nodes' clocks by 7 s.",
+        ),
+        ({"n2": 3000}, ("n1", "n2"), "The clocks of the nodes n1 and n2 differ by 3 s."),
+    ],
+)
+async def test_a_wrong_clock_is_an_entry(
+    cluster: Cluster, ahead_ms: dict[str, int], wrong: tuple[str, ...], message: str
+) -> None:
+    clocks = tuple(watch.ClockRow(node, ms, 1, 0) for node, ms in ahead_ms.items())
+    measured = watch.Report((), clocks, (watch.Warning("clock-apart", wrong, None, ""),))
+    cluster.put(watch.KEY, "n1", watch.encode(measured))
+    assert [row["message"] for row in await rows(cluster)] == [message]
+
+
+async def test_a_full_shared_storage_is_one_entry(cluster: Cluster) -> None:
+    for node, used in (("n1", 949), ("n3", 951)):
+        records = [
+            StorageRecord(
+                storage="nas", plugintype="nfs", shared=True, available=True, disk=used, maxdisk=1000
+            ),
+            StorageRecord(storage="other", plugintype="dir", available=True, disk=used - 50, maxdisk=1000),
+        ]
+        cluster.put(statistics.KEY, node, statistics.encode(records))
+    assert [(row["values"], row["nodes"]) for row in await rows(cluster)] == [
+        ({"storage": "nas", "percent": 95}, ["n1", "n3"]),
+        ({"storage": "other", "percent": 90}, ["n3"]),
+    ]
