@@ -56,7 +56,7 @@ def listing(
 
     ``only_node`` limits the list to the problems of that node, and those that show on that node.
     """
-    visible, hidden = [], []
+    visible, hidden = list[Finding](), list[Finding]()
     for finding in findings:
         (visible if may_see(is_allowed, finding.problem.object) else hidden).append(finding)
     nodes: dict[Problem, set[str]] = defaultdict(set)
