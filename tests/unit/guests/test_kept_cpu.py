@@ -1,0 +1,118 @@
+"""Tests that a real QEMU keeps its CPU and its accelerator, also among nodes of version 0.2."""
+
+from __future__ import annotations
+
+import json
+import shutil
+from collections.abc import AsyncIterator
+from dataclasses import replace
+from pathlib import Path
+
+import guests_world
+import msgspec
+import psutil
+import pytest
+from guests_world import World
+from migrating_guest import assert_at_target, assert_still_at_source, begin, create
+
+from kvorum.core import features
+from kvorum.guests import emulation
+from kvorum.guests.errors import MigrationFailed, StartFailed
+from kvorum.guests.migration import fit
+from kvorum.guests.qemu.guest import RunningGuest
+from kvorum.guests.qemu.processor import Processor
+from kvorum.guests.snapshots.state_volume import start_incoming_qemu
+
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.skipif(not shutil.which(guests_world.QEMU), reason="no qemu-system-x86_64 here"),
+]
+
+
+@pytest.fixture
+async def world(tmp_path: Path) -> AsyncIterator[World]:
+    """Two nodes without KVM. They have published no features, so each takes the other for an old one."""
+    world = World(tmp_path, await guests_world.qemu_facts())
+    await world.setup()
+    yield world
+    await world.close()
+
+
+async def upgrade(world: World, node: str) -> None:
+    advertised = msgspec.msgpack.encode(features.own_advertised("0.3.0"))
+    await world.nodes[node].store.publish(features.NODE_RECORD_KEY, advertised)
+
+
+def give_kvm(world: World, node: str, processor: Processor = Processor()) -> None:  # noqa: B008
+    starter = world.nodes[node].manager.starter
+    starter.facts = replace(starter.facts, accelerator="kvm", processor=processor)
+
+
+def hardware(guest: RunningGuest) -> tuple[str, str]:
+    argv = psutil.Process(guest.record.pid).cmdline()
+    return argv[argv.index("-accel") + 1], argv[argv.index("-cpu") + 1]
+
+
+async def test_a_cpu_that_an_old_node_cannot_build_waits_for_its_upgrade(world: World) -> None:
+    await begin(world, extra="cpu: kvm64\n")
+    manager = world.nodes["n1"].manager
+    assert list(await fit.cpu_obstacles(manager, world.peers, manager.require_running(100), ["n2"])) == ["n2"]
+    with pytest.raises(MigrationFailed, match=r"node 'n2' has a version of Kvorum before 0\.3"):
+        await world.migration().run()
+    assert_still_at_source(world)
+    await upgrade(world, "n2")
+    give_kvm(world, "n2")
+    await world.migration().run()
+    await assert_at_target(world)
+    assert hardware(world.nodes["n2"].manager.require_running(100)) == ("tcg", "kvm64,+lahf-lm")
+    (problem,) = await emulation.check_kvm(world.nodes["n2"].manager)
+    assert (problem.code, problem.object.id) == ("guest-without-kvm", "100")
+
+
+@pytest.mark.parametrize("old_source", [False, True])
+async def test_a_guest_that_an_old_version_started_keeps_its_cpu(world: World, old_source: bool) -> None:
+    await create(world, extra="cpu: kvm64\n")
+    manager = world.nodes["n1"].manager
+    config, path = manager.registry.config(100), manager.starter.files.path(100, "json")
+    started = await manager.starter.start(config, cpu="kvm64")
+    await started.resume()
+    await started.detach()
+    path.write_text(json.dumps({k: v for k, v in json.loads(path.read_text()).items() if k != "cpu"}))
+    guest = await manager.starter.attach(config)
+    assert guest is not None and guest.record.cpu == "kvm64"
+    manager.adopt(guest)
+    if old_source:  # its request has no CPU
+        guest.record = msgspec.structs.replace(guest.record, cpu="")
+    await world.migration().run()
+    await assert_at_target(world)
+    assert hardware(world.nodes["n2"].manager.require_running(100)) == ("tcg", "kvm64")
+
+
+async def test_saved_memory_resumes_with_the_accelerator_that_it_ran_with(world: World) -> None:
+    await create(world, extra="cpu: host\n")
+    manager = world.nodes["n1"].manager
+    config = manager.registry.config(100)
+    with pytest.raises(StartFailed, match="comes from a run with KVM, which this node can't use: a test"):
+        await start_incoming_qemu(manager, config, "", "host")
+    assert [problem.code for problem in await emulation.check_kvm(manager)] == ["no-kvm"]
+    give_kvm(world, "n1")
+    assert await emulation.check_kvm(manager) == []
+    guest = await start_incoming_qemu(manager, config, "", "max")
+    assert hardware(guest) == ("tcg", "max")
+    assert "qm reboot 100" in manager.starter.emulation_warning(guest)
+
+
+async def test_a_processor_that_lacks_a_feature_is_refused_before_it_starts_a_qemu(world: World) -> None:
+    await begin(world, extra="cpu: max\n")
+    await upgrade(world, "n2")
+    give_kvm(world, "n1", Processor(frozenset({"aes", "sse2"})))
+    give_kvm(world, "n2", Processor(frozenset({"sse2"})))
+    manager = world.nodes["n1"].manager
+    guest = manager.require_running(100)
+    guest.record = msgspec.structs.replace(guest.record, accelerator="kvm")
+    (reason,) = (await fit.cpu_obstacles(manager, world.peers, guest, ["n2"]))["n2"]
+    assert "lacks features that the VM uses (aes)" in reason
+    with pytest.raises(MigrationFailed, match=r"lacks features that the VM uses \(aes\)"):
+        await world.migration().run()
+    assert_still_at_source(world)
+    assert not world.nodes["n2"].manager.starter.files.path(100, "log").exists()

@@ -1,0 +1,68 @@
+"""Tests which processors can take over a running guest, and which CPU the guest gets there."""
+
+from __future__ import annotations
+
+import pytest
+
+from kvorum.guests.config import GuestConfig
+from kvorum.guests.migration import processors
+from kvorum.guests.migration.processors import Offer
+from kvorum.guests.qemu.cpu import cpu_argument
+from kvorum.guests.qemu.processor import Processor
+
+V2 = frozenset({"cx16", "lahf-lm", "popcnt", "pni", "sse4.1", "sse4.2", "ssse3", "aes"})
+OLD, NEW = Processor(V2, 39), Processor(V2 | {"avx", "avx2"}, 46)
+
+
+def obstacles(text: str, features: frozenset[str], source: Processor, target: Processor) -> list[str]:
+    config = GuestConfig.parse(100, text + "\n")
+    needed = processors.needs(config, cpu_argument(config, "kvm", source.address_bits), features, source)
+    return processors.obstacles(needed, "n2", Offer("kvm", "", target))
+
+
+def test_a_refusal_names_the_features_the_address_bits_and_a_remedy() -> None:
+    assert obstacles("cpu: host", NEW.features, NEW, OLD) == [
+        "the processor of node 'n2' lacks features that the VM uses (avx, avx2) and has 39 address bits, but "
+        "the VM uses 46; shut the VM down before you migrate it, or restart it with the CPU type "
+        "x86-64-v2-AES with phys-bits=39"
+    ]
+
+
+@pytest.mark.parametrize(
+    ("text", "features", "source", "target", "refusal"),
+    [
+        ("", V2, NEW, OLD, ""),
+        ("cpu: host", V2, OLD, NEW, ""),
+        ("cpu: host,phys-bits=39,flags=-avx;-avx2", V2, NEW, OLD, ""),
+        ("cpu: EPYC", NEW.features | {"topoext"}, NEW, NEW, ""),
+        ("cpu: x86-64-v2,flags=+avx", V2 | {"avx"}, NEW, OLD, "(avx)"),
+        ("cpu: max,phys-bits=39", NEW.features, NEW, OLD, "(avx, avx2)"),
+        ("numa: 1\nhotplug: memory", V2, NEW, OLD, "has 39 address bits, but the VM uses 40"),
+        ("numa: 1\nhotplug: memory", V2, OLD, OLD, ""),
+    ],
+)
+def test_only_what_the_guest_uses_counts(
+    text: str, features: frozenset[str], source: Processor, target: Processor, refusal: str
+) -> None:
+    found = "".join(obstacles(text, features, source, target))
+    assert refusal in found and bool(found) == bool(refusal)
+
+
+def test_a_node_without_kvm_is_refused_with_its_reason() -> None:
+    (reason,) = processors.obstacles(None, "n2", Offer("tcg", "no module", Processor()))
+    assert reason == "the VM runs with KVM, which node 'n2' does not support: no module"
+
+
+def test_a_guest_gains_nothing_on_a_better_processor_and_so_can_return() -> None:
+    config = GuestConfig.parse(100, "cpu: host\n")
+    at_first = cpu_argument(config, "kvm", OLD.address_bits)
+    moved = processors.argument_on_target(config, at_first, "kvm", OLD, NEW)
+    assert moved == "host,host-phys-bits=on,host-phys-bits-limit=39,-avx,-avx2"
+    assert processors.needs(config, moved, V2, NEW) == OLD
+    assert processors.argument_on_target(config, moved, "kvm", OLD, NEW) == moved
+
+
+def test_an_old_node_gets_no_guest_whose_processor_it_would_not_compare() -> None:
+    config = GuestConfig.parse(100, "cpu: host\n")
+    assert "upgrade that node" in processors.old_target_obstacle(config, "host", "kvm", "n2")
+    assert not processors.old_target_obstacle(config, "max", "tcg", "n2")
