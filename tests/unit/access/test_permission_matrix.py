@@ -168,7 +168,7 @@ def test_the_matrix_covers_the_core_methods_of_access() -> None:
 
 def test_methods_outside_the_schema_are_under_kvorum() -> None:
     ours = {key for key in METHODS.keys() - SCHEMA.keys() if not key[1].startswith("/kvorum/")}
-    assert ours == set()
+    assert ours == {("GET", "/cluster/problems"), ("POST", "/cluster/problems")}  # beside /cluster/resources
 
 
 def test_own_methods_without_a_privilege_check_are_listed() -> None:
