@@ -102,10 +102,6 @@ class NodeVersions:
         """Returns whether one node supports the feature."""
         return all(entry.node != node for entry in self._nodes_lacking(feature))
 
-    def node_has(self, node: str, feature: Feature) -> bool:
-        """Returns whether one node supports the feature."""
-        return all(entry.node != node for entry in self._nodes_lacking(feature))
-
     def missing_feature_message(self, feature: Feature) -> str:
         """Returns a message that names the nodes that lack the feature, or "" if all nodes support it."""
         unsupported = self._nodes_lacking(feature)

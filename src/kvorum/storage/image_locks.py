@@ -27,11 +27,10 @@ All functions block, and hang while the server is down. They raise ``OSError``.
 
 from __future__ import annotations
 
-import contextlib
 import fcntl
 import os
 import struct
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -58,8 +57,7 @@ class Image:
 class Lock:
     """How a writer locks an image on a file server, and whether somebody has done so."""
 
-    path: Path
-    """The image's ``lock_path``."""
+    image: Image
     generation: int
     is_held: bool
     """Whether a writer holds the lock. The writer's node may be dead."""
@@ -76,18 +74,19 @@ def inspect(image: Image) -> Lock | None:
         return None
     generation = lock_generations.current(image.path)
     own_byte = _GENERATION_0_BYTE + generation
-    with _opened(image.lock_path) as descriptor:
-        if mounted.type in SMB_TYPES:
-            # Never test QEMU's bytes here. The client tests a byte by locking it, which fails guests' writes.
-            is_held = _is_locked(descriptor, own_byte)
-            return Lock(image.lock_path, generation, is_held, "nobrl" in mounted.options, (own_byte,))
-        has_qemu_lock = any(_is_locked(descriptor, offset) for offset in _QEMU_BYTES)
-        if generation and has_qemu_lock:
-            is_held = _is_locked(descriptor, own_byte)
-            return Lock(image.lock_path, generation, is_held, False, (*_QEMU_BYTES, own_byte))
+
+    def is_locked(*offsets: int) -> bool:
+        return _is_locked(image.lock_path, offsets, by_locking=mounted.type == "nfs")
+
+    if mounted.type in SMB_TYPES:
+        # Never test QEMU's bytes here. The client tests a byte by locking it, which fails guests' writes.
+        return Lock(image, generation, is_locked(own_byte), "nobrl" in mounted.options, (own_byte,))
+    has_qemu_lock = is_locked(*_QEMU_BYTES)
+    if generation and has_qemu_lock:
+        return Lock(image, generation, is_locked(own_byte), False, (*_QEMU_BYTES, own_byte))
     if generation:
         lock_generations.forget(image.path)
-    return Lock(image.lock_path, 0, has_qemu_lock, True, ())
+    return Lock(image, 0, has_qemu_lock, True, ())
 
 
 def inspect_all(images: Iterable[Image]) -> list[Lock | None]:
@@ -98,14 +97,14 @@ def inspect_all(images: Iterable[Image]) -> list[Lock | None]:
 def take(lock: Lock, *, shared: bool) -> int:
     """Lock ``lock.offsets``, and return the descriptor that holds the locks. The caller closes it.
 
-    Raises ``BlockingIOError`` if somebody else holds the lock, unless ``shared`` is set.
+    Raises ``BlockingIOError`` if somebody has taken the lock since ``inspect``, unless ``shared`` is set.
     """
-    descriptor = _open(lock.path)
+    if not shared and (current := inspect(lock.image)) is not None and current.is_held:
+        raise BlockingIOError
+    descriptor = _open(lock.image.lock_path, os.O_RDONLY)
     try:
-        if not shared and _is_locked(descriptor, _GENERATION_0_BYTE + lock.generation):
-            raise BlockingIOError
         for offset in lock.offsets:
-            fcntl.fcntl(descriptor, fcntl.F_OFD_SETLK, _FLOCK.pack(fcntl.F_RDLCK, os.SEEK_SET, offset, 1, 0))
+            _request(descriptor, fcntl.F_OFD_SETLK, fcntl.F_RDLCK, offset)
     except BaseException:
         os.close(descriptor)
         raise
@@ -134,19 +133,28 @@ def is_locked_here(path: Path, table: Path = Path("/proc/locks")) -> bool:
     return f" {os.major(info.st_dev):02x}:{os.minor(info.st_dev):02x}:{info.st_ino} " in table.read_text()
 
 
-def _is_locked(descriptor: int, offset: int) -> bool:
-    request = _FLOCK.pack(fcntl.F_WRLCK, os.SEEK_SET, offset, 1, 0)
-    return bool(_FLOCK.unpack(fcntl.fcntl(descriptor, fcntl.F_OFD_GETLK, request))[0] != fcntl.F_UNLCK)
+def _is_locked(path: Path, offsets: Iterable[int], *, by_locking: bool) -> bool:
+    """Returns whether somebody else has locked one of these bytes.
 
-
-def _open(path: Path) -> int:
-    return os.open(path, os.O_RDONLY | os.O_DIRECT | os.O_CLOEXEC)  # for O_DIRECT, see ``delegations``
-
-
-@contextlib.contextmanager
-def _opened(path: Path) -> Iterator[int]:
-    descriptor = _open(path)
+    NFS 3 needs ``by_locking``, which takes an exclusive lock for a moment. When the lock daemon of Linux 6.12
+    is only asked about a byte, it overlooks shared locks. So QEMU's own test finds nothing on such a server.
+    """
+    descriptor = _open(path, os.O_RDWR if by_locking else os.O_RDONLY)
+    command = fcntl.F_OFD_SETLK if by_locking else fcntl.F_OFD_GETLK
     try:
-        yield descriptor
+        found = [_request(descriptor, command, fcntl.F_WRLCK, offset) for offset in offsets]
+    except BlockingIOError:
+        return True
     finally:
         os.close(descriptor)
+    return not by_locking and any(kind != fcntl.F_UNLCK for kind in found)
+
+
+def _request(descriptor: int, command: int, kind: int, offset: int) -> int:
+    """Send a lock request for one byte. Returns the type of lock in the answer."""
+    answer = fcntl.fcntl(descriptor, command, _FLOCK.pack(kind, os.SEEK_SET, offset, 1, 0))
+    return int(_FLOCK.unpack(answer)[0])
+
+
+def _open(path: Path, access: int) -> int:
+    return os.open(path, access | os.O_DIRECT | os.O_CLOEXEC)  # for O_DIRECT, see ``delegations``

@@ -15,6 +15,7 @@ from kvorum.interface import Services
 from kvorum.storage import statistics
 from kvorum.storage.config import FILE
 from kvorum.storage.half_made import IncompleteVolumes
+from kvorum.storage.network.problems import unsafe_smb_mounts
 from kvorum.storage.storages import Storages
 from kvorum.store import Store
 
@@ -31,6 +32,7 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
     storages = Storages(store, paths)
     services.add(Storages, storages)
     services.add(IncompleteVolumes, IncompleteVolumes(storages, paths.state / "half-made"))
+    services.checks.add("smb-mounts", lambda: unsafe_smb_mounts(storages, store.node))
     async with cancelled_on_exit(keep_running("publish storages", lambda: _publish(storages, store))):
         yield
 

@@ -63,7 +63,7 @@ class Recalls:
             return
         online = self._store.membership.online
         versions = node_versions(self._store)
-        able = [node for node in online if versions.node_has(node, FILE_SERVER_LOCKS)]
+        able = [node for node in online if versions.has(node, FILE_SERVER_LOCKS)]
         duties = {
             entry.id: wards(self._store.node, online, [node for node in able if entry.available_on(node)])
             for entry in entries

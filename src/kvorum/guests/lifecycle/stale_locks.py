@@ -38,7 +38,10 @@ LogLine = Callable[[str], None]
 
 
 def fenced_record(vmid: int, fenced_node: str, new_node: str) -> Write:
-    """Returns the store operation that lets a guest's new node pass the locks of its fenced node."""
+    """Returns the store operation that lets a guest's new node pass the locks of its fenced node.
+
+    ``fenced_node`` is empty if the node's name is unknown.
+    """
     return Write.of(f"{_folder(new_node)}/{vmid}", f"{fenced_node}\n")
 
 
@@ -63,12 +66,12 @@ class StaleLocks:
             path = self._record_path(vmid)
             if (record := self._store.read(path)) is None or not self._is_stopped_here(vmid):
                 return
-            node = record.text.strip()
+            node = f"node '{name}'" if (name := record.text.strip()) else "node"
             locks = await self._locks(self._registry.config(vmid))
             for volume in (volume for volume, lock in locks.items() if lock.is_held):
                 if not self._other_guests(vmid, volume) and not await self._live_holder(vmid, volume):
                     await self._pass(volume)
-                    log_line(f"'{volume}' was still locked by the fenced node '{node}'; passed that lock")
+                    log_line(f"'{volume}' was still locked by the fenced {node}; passed that lock")
             if locks:  # otherwise the record excuses nothing, and the start need not wait for its removal
                 await self._store.transact([Delete(path)], who="root@pam")
 

@@ -107,7 +107,7 @@ class Outgoing:
         """Raise ``GuestError`` if the guest holds a file server lock that an older target would hit."""
         vmid, target = self._options.vmid, self._options.target
         guest = self._manager.running(vmid)
-        if guest is None or node_versions(self._manager.store).node_has(target, FILE_SERVER_LOCKS):
+        if guest is None or node_versions(self._manager.store).has(target, FILE_SERVER_LOCKS):
             return
         if keys := await locks.held_by(guest.monitor):
             raise GuestError(

@@ -48,7 +48,7 @@ def open_all(vmid: int, disks: Mapping[str, Disk], drives: Mapping[str, Drive]) 
 def open_one(vmid: int, key: str, disk: Disk, drive: Drive) -> int:
     """Open the file of one drive, like ``open_all``."""
     access = os.O_RDONLY if is_read_only(disk) else os.O_RDWR
-    if bypasses_host_cache(disk, drive):
+    if key != "efidisk0" and bypasses_host_cache(disk, drive):  # EFI variables always use the host's cache
         access |= os.O_DIRECT  # QEMU requires the descriptor's flags to match the block node's cache mode
     try:
         return os.open(drive.path, access | os.O_CLOEXEC)

@@ -28,7 +28,7 @@ async def with_lock(
 ) -> Drive:
     """Returns the drive with the way to lock it, if it is on a file server. Raises ``KvorumError``."""
     path = Path(drive.path)
-    if is_read_only(disk):
+    if is_read_only(disk) or key == "tpmstate0":  # swtpm locks nothing, and never runs without its QEMU
         return replace(drive, locking=not await asyncio.to_thread(image_locks.has_passed_lock, path))
     try:
         lock = await asyncio.to_thread(

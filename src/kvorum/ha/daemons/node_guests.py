@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import Callable
 
 from kvorum.backup.vzdump.hold import Holds
@@ -14,6 +15,7 @@ from kvorum.guests.methods.rate import copied_storages
 from kvorum.guests.methods.transport import transport
 from kvorum.guests.migration.options import MigrationOptions
 from kvorum.guests.volumes.unfinished import Unfinished
+from kvorum.ha.daemons import takeover
 from kvorum.interface import Peers, Services, TaskLog
 from kvorum.replication.failover_disks import Failovers
 from kvorum.replication.jobs import jobs
@@ -54,6 +56,8 @@ class NodeGuests:
         A guest that has failed over to a replica is first switched to the replica's disks. An operation that
         was interrupted on the guest's former node, such as a snapshot, is first completed or undone.
         """
+        with contextlib.suppress(KvorumError):  # most guests need no permit
+            await takeover.add_missing_permit(self._manager.store, vmid)
         await self._services.get(Failovers).settle(vmid, log)
         if self._manager.registry.lock(vmid) not in ("", SUSPENDED):
             await self._manager.stale_locks.pass_if_fenced(vmid, log.line)  # the repair opens the disks

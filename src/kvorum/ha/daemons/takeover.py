@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+from kvorum.core.features import FILE_SERVER_LOCKS
 from kvorum.guests.config.document import Document
 from kvorum.guests.lifecycle.stale_locks import fenced_record
 from kvorum.guests.registry import config_path
 from kvorum.ha.model import vmid_of
 from kvorum.ha.round import Lock, Takeover
-from kvorum.store import File, Operation, Rename, Write
+from kvorum.ha.status_file import FILE
+from kvorum.store import Expect, File, Operation, Rename, Store, Write
+from kvorum.store.node_versions import node_versions
 
 
 def operations(file: File, takeover: Takeover) -> list[Operation]:
@@ -29,3 +32,17 @@ def operations(file: File, takeover: Takeover) -> list[Operation]:
 def permit(takeover: Takeover) -> Operation:
     """Returns the store operation that lets the guest pass its fenced node's locks on a file server."""
     return fenced_record(vmid_of(takeover.sid), takeover.source, takeover.target)
+
+
+async def add_missing_permit(store: Store, vmid: int) -> None:
+    """Write the ``permit`` for a guest of this node that an HA manager of Kvorum 0.2 has taken over.
+
+    Such a manager writes no permit. But only a takeover changes a guest's configuration and the manager's
+    status in one transaction, which gives both the same version. Raises ``KvorumError``.
+    """
+    file = store.read(config_path(store.node, vmid))
+    if file is None or node_versions(store).all_have(FILE_SERVER_LOCKS):
+        return
+    if any(revision.version == file.version for revision in await store.history(FILE)):
+        unchanged = [Expect.as_read(file.path, file)]
+        await store.transact([fenced_record(vmid, "", store.node)], unchanged, who="root@pam")

@@ -20,7 +20,6 @@ from pathlib import Path
 from typing import ClassVar
 
 from kvorum.core.ids import VolumeId
-from kvorum.storage import image_locks
 from kvorum.storage.directory import FOLDER_KEYS, DirectoryStorage
 from kvorum.storage.entry import StorageEntry
 from kvorum.storage.errors import StorageError
@@ -83,32 +82,6 @@ class CifsStorage(NetworkStorage):
         self, volume: VolumeId, snapshot: str | None, vmid: int, on_reserve: OnReserve = ignore_reservation
     ) -> VolumeId:
         raise StorageError(f"storage '{self.id}' can't make linked clones; make a full clone of '{volume}'")
-
-    async def snapshot(self, volume: VolumeId, name: str) -> None:
-        await self._check_not_locked(volume)
-        await super().snapshot(volume, name)
-
-    async def rollback(self, volume: VolumeId, name: str) -> None:
-        await self._check_not_locked(volume)
-        await super().rollback(volume, name)
-
-    async def delete_snapshot(self, volume: VolumeId, name: str) -> bool:
-        await self._check_not_locked(volume)
-        return await super().delete_snapshot(volume, name)
-
-    async def grow(self, volume: VolumeId, size_bytes: int) -> None:
-        await self._check_not_locked(volume)
-        await super().grow(volume, size_bytes)
-
-    async def _check_not_locked(self, volume: VolumeId) -> None:
-        """Raise ``StorageError`` if a guest uses a volume. qemu-img can't see the locks of other nodes."""
-        image = image_locks.Image(self.path(volume), await self.lock_path(volume))
-        lock = await self.access(image_locks.inspect, image)
-        if lock is not None and lock.is_held:
-            raise StorageError(
-                f"'{volume}' is locked by a running VM, or by a node that has failed; stop that VM, or "
-                "start the volume's VM once with 'qm start VMID --break-locks 1'"
-            )
 
     async def lock_path(self, volume: VolumeId) -> Path:
         path = self.root.with_name(f".{self.root.name}.locks")

@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any, Self, TypeVar, cast
 
 from kvorum.core.ids import VolumeId
-from kvorum.storage import silence
+from kvorum.storage import image_locks, silence
 from kvorum.storage.directory import DirectoryStorage
 from kvorum.storage.entry import StorageEntry, flag
 from kvorum.storage.errors import StorageError
@@ -124,15 +124,20 @@ class NetworkStorage(DirectoryStorage):
         return cast(VolumeId, await self._call("hand_over", volume, vmid, rest))
 
     async def snapshot(self, volume: VolumeId, name: str) -> None:
+        if not self._snapshots_by_copy(volume):  # a copy only reads, and is also made of a running guest
+            await self._check_not_locked(volume)
         await self._call("snapshot", volume, name)
 
     async def check_rollback(self, volume: VolumeId, name: str) -> None:
         await self._call("check_rollback", volume, name)
 
     async def rollback(self, volume: VolumeId, name: str) -> None:
+        await self._check_not_locked(volume)
         await self._call("rollback", volume, name)
 
     async def delete_snapshot(self, volume: VolumeId, name: str) -> bool:
+        if not self._snapshots_by_copy(volume):
+            await self._check_not_locked(volume)
         return cast(bool, await self._call("delete_snapshot", volume, name))
 
     async def snapshots(self, volume: VolumeId) -> frozenset[str]:
@@ -164,7 +169,19 @@ class NetworkStorage(DirectoryStorage):
         return cast(int, await self._call("size", volume))
 
     async def grow(self, volume: VolumeId, size_bytes: int) -> None:
+        await self._check_not_locked(volume)
         await self._call("grow", volume, size_bytes)
+
+    async def _check_not_locked(self, volume: VolumeId) -> None:
+        """Raise ``StorageError`` if a volume is locked. qemu-img may miss the locks of other nodes."""
+        await self._check()
+        image = image_locks.Image(self.path(volume), await self.lock_path(volume))
+        lock = await self.access(image_locks.inspect, image)
+        if lock is not None and lock.is_held:
+            raise StorageError(
+                f"'{volume}' is locked by a running VM, or by a node that has failed; stop that VM, or "
+                "start the volume's VM with 'qm start' to learn more"
+            )
 
     def _is_base(self, volume: VolumeId) -> bool:
         try:
