@@ -31,6 +31,10 @@ SHAPES = (
     Shape(),
     Shape(nodes=5, guests=6, replicas=True),
     Shape(nodes=4, device=True),
+    Shape(watchdogs=True),
+    Shape(nodes=2, device=True, watchdogs=True),
+    Shape(fast=True, watchdogs=True),
+    Shape(agents=True, virtual=True),
 )
 PART = 100
 

@@ -17,7 +17,8 @@ OPEN = """
 import os, signal, sys, time
 from pathlib import Path
 from kvorum.ha.daemons.watchdog import open_watchdog
-watchdog = open_watchdog("/dev/watchdog", int(sys.argv[1]))
+watchdog = open_watchdog("/dev/watchdog")
+watchdog.set_timeout(int(sys.argv[1]))
 """
 
 
@@ -32,7 +33,7 @@ def test_a_watchdog_that_is_fed_and_closed_resets_nothing(machine: Vm) -> None:
         OPEN
         + """
 state = Path("/sys/class/watchdog/watchdog0/state")
-print(watchdog.kind, watchdog.timeout, state.read_text().strip(), sep=", ")
+print(watchdog.identity, watchdog.timeout, state.read_text().strip(), sep=", ")
 end = time.monotonic() + 1.3 * watchdog.timeout
 while time.monotonic() < end:
     watchdog.feed()
@@ -42,7 +43,7 @@ print(state.read_text().strip())
 """,
         "10",
     )
-    assert output.splitlines() == ["Software Watchdog, 10.0, active", "inactive"]
+    assert output.splitlines() == ["Software Watchdog, 10, active", "inactive"]
 
 
 @pytest.mark.parametrize(

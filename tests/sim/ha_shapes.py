@@ -5,4 +5,6 @@ from kvorum.ha.simulate.walk import Shape
 THREE, FIVE, DEVICE = Shape(), Shape(nodes=5, guests=6), Shape(nodes=2, device=True)
 AGENTS, AGENTS_AND_DEVICE = Shape(agents=True), Shape(nodes=2, device=True, agents=True)
 FAST, FOUR_AND_DEVICE = Shape(fast=True), Shape(nodes=4, device=True)
+WATCHDOGS, WATCHDOGS_AND_DEVICE = Shape(watchdogs=True), Shape(nodes=2, device=True, watchdogs=True)
+VIRTUAL = Shape(agents=True, virtual=True)
 REPLICAS, MANY_REPLICAS = Shape(replicas=True), Shape(nodes=5, guests=6, replicas=True)

@@ -211,8 +211,8 @@ def test_a_node_waits_until_nobody_else_relies_on_the_device(monkeypatch: Patch)
         device_given_to_a_node_whose_lrm_was_paused(seed)
     fenced = Judge.fenced
 
-    def mutated(self: Judge, *facts: Any, vote_since: float | None = None) -> bool:
-        return fenced(self, *facts, vote_since=None if vote_since is None else 0.0)
+    def mutated(self: Judge, *facts: Any, vote_since: float | None = None, **more: Any) -> bool:
+        return fenced(self, *facts, vote_since=None if vote_since is None else 0.0, **more)
 
     monkeypatch.setattr(Judge, "fenced", mutated)
     with pytest.raises(Violation, match="and runs on n2"):

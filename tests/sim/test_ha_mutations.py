@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 import pytest
 from depth import thorough
-from ha_shapes import AGENTS, DEVICE, FAST, MANY_REPLICAS, REPLICAS, THREE
+from ha_shapes import AGENTS, DEVICE, FAST, MANY_REPLICAS, REPLICAS, THREE, VIRTUAL, WATCHDOGS
 
-from kvorum.ha import agent, crm
+from kvorum.ha import agent, crm, watchdogs
 from kvorum.ha.heartbeat import Beat, Echoes
 from kvorum.ha.lease import Lease
 from kvorum.ha.liveness import Liveness
@@ -123,6 +123,35 @@ def leave_guests_on_a_node_in_maintenance(patch: Patch) -> None:
     patch.setattr(Round, "online", lambda self, node: self.nodes.get(node) in usable)
 
 
+def believe_the_timeout_of_itco(patch: Patch) -> None:
+    patch.setattr(watchdogs, "PUNCTUAL", watchdogs.PUNCTUAL | {"iTCO_wdt"})
+
+
+def forget_that_closing_feeds(patch: Patch) -> None:
+    reset_s = watchdogs.Driver.reset_s
+    patch.setattr(watchdogs.Driver, "reset_s", lambda self, timeout, held: reset_s(self, timeout, held=True))
+
+
+def _hide_from_the_manager(patch: Patch, **fields: Any) -> None:
+    def mutated(name: str, stored: crm.StoredState, *facts: Any, **more: Any) -> Any:
+        return crm.observe_node(name, replace(stored, **fields), *facts, **more)
+
+    patch.setattr(host, "observe_node", mutated)
+
+
+def rely_on_announced_times_alone(patch: Patch) -> None:
+    _hide_from_the_manager(patch, late_resets={})
+
+
+def arm_before_the_longer_time_is_known(patch: Patch) -> None:
+    patch.setattr(watchdogs, "allowed_reset_s", lambda announced_s, usual, stored_s: 99.0)
+    patch.setattr(host.Host, "_store_reset_time", lambda self: None)
+
+
+def rely_on_the_watchdog_of_a_paused_vm(patch: Patch) -> None:
+    _hide_from_the_manager(patch, needs_agent=frozenset())
+
+
 @dataclass(frozen=True)
 class Mutation:
     mutate: Callable[[Patch], None]
@@ -146,6 +175,11 @@ MUTATIONS = [
     Mutation(use_a_replica_of_earlier_disks, REPLICAS, first=300),
     Mutation(use_the_oldest_replica, MANY_REPLICAS),
     Mutation(leave_guests_on_a_node_in_maintenance),
+    Mutation(believe_the_timeout_of_itco, WATCHDOGS),
+    Mutation(forget_that_closing_feeds, WATCHDOGS),
+    Mutation(rely_on_announced_times_alone, WATCHDOGS),
+    Mutation(arm_before_the_longer_time_is_known, WATCHDOGS),
+    Mutation(rely_on_the_watchdog_of_a_paused_vm, VIRTUAL),
 ]
 
 

@@ -22,6 +22,9 @@ from ha_shapes import (
     MANY_REPLICAS,
     REPLICAS,
     THREE,
+    VIRTUAL,
+    WATCHDOGS,
+    WATCHDOGS_AND_DEVICE,
 )
 
 from kvorum.ha.simulate.faults import walk
@@ -44,6 +47,9 @@ SECONDS = 600 if SOAK else 160
         (MANY_REPLICAS, 0.1),
         (FAST, 0.3),
         (FOUR_AND_DEVICE, 0.1),
+        (WATCHDOGS, 0.2),
+        (WATCHDOGS_AND_DEVICE, 0.1),
+        (VIRTUAL, 0.1),
     ],
 )
 def test_no_guest_runs_twice_and_none_stays_off_whatever_fails(shape: Shape, share: float) -> None:

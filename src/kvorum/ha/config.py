@@ -20,7 +20,7 @@ from kvorum.core import ids, property_string
 from kvorum.core.errors import KvorumError
 from kvorum.core.plain_text import visible
 from kvorum.core.sections import Problem, Section, SectionFile, duplicate_problem
-from kvorum.ha.fence_devices import AGENT_NAME, FenceDevice, checked_agent, parse_options
+from kvorum.ha.fence_devices import AGENT_NAME, MAX_TIMEOUT_S, FenceDevice, checked_agent, parse_options
 from kvorum.ha.model import Request, Resource
 from kvorum.ha.rules import Group, NodeAffinity, ResourceAffinity, Rule
 
@@ -36,7 +36,7 @@ _KEYS: Mapping[str, Mapping[str, tuple[str, ...]]] = {
         "resource-affinity": ("resources", "affinity", "disable", "comment"),
     },
     GROUPS: {"group": ("nodes", "restricted", "nofailback", "comment")},
-    FENCING: {"device": ("node", "agent", "options", "level", "comment")},
+    FENCING: {"device": ("node", "agent", "options", "level", "timeout", "required", "comment")},
 }
 """Maps each file to its section types, and each section type to its allowed keys."""
 
@@ -139,6 +139,25 @@ def groups(file: HaFile) -> Found[Group]:
 def fence_devices(file: HaFile) -> Found[FenceDevice]:
     """Returns the fence devices (devices that switch nodes off) that are configured in ha/fence.cfg."""
     return _read(file, _fence_device)
+
+
+def nodes_requiring_agent(file: HaFile) -> frozenset[str]:
+    """Returns the nodes whose guests must wait until a fence agent has switched the node off.
+
+    These nodes have a device with ``required`` in ha/fence.cfg. A mistake in the device doesn't lift that.
+    """
+    sections = [section for section in file.file.sections if "node" in section.options]
+    return frozenset(s.options["node"] for s in sections if _is_required(s, _SectionReader(s)))
+
+
+def broken_fence_levels(file: HaFile, node: str) -> dict[int, str]:
+    """Returns the node's fencing levels that have an unusable device, each with that device's name."""
+    usable = fence_devices(file).entries
+    return {
+        _SectionReader(section).number("level", 1): section.id
+        for section in file.file.sections
+        if section.id and section.id not in usable and section.options.get("node") == node
+    }
 
 
 def problems(path: str, text: str) -> tuple[Problem, ...]:
@@ -301,6 +320,9 @@ def _fence_device(section: Section, values: _SectionReader) -> FenceDevice | Non
     except ValueError as error:
         values.add_problem("node", str(error))
         return None
+    _is_required(section, values)
+    if (timeout := values.number("timeout", 0)) > MAX_TIMEOUT_S:
+        values.add_problem("timeout", f"{timeout} is more than {MAX_TIMEOUT_S} seconds")
     try:
         return FenceDevice(
             section.id,
@@ -308,10 +330,15 @@ def _fence_device(section: Section, values: _SectionReader) -> FenceDevice | Non
             checked_agent(agent),
             parse_options(section.options.get("options", "")),
             values.number("level", 1),
+            min(timeout, MAX_TIMEOUT_S),
         )
     except ValueError as error:
         values.add_problem("options" if AGENT_NAME.fullmatch(agent) else "agent", str(error))
         return None
+
+
+def _is_required(section: Section, values: _SectionReader) -> bool:
+    return values.flag("required", "required" in section.options)  # an invalid value counts as the safe one
 
 
 _READERS: Mapping[str, _Reader[object]] = {

@@ -55,6 +55,10 @@ class StoredState:
     """The fencing records, by node."""
     owners: Mapping[str, Owner] = field(default_factory=dict)
     """The owner of each guest's configuration, by resource id."""
+    late_resets: Mapping[str, float] = field(default_factory=dict)
+    """The reset time in seconds of each node whose watchdog is slower than usual."""
+    needs_agent: frozenset[str] = frozenset()
+    """The nodes whose watchdog is not trusted. Their guests wait until the node is known to be off."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,6 +80,8 @@ class Transaction:
     """The expected version of each node's fencing record. ``None`` means that the record must not exist."""
     owner_versions: Mapping[str, int] = field(default_factory=dict)
     """The expected version of each guest's configuration, by resource id."""
+    late_resets: Mapping[str, float] = field(default_factory=dict)
+    """New values for ``StoredState.late_resets``. Only a node itself writes its value, never the manager."""
 
 
 EMPTY = Transaction()
@@ -108,13 +114,16 @@ def observe_node(
     )
     if name in members:
         return Node(name, off=off, mode=mode, results=results or {})
-    silent = judge.silent(name, members, now)
+    silent, needs_agent = judge.silent(name, members, now), name in stored.needs_agent
     fenced = (
         silent
         and record is not None
-        and judge.fenced(name, record.version, members, now, vote_since=vote_since)
+        and not needs_agent
+        and judge.fenced(
+            name, record.version, members, now, vote_since=vote_since, reset_s=stored.late_resets.get(name, 0)
+        )
     )
-    return Node(name, False, silent, fenced, off, mode, results or {})
+    return Node(name, False, silent, fenced, off, mode, results or {}, needs_agent=needs_agent)
 
 
 def write(decisions: Decisions, nodes: Mapping[str, Node], stored: StoredState, judge: Judge) -> Transaction:

@@ -113,9 +113,12 @@ class Judge:
         now: float,
         *,
         vote_since: float | None = None,
+        reset_s: float = 0.0,
     ) -> bool:
         """Returns whether the watchdog has certainly reset ``node``. For details, see ``seconds_left``."""
-        remaining = self.seconds_left(node, record_version, members, now, vote_since=vote_since)
+        remaining = self.seconds_left(
+            node, record_version, members, now, vote_since=vote_since, reset_s=reset_s
+        )
         return remaining is not None and remaining < 0
 
     def seconds_left(
@@ -126,6 +129,7 @@ class Judge:
         now: float,
         *,
         vote_since: float | None = None,
+        reset_s: float = 0.0,
     ) -> float | None:
         """Returns the seconds until the watchdog has certainly reset the lost node.
 
@@ -134,14 +138,19 @@ class Judge:
 
         ``vote_since`` is the time when this partition got the quorum device's vote. Without ``vote_since``,
         the device does not count towards the majority.
+
+        ``reset_s`` is the longer reset time that the store has for the node's watchdog, or 0. The reports
+        alone would not do, because a member forgets the announced times when its daemon restarts.
         """
         reports = [
             pair for pair in self._reports(node, members, now).items() if pair[1].record == record_version
         ]
-        default_wait = self._timing.fenced
+        default_wait = self._timing.wait_for(reset_s)
         remaining = max(
             (_seconds_until_reset(report, default_wait) for _, report in reports), default=default_wait
         )
+        if reset_s > self._timing.watchdog:
+            remaining = max([remaining, *(default_wait - report.echo_age_s for _, report in reports)])
         confirmed = [member for member, _ in reports]
         if not self._ballots.majority(confirmed):
             if vote_since is None or not self._ballots.majority(confirmed, device=True):

@@ -258,6 +258,10 @@ class Node:
     capacity: Usage = NOTHING
     unmanaged_usage: Usage = NOTHING
     """The CPUs and memory taken by guests on this node that are not under HA."""
+    has_watchdog: bool = True
+    """Whether the node can arm a watchdog. Without one, it can't start guests."""
+    needs_agent: bool = False
+    """Whether the node is never ``fenced`` by waiting, because it requires its fence agent to succeed."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,7 +13,8 @@ from dataclasses import dataclass, field
 
 from kvorum.ha.admission import Shortage
 from kvorum.ha.model import Disarm, ManagerStatus, Mode, Request, Resource, State, Status
-from kvorum.ha.reports import CrmReport, LrmReport
+from kvorum.ha.reports import CrmReport, LateReset, LrmReport
+from kvorum.ha.timing import Timing
 from kvorum.replication.failover import Failover
 
 Row = dict[str, object]
@@ -48,6 +49,8 @@ class Facts:
     """The resources that would have nowhere to go if their node failed. Maps each id to the reason."""
     failovers: Mapping[str, Failover] = field(default_factory=dict)
     """The resources that were restarted from a replica and have not been fully replicated again since."""
+    late_resets: Mapping[str, LateReset] = field(default_factory=dict)
+    """The nodes whose watchdog resets them later than usual."""
 
 
 def overview(facts: Facts) -> list[Row]:
@@ -98,6 +101,8 @@ def _disarmed(disarm: Disarm) -> str:
 def _lrm(node: str, facts: Facts) -> Row:
     row: Row = {"id": f"lrm:{node}", "type": "lrm", "node": node}
     report = facts.lrms.get(node)
+    if (late := facts.late_resets.get(node)) is not None:
+        row["kvorum-trouble"] = late_reset_message(node, late)
     if report is None:
         if node in facts.online:
             row["kvorum-trouble"] = _without_lrm(node, facts)
@@ -106,11 +111,27 @@ def _lrm(node: str, facts: Facts) -> Row:
     watchdog = "released" if report.mode is Mode.DISARM else "active" if active else "standby"
     state = _MODES.get(report.mode, report.state)
     status = f"{node} ({state}, watchdog {watchdog}, {time.ctime(report.timestamp)})"
-    if report.slow_reason:
+    if report.watchdog.problem:
+        row["kvorum-trouble"] = no_watchdog_message(node, report)
+    elif report.slow_reason and late is None:
         row["kvorum-trouble"] = (
             f"{node} uses the normal times of HA, not the short ones. {report.slow_reason}"
         )
     return {**row, "status": status, "timestamp": report.timestamp}
+
+
+def late_reset_message(node: str, late: LateReset) -> str:
+    """Returns the warning that HA waits longer than usual for a node, with the reason."""
+    usual = Timing()
+    return (
+        f"If {node} fails, HA waits {usual.wait_for(late.reset_s):g} s instead of {usual.fenced:g} s. "
+        f"{late.reason}"
+    )
+
+
+def no_watchdog_message(node: str, report: LrmReport) -> str:
+    """Returns the warning that a node has no usable watchdog, with the reason."""
+    return f"{node} can't arm a watchdog, so no guest under HA starts there. {report.watchdog.problem}"
 
 
 def _without_lrm(node: str, facts: Facts) -> str:

@@ -113,6 +113,7 @@ class Board:
         self._resources = resources
         self._rules = constraints
         self._everywhere = (frozenset(self.nodes),)
+        self._without_watchdog = frozenset(name for name, node in self.nodes.items() if not node.has_watchdog)
         self._ranks: dict[str, tuple[frozenset[str], ...]] = {}
         self._counts = dict.fromkeys(self.nodes, 0)
         self._cpus = {name: node.unmanaged_usage.cpus for name, node in self.nodes.items()}
@@ -201,12 +202,16 @@ class Board:
         """Returns the nodes that may run the resource, grouped by priority, with the highest first.
 
         A node must be allowed by the resource's node rule, and must have the resource's disks or a replica.
+        A node without a watchdog gets no further resources.
         A node comes last if the resource or one of its keep-together partners has failed to start there.
         """
         ranks, disk_nodes = self._ranks_of_rule(sid), self.with_disks(sid)
         if self._avoided:
             members = self._rules.together.get(sid) or (sid,)
             ranks = _demoted(ranks, {node for member in members for node in self._avoided.get(member, ())})
+        if self._without_watchdog:
+            excluded = self._without_watchdog.difference(self._locations.get(sid, ()))
+            ranks = tuple(usable for rank in ranks if (usable := rank - excluded))
         if disk_nodes is None:
             return ranks
         return tuple(usable for rank in ranks if (usable := rank & disk_nodes))

@@ -2,6 +2,7 @@
 
     for node, version in power.due(stored.records, lost).items():
         ...                                   # confirm that the fencing record exists
+        power.attempt(node)
         power.ended(node, version, switched_off=await run_the_fence_agents(node))
     observe_node(node, stored, ..., powered_off=power.off.get(node, 0))
 
@@ -32,6 +33,7 @@ class Power:
         self.off: dict[str, int] = {}
         """The switched-off nodes, each with the version of the fencing record that caused the power-off."""
         self._in_progress: dict[str, int] = {}
+        self._attempted: set[str] = set()
 
     def due(self, records: Mapping[str, Record], lost: Collection[str]) -> dict[str, int]:
         """Returns the nodes to switch off now, each with the version of its fencing record.
@@ -49,6 +51,14 @@ class Power:
         self._in_progress |= nodes
         return nodes
 
+    def attempt(self, node: str) -> None:
+        """Record that a fence agent is about to run. Even an agent that fails may have cut the power."""
+        self._attempted.add(node)
+
+    def forget_attempts(self) -> None:
+        """Leave it to the next manager to switch the nodes on. That manager may be switching them off."""
+        self._attempted.clear()
+
     def ended(self, node: str, version: int, *, switched_off: bool) -> None:
         """Record whether the fence agents switched ``node`` off. If not, ``due`` returns the node again."""
         self._in_progress.pop(node, None)
@@ -56,8 +66,13 @@ class Power:
             self.off[node] = version
 
     def to_switch_on(self, lost: Collection[str]) -> list[str]:
-        """Returns the switched-off nodes whose guests have been taken over. Each is returned only once."""
-        nodes = [node for node in self.off if node not in lost]
+        """Returns the nodes whose power must be restored. Each is returned only once.
+
+        These are the nodes on which a fence agent has run, once the agent has ended and the node is no longer
+        being fenced.
+        """
+        nodes = sorted(self._attempted.difference(lost, self._in_progress))
+        self._attempted.difference_update(nodes)
         for node in nodes:
-            del self.off[node]
+            self.off.pop(node, None)
         return nodes

@@ -99,6 +99,7 @@ class Prospects:
                     mode=report.mode,
                     capacity=report.capacity,
                     unmanaged_usage=report.unmanaged_usage,
+                    has_watchdog=not report.watchdog.problem,
                 )
             nodes[member.name] = node
         return nodes

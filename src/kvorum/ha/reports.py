@@ -19,6 +19,7 @@ import msgspec
 from kvorum.core.errors import KvorumError
 from kvorum.ha.model import NOTHING, Mode, Result, Usage
 from kvorum.ha.waits import Wait
+from kvorum.ha.watchdogs import Driver
 from kvorum.store import Store
 
 LRM, CRM = "ha-lrm", "ha-crm"
@@ -58,6 +59,25 @@ class CrmReport(msgspec.Struct, frozen=True):
     """
 
 
+class WatchdogReport(msgspec.Struct, frozen=True):
+    """A node's watchdog devices."""
+
+    drivers: tuple[Driver, ...] = ()
+    used: tuple[str, ...] = ()
+    """The paths of the devices that the node has armed, or would arm."""
+    problem: str = ""
+    """Why the node can't arm a watchdog, and so can't run guests under HA (otherwise empty)."""
+
+
+class LateReset(msgspec.Struct, frozen=True):
+    """Says that a node's watchdog resets it later than usual. The store keeps this record in a file."""
+
+    reset_s: float = msgspec.field(name="reset")
+    """The longest time from the last feeding to the reset, in seconds."""
+    reason: str = ""
+    """Why the reset is late, as sentences."""
+
+
 class LrmReport(msgspec.Struct, frozen=True):
     """The report of a node's LRM."""
 
@@ -74,6 +94,7 @@ class LrmReport(msgspec.Struct, frozen=True):
     """The configured CPUs and memory of the running guests that HA does not manage."""
     slow_reason: str = msgspec.field(default="", name="slow")
     """Why the node can't use the short timeouts of ``timing=fast``, as a sentence (otherwise empty)."""
+    watchdog: WatchdogReport = WatchdogReport()
 
 
 _Report = TypeVar("_Report", CrmReport, LrmReport)

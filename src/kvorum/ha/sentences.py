@@ -19,11 +19,10 @@ _SENTENCES: Mapping[str, str] = {
     "disarm_deferred": "HA will be disarmed when these resources are stable: {services}",
     "disarm_location_update": "{service} was moved to {node} by hand",
     "fence_ack": "node {node} is off or has lost its lease, so its guests can start on other nodes",
-    "fence_agent_failed": "node {node} could not be switched off, so its guests wait for its watchdog: "
-    "{reason}",
+    "fence_agent_failed": "node {node} could not be switched off, so its guests keep waiting: {reason}",
     "fence_agent_off": "node {node} was switched off by {device}",
     "fence_agent_on": "node {node} is switched on again",
-    "fence_agent_on_failed": "node {node} stays off, because it could not be switched on again: {reason}",
+    "fence_agent_on_failed": "node {node} could not be switched on again, and may stay off: {reason}",
     "fence_begin": "node {node} is lost; waiting until its guests can no longer be running there",
     "fence_confirmed": "an administrator confirmed that node {node} is off",
     "location_fixup": "{service} is now on {node}",

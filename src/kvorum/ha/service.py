@@ -8,14 +8,16 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from functools import partial
 
 from kvorum.core.background import cancelled_on_exit, keep_running
 from kvorum.core.paths import Paths
 from kvorum.guests.high_availability import HighAvailability
 from kvorum.guests.lifecycle.host_boot import HostGuests
-from kvorum.ha import notices
+from kvorum.ha import notices, problems
 from kvorum.ha.daemons.agent import GuestAgent
 from kvorum.ha.daemons.link import SOCKET
+from kvorum.ha.daemons.measurements import Measurements
 from kvorum.ha.daemons.node_guests import NodeGuests
 from kvorum.ha.managed import ManagedGuests
 from kvorum.interface import Services
@@ -34,6 +36,9 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
     services.get(HostGuests).resume()  # must come after the line above: it asks which guests HA starts
     if (conditions := services.find(Conditions)) is not None:
         notices.register(conditions, store)
+    services.add(Measurements, Measurements(paths.state))
+    services.checks.add("watchdog", partial(problems.watchdog_problems, store))
+    services.checks.add("fence-agents", partial(problems.fence_problems, store), every_s=30)
     cluster_log = services.get(ClusterLog)
 
     def write_cluster_log(text: str, severity: Severity) -> None:

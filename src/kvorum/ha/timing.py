@@ -10,7 +10,8 @@ class Timing:
     """The intervals and timeouts of heartbeats, leases and fencing, in seconds.
 
     A node may use a shorter lease and watchdog timeout than the default. Its heartbeats then announce the
-    shorter times, so that the other nodes can take over its guests sooner.
+    shorter times, so that the other nodes can take over its guests sooner. A slow watchdog's longer time is
+    announced too, and is also kept in the store.
     """
 
     interval: float = 1.0
@@ -21,7 +22,7 @@ class Timing:
     A heartbeat renews the lease only if a majority echoes that heartbeat.
     """
     watchdog: float = 5.0
-    """The watchdog's timeout as its driver reports it: the time from the last feeding to the reset."""
+    """The longest time from the watchdog's last feeding to the reset (see ``watchdogs``)."""
     margin: float = 2.0
     """Extra waiting time before a takeover, in case clocks drift or a process is briefly paused."""
     silence: float = 3.0
@@ -45,13 +46,17 @@ class Timing:
         """The watchdog resets a node at most this long after the last heartbeat that renewed its lease."""
         return self.lease + self.watchdog + self.margin
 
+    def wait_for(self, reset_s: float) -> float:
+        """Returns ``fenced`` for a node whose watchdog takes ``reset_s``. It is never shorter than usual."""
+        return self.fenced + max(0.0, reset_s - self.watchdog)
 
-def announced_timing(usual: Timing, *, fast: bool, armed: float | None) -> Timing:
+
+def announced_timing(usual: Timing, *, fast: bool, armed: float | None, stored_s: float = 0.0) -> Timing:
     """Returns the timeouts that a node announces in its next heartbeat.
 
-    ``armed`` is the watchdog's current timeout, or ``None`` if the watchdog is not armed. A node must never
-    announce a shorter watchdog timeout than the device really has. So the caller changes the watchdog's
-    timeout like this:
+    ``armed`` is the armed watchdog's reset time, or ``None`` if the watchdog is not armed. ``stored_s`` is
+    the longer reset time that the store has acknowledged for this node, or 0. A node must never announce a
+    shorter reset time than the device really has. So the caller changes the watchdog's timeout like this:
 
     - To shorten it, set the new timeout on the device first, and then call this function.
     - To lengthen it, wait until the watchdog has to be armed again. Then arm it with the timeout in
@@ -59,7 +64,7 @@ def announced_timing(usual: Timing, *, fast: bool, armed: float | None) -> Timin
     """
     timing = FAST if fast else usual
     if armed is None:
-        return timing
+        return replace(timing, watchdog=stored_s) if stored_s > usual.watchdog else timing
     return replace(timing, watchdog=max(armed, timing.qdevice - timing.margin))
 
 

@@ -223,6 +223,15 @@ def _stopped(round: Round, sid: str, status: Status) -> None:
 
 
 def _fence(round: Round, sid: str, status: Status) -> None:
+    if (node := round.facts.nodes.get(status.node)) is not None and node.needs_agent:
+        round.wait(
+            sid,
+            Cause.FENCE_AGENT,
+            f"Node {status.node} is lost, and its fence agent has not switched it off yet. If the agent "
+            "keeps failing, switch the node off yourself, and then run: "
+            f"ha-manager fence-confirm {status.node}",
+        )
+        return
     round.wait(
         sid,
         Cause.FENCING,

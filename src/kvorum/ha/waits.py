@@ -16,6 +16,8 @@ class Cause(StrEnum):
     """The resource's node has left the quorate partition, but does not count as lost yet."""
     FENCING = "fencing"
     """The guest may still run on its lost node."""
+    FENCE_AGENT = "fence-agent"
+    """The guest's lost node requires its fence agent to succeed, and the agent has not done so yet."""
     UNPROTECTED = "unprotected"
     """No watchdog protected the guest when its node was lost. HA waits until the node is known to be off."""
     RETURNING = "returning"

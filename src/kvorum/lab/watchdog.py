@@ -3,7 +3,8 @@
 The watchdog runs outside the machine, in the lab's supervisor process. So it can reset even a frozen machine.
 The machine uses a unix socket instead of /dev/watchdog (``kvorum.ha.daemons.watchdog``). Over this socket,
 the machine regularly sends the line ``feed SECONDS``, which restarts the timer. The line ``close`` disarms
-the watchdog. If the connection ends without ``close``, the watchdog stays armed.
+the watchdog. If the connection ends without ``close``, the watchdog stays armed and its timer restarts,
+as the kernel's does.
 """
 
 from __future__ import annotations
@@ -27,6 +28,7 @@ class SimulatedWatchdog:
         self._path = folder / NAME
         self._reset = reset
         self._timer: asyncio.TimerHandle | None = None
+        self._timeout_s = 0.0
         self._reset_task: asyncio.Task[None] | None = None
 
     async def open(self) -> None:
@@ -42,15 +44,25 @@ class SimulatedWatchdog:
             self._timer = None
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        is_feeder, resets = False, self.resets
         with contextlib.suppress(OSError, ValueError):
-            while line := await reader.readline():
+            # A connection from before a reset belongs to processes that are being killed.
+            while (line := await reader.readline()) and resets == self.resets:
                 match line.decode().split():
                     case ["feed", seconds]:
-                        self.disarm()
-                        self._timer = asyncio.get_running_loop().call_later(float(seconds), self._fire)
+                        self._feed(float(seconds))
+                        is_feeder = True
                     case ["close"]:
                         self.disarm()
+                        is_feeder = False
+        if is_feeder and resets == self.resets and self._timer is not None:
+            self._feed(self._timeout_s)
         writer.close()
+
+    def _feed(self, seconds: float) -> None:
+        self.disarm()
+        self._timeout_s = seconds
+        self._timer = asyncio.get_running_loop().call_later(seconds, self._fire)
 
     def _fire(self) -> None:
         self._timer = None

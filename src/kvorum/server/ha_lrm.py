@@ -9,9 +9,9 @@ from contextlib import asynccontextmanager
 
 from kvorum.core.paths import Paths
 from kvorum.ha.daemons.lrm import Lrm, listening
-from kvorum.ha.daemons.watchdog import DEVICE
 from kvorum.server.daemon import main
 from kvorum.store import Store
+from kvorum.systemd.descriptors import DescriptorStore
 
 
 @asynccontextmanager
@@ -21,9 +21,9 @@ async def running(store: Store, paths: Paths) -> AsyncIterator[None]:
     The LRM runs until the context ends. If the LRM fails, this process exits and leaves the watchdog armed.
     systemd then starts a new process, which takes over as if the old one had been killed.
 
-    The environment variable ``WATCHDOG_DEVICE`` overrides the watchdog device.
+    The environment variable ``WATCHDOG_DEVICE`` chooses the hardware watchdog.
     """
-    lrm = Lrm(store, paths, watchdog=os.environ.get("WATCHDOG_DEVICE", DEVICE))
+    lrm = Lrm(store, paths, DescriptorStore.of_service(), watchdog=os.environ.get("WATCHDOG_DEVICE", ""))
     async with listening(lrm, paths.run), asyncio.TaskGroup() as group:
         work = group.create_task(lrm.run(), name="pve-ha-lrm")
         yield

@@ -23,13 +23,14 @@ from stream_server import unix_server
 from kvorum.cluster.methods.keys import renew
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.errors import KvorumError, NoQuorum
+from kvorum.core.features import Advertised, NodeVersion, NodeVersions
 from kvorum.core.paths import Paths
-from kvorum.ha import status_file
+from kvorum.ha import status_file, watchdogs
 from kvorum.ha.agent import Leaving
 from kvorum.ha.ballots import Ballot
 from kvorum.ha.changes import queue_order, read_status
 from kvorum.ha.daemons import agent as agent_module
-from kvorum.ha.daemons import datagrams, disk_check, leaving, run_state, watchdog, wire
+from kvorum.ha.daemons import datagrams, disk_check, late_resets, leaving, run_state, watchdog_devices, wire
 from kvorum.ha.daemons import lrm as lrm_module
 from kvorum.ha.daemons.agent import GuestAgent
 from kvorum.ha.daemons.cluster import Cluster
@@ -45,6 +46,7 @@ from kvorum.ha.timing import Timing
 from kvorum.interface import NoParameters, TaskLog
 from kvorum.store import Delete, Expect, Operation, Store, Write
 from kvorum.store.memory import MemoryStore
+from kvorum.systemd.descriptors import DescriptorStore
 from kvorum.tasks import TaskRunner
 from kvorum.tasks.archive import Archive
 
@@ -114,6 +116,16 @@ class Device:
         self.open -= 1
 
 
+class Held(DescriptorStore):
+    """A descriptor store that claims to work, but passes nothing on to the daemon's next run."""
+
+    def __init__(self) -> None:
+        super().__init__("unused", {})
+
+    def _send(self, text: str, descriptors: Sequence[int]) -> None:
+        pass
+
+
 async def until(condition: Callable[[], bool]) -> None:
     async with asyncio.timeout(20):
         while not condition():
@@ -143,7 +155,7 @@ class World:
     async def lrm_running(self) -> AsyncIterator[Lrm]:
         for folder in (self.paths.run, self.paths.state):
             folder.mkdir(parents=True, exist_ok=True)
-        lrm = Lrm(self.store, self.paths, timing=FAST, watchdog=str(self.device.path))
+        lrm = Lrm(self.store, self.paths, Held(), timing=FAST, watchdog=str(self.device.path))
         async with listening(lrm, self.paths.run), cancelled_at_the_end(lrm.run()):
             yield lrm
         for link in lrm._links:  # as when its process ends
@@ -173,7 +185,8 @@ class World:
 
 
 @pytest.fixture
-async def world(tmp_path: Path) -> AsyncIterator[World]:
+async def world(tmp_path: Path, monkeypatch: Patch) -> AsyncIterator[World]:
+    monkeypatch.setattr(watchdog_devices, "SYS", tmp_path)  # so that the test machine's softdog is never used
     world = World(tmp_path)
     await world.store.transact([Write("nodes/n1/qemu-server/100.conf", b"memory: 64\n")])
     async with unix_server(world.device.serve, world.device.path):
@@ -203,35 +216,56 @@ async def test_without_a_watchdog_no_guest_is_started(world: World) -> None:
         assert world.guests.starts == 0
 
 
-async def test_a_watchdog_that_fires_too_late_protects_no_guest(world: World, monkeypatch: Patch) -> None:
-    def slow(path: str, seconds: int) -> watchdog.Watchdog:
-        device = watchdog.open_watchdog(path, seconds)
-        device.timeout = 60.0
-        return device
+async def test_a_slow_watchdog_is_armed_only_after_the_store_has_its_time(
+    world: World, monkeypatch: Patch
+) -> None:
+    transact, attempts, has_quorum = world.store.transact, list[object](), False
 
-    monkeypatch.setattr("kvorum.ha.daemons.guard.open_watchdog", slow)
-    async with world.running():
+    async def without_quorum_for_the_record(operations: Sequence[Operation], *args: Any, **more: Any) -> int:
+        if not has_quorum and any(operation.path == late_resets.path("n1") for operation in operations):
+            attempts.append(operations)
+            raise NoQuorum("no quorum")
+        return await transact(operations, *args, **more)
+
+    monkeypatch.setattr(world.store, "transact", without_quorum_for_the_record)
+    monkeypatch.setattr(watchdogs, "PUNCTUAL", frozenset())
+    async with world.running() as lrm:
         await world.configure("vm: 100\n")
-        await until(lambda: "close" in world.device.received)
-        assert world.guests.starts == 0
+        await until(lambda: lrm._needs_lease)
+        attempts.clear()
+        await until(lambda: len(attempts) > 5)
+        assert (world.device.connections, world.guests.starts) == (0, 0)
+        has_quorum = True
+        await until(lambda: world.guests.started == {100})
+        assert late_resets.read(world.store, ["n1"])["n1"].reset_s == 2
+        beat = wire.decode(world.store.published(lrm_module.BEAT)["n1"])
+        assert beat is not None and beat.fenced == FAST.fenced + 1
+    monkeypatch.undo()
+    async with world.running():
+        await until(lambda: late_resets.read(world.store, ["n1"]) == {})
 
 
-def test_other_possible_holders_of_the_watchdog_are_named(tmp_path: Path, monkeypatch: Patch) -> None:
-    def busy(path: str, flags: int) -> int:
-        raise OSError(errno.EBUSY, "Device or resource busy")
-
-    (tmp_path / "watchdog").touch()
-    monkeypatch.setattr(watchdog.os, "open", busy)
-    with pytest.raises(KvorumError, match="RuntimeWatchdogSec"):
-        watchdog.open_watchdog(str(tmp_path / "watchdog"), 5)
+async def test_a_slow_watchdog_is_not_armed_while_a_manager_would_ignore_its_time(
+    world: World, monkeypatch: Patch
+) -> None:
+    versions = NodeVersions([NodeVersion("n2", False, Advertised("0.2.0", ("high-availability",)))])
+    monkeypatch.setattr(late_resets, "node_versions", lambda store: versions)
+    monkeypatch.setattr(watchdogs, "PUNCTUAL", frozenset())
+    async with world.running() as lrm:
+        await world.configure("vm: 100\n")
+        await until(lambda: lrm._needs_lease and bool(lrm_reports(world.store)["n1"].watchdog.problem))
+        assert "needs Kvorum 0.3 on all nodes" in lrm_reports(world.store)["n1"].watchdog.problem
+        assert (world.device.connections, late_resets.read(world.store, ["n1"])) == (0, {})
+        versions = NodeVersions()
+        await until(lambda: world.guests.started == {100})
 
 
 async def test_a_node_whose_lease_ended_while_the_lrm_was_paused_is_reset_at_once(world: World) -> None:
     async with world.running() as lrm:
         await world.configure("vm: 100\n")
         await until(lambda: world.guests.started == {100})
-        watchdog, liveness = lrm._guard.watchdog, lrm._liveness
-        assert watchdog is not None and liveness is not None
+        (watchdog,), liveness = lrm._guard.armed.values(), lrm._liveness
+        assert liveness is not None
         feed = watchdog.feed
 
         def feed_after_a_pause() -> None:
@@ -539,24 +573,6 @@ async def test_the_reason_of_the_end_is_known_although_the_signal_reached_system
     program.chmod(0o755)
     monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
     assert await leaving.detect_exit_reason() is reason
-
-
-@pytest.mark.parametrize(
-    ("name", "kind"), [("watchdog", "first"), ("watchdog1", "second"), ("link", "second"), ("watchdog2", "")]
-)
-def test_a_watchdog_is_named_after_its_own_driver(
-    tmp_path: Path, monkeypatch: Patch, name: str, kind: str
-) -> None:
-    for number, identity in enumerate(["first", "second"]):
-        (tmp_path / f"class/watchdog{number}").mkdir(parents=True)
-        (tmp_path / f"class/watchdog{number}/identity").write_text(f"{identity}\n")
-    (tmp_path / "link").symlink_to("watchdog1")
-    (tmp_path / name).touch()
-    monkeypatch.setattr(watchdog, "_CLASS", tmp_path / "class")
-    monkeypatch.setattr(watchdog.fcntl, "ioctl", Mock())
-    device = watchdog.open_watchdog(str(tmp_path / name), 5)
-    device.close()
-    assert device.kind == (kind or str(tmp_path / name))
 
 
 async def test_a_missing_key_does_not_allow_short_times_with_a_quorum_device(

@@ -7,14 +7,18 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from kvorum.core.paths import Paths
+from kvorum.ha.daemons import watchdog_devices
 from kvorum.ha.daemons.lrm import Lrm
 from kvorum.ha.daemons.watchdog import Watchdog
+from kvorum.ha.watchdogs import Driver
 from kvorum.server import ha_lrm
 from kvorum.store.memory import MemoryStore
 
 
 @pytest.fixture
-def paths(tmp_path: Path) -> Paths:
+def paths(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Paths:
+    for name in ("SYS", "DEV"):  # so that the test machine's watchdogs are never opened
+        monkeypatch.setattr(watchdog_devices, name, tmp_path)
     paths = Paths.under(tmp_path)
     for folder in (paths.run, paths.state):
         folder.mkdir(parents=True, exist_ok=True)
@@ -27,7 +31,7 @@ async def test_the_daemon_ends_with_an_armed_watchdog_when_its_work_fails(
     watchdog, leave = Mock(Watchdog), AsyncMock()
 
     def fail(self: Lrm) -> bool:
-        self._guard.watchdog = watchdog
+        self._guard.armed = {Driver("/dev/watchdog0", "softdog"): watchdog}
         raise RuntimeError("nobody foresaw this")
 
     monkeypatch.setattr(Lrm, "_needs_heartbeats", fail)

@@ -313,6 +313,7 @@ class GuestAgent:
             self._agent.mode,
             dict(self._agent.results),
             self._grant.slow_reason,
+            self._grant.watchdog,
         )
         now = time.monotonic()
         if content == self._last_report[1] and now - self._last_report[0] < REPORT_S:
@@ -325,6 +326,7 @@ class GuestAgent:
             capacity=_capacity(),
             unmanaged_usage=self._facts.total(others),
             slow_reason=content[3],
+            watchdog=content[4],
         )
         with contextlib.suppress(KvorumError):
             await self._store.publish(reports.LRM, reports.encode(report), reports.TTL_S)

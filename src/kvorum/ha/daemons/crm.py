@@ -23,9 +23,9 @@ from kvorum.core.memo import Memo
 from kvorum.ha import changes, reports
 from kvorum.ha.ballots import Ballots
 from kvorum.ha.changes import COMMANDS, parse_record
-from kvorum.ha.config import RESOURCES
+from kvorum.ha.config import FENCING, RESOURCES, nodes_requiring_agent
 from kvorum.ha.crm import Owner, StoredState, Transaction, observe_node, write
-from kvorum.ha.daemons import records, takeover, wire
+from kvorum.ha.daemons import late_resets, records, takeover, wire
 from kvorum.ha.daemons.cluster import DeviceVote, read_cluster
 from kvorum.ha.daemons.facts import GuestFacts
 from kvorum.ha.daemons.link import Counting, Link, LogText, SeenHeartbeat, Subscribe, connected
@@ -156,14 +156,29 @@ class Crm:
     def _lost_nodes(self) -> dict[str, Lost]:
         """Returns a ``Lost`` record for each node that the store marks as lost."""
         members, now, unix_now = self._members(), self._clock(), time.time()
-        lost = {}
-        for node, version in records.versions(self._store).items():
+        lost, versions = {}, records.versions(self._store)
+        late, needs_agent = self._late_resets(), self._needs_agent()
+        for node, version in versions.items():
             seconds_left = self._judge.seconds_left(
-                node, version, members, now, vote_since=self._device.since
+                node, version, members, now, vote_since=self._device.since, reset_s=late.get(node, 0)
             )
-            reset_at = None if seconds_left is None else math.ceil(unix_now + seconds_left)
+            reset_at = (
+                None if seconds_left is None or node in needs_agent else math.ceil(unix_now + seconds_left)
+            )
             lost[node] = Lost(int(unix_now - self._judge.age(node, now)), reset_at)
         return lost
+
+    def _late_resets(self) -> dict[str, float]:
+        """Returns the reset time of each node that has a fencing record and a slow watchdog."""
+        late = late_resets.read(self._store, records.versions(self._store))
+        return {node: record.reset_s for node, record in late.items()}
+
+    def _needs_agent(self) -> frozenset[str]:
+        """Returns the nodes that have a fencing record and require their fence agent to succeed."""
+        lost = records.versions(self._store)
+        if not lost:
+            return frozenset()
+        return nodes_requiring_agent(changes.read_file(self._store, FENCING)).intersection(lost)
 
     def _members(self) -> frozenset[str]:
         return frozenset(member.name for member in self._store.membership.members if member.online)
@@ -250,6 +265,8 @@ class Crm:
             file.version if file is not None else 0,
             records.records(self._store),
             {sid: Owner(node, config.version) for sid, (node, config) in configs.items()},
+            self._late_resets(),
+            self._needs_agent(),
         )
 
     def _nodes(self, stored: StoredState) -> dict[str, Node]:
@@ -277,6 +294,7 @@ class Crm:
                 member=node.member and has_lrm,
                 capacity=report.capacity,
                 unmanaged_usage=report.unmanaged_usage,
+                has_watchdog=not report.watchdog.problem,
             )
         return nodes
 
@@ -321,6 +339,7 @@ class Crm:
                 operations += replica_operations
                 expected.add(failover.path(vmid_of(decision.sid)))
                 events += [replica_used(record)] if record is not None else []
+        operations += [takeover.permit(each) for each in decisions.takeovers if each.sid in configs]
         expected |= {file.path for _, file in configs.values()}
         return operations, [Expect.as_read(path, store.read(path)) for path in sorted(expected)], events
 

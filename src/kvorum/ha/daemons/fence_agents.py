@@ -7,24 +7,39 @@ input, and reports the result in its exit status.
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import os
+import re
+import signal
 from asyncio.subprocess import PIPE, STDOUT
 from collections.abc import Sequence
 from pathlib import Path
 
 from kvorum.core.errors import KvorumError
 from kvorum.ha.changes import read_file
-from kvorum.ha.config import FENCING, fence_devices
-from kvorum.ha.fence_devices import FenceDevice, agent_input, levels
+from kvorum.ha.config import FENCING, broken_fence_levels, fence_devices
+from kvorum.ha.fence_devices import FenceDevice, agent_input, is_secret, levels, power_switch_obstacle
 from kvorum.store import Store
 
 FOLDER = Path("/usr/sbin")
-TIMEOUT_S = 40.0
+QUESTION_S = 40
+"""The time limit for the actions ``metadata`` and ``status``, unless the device has a ``timeout``."""
 _OFF = 2
 """The exit status of a fence agent's ``status`` action if the machine is off."""
+_PATH = "/usr/sbin:/usr/bin:/sbin:/bin"
+_LOG_PREFIX = re.compile(r"^(\d{4}-\d\d-\d\d [\d:,]+ )?(ERROR|WARNING): ")
+_USAGE_HINT = "Please use '-h' for usage"
+_MAX_ERROR = 600
+_obstacles: dict[tuple[Path, int], str] = {}
+"""The result of ``power_switch_obstacle`` for each agent's file and the time of its last change."""
+
+
+class MissingAgent(KvorumError):
+    """A fence agent is not installed on this node."""
 
 
 def secret_path(device: str) -> str:
-    """Returns the path of the file that holds a fence device's password, as a line ``password=…``."""
+    """Returns the path of the file that holds a fence device's secrets, as lines such as ``password=…``."""
     return f"priv/ha-fence/{device}"
 
 
@@ -39,12 +54,16 @@ async def switch(store: Store, node: str, action: str) -> str:
     The devices are grouped in levels. A level succeeds if all its devices succeed. Raises ``KvorumError`` if
     no level succeeds.
     """
-    device_levels = devices_of(store, node)
+    device_levels, broken = devices_of(store, node), broken_fence_levels(read_file(store, FENCING), node)
     switched, failures = list[str](), list[str]()
     # "off" stops at the first level that succeeds. "on" needs all levels: any level may have cut the power.
     for level in device_levels if action == "off" else reversed(device_levels):
+        if action == "off" and (name := broken.get(level[0].level)):
+            # The unusable entry may be the one that cuts the node's second power supply.
+            failures.append(f"{name}: its entry in {FENCING} has a mistake, so its level is skipped.")
+            continue
         results = await asyncio.gather(
-            *(run(store, device, action) for device in level), return_exceptions=True
+            *(run(store, device, action, device.time_limit) for device in level), return_exceptions=True
         )
         failed = [result for result in results if isinstance(result, BaseException)]
         for error in failed:
@@ -62,47 +81,81 @@ async def switch(store: Store, node: str, action: str) -> str:
 
 async def power_state(store: Store, device: FenceDevice) -> str:
     """Ask a device for its machine's power state, and return ``on`` or ``off``. Raises ``KvorumError``."""
-    return "off" if await run(store, device, "status", ok_statuses=(0, _OFF)) == _OFF else "on"
+    status = await run(store, device, "status", device.timeout or QUESTION_S, ok_statuses=(0, _OFF))
+    return "off" if status == _OFF else "on"
 
 
-async def run(store: Store, device: FenceDevice, action: str, *, ok_statuses: Sequence[int] = (0,)) -> int:
+async def run(
+    store: Store, device: FenceDevice, action: str, timeout_s: float, *, ok_statuses: Sequence[int] = (0,)
+) -> int:
     """Run a device's fence agent with ``action``, and return the exit status.
 
-    Raises ``KvorumError`` if the agent can't be started, times out, or exits with a status that is not in
-    ``ok_statuses``.
+    Raises ``KvorumError`` if the agent is no power switch, can't be started, times out, or exits with a
+    status that is not in ``ok_statuses``.
     """
     file = store.read(secret_path(device.id))
     secret = file.text if file is not None else ""
     try:
+        await check_power_switch(device.agent)
+        status, output, _ = await _call(device.agent, agent_input(device, action, secret), timeout_s, STDOUT)
+    except KvorumError as error:
+        raise KvorumError(f"{device.id}: {error}") from None
+    if status not in ok_statuses:
+        secrets = [line.partition("=")[2] for line in secret.splitlines()]
+        secrets += [value for key, value in device.options.items() if is_secret(key)]
+        raise KvorumError(f"{device.id}: {_errors(output, secrets) or f'exit status {status}'}")
+    return status
+
+
+async def check_power_switch(agent: str) -> None:
+    """Raise ``KvorumError`` unless ``agent`` switches a machine's power. It may be a ``MissingAgent``."""
+    file = FOLDER / agent
+    try:
+        key = (file, (await asyncio.to_thread(file.stat)).st_ctime_ns)
+    except OSError as error:
+        raise _missing(agent, error) from None
+    if key not in _obstacles:
+        status, metadata, errors = await _call(agent, "action=metadata\n", QUESTION_S, PIPE)
+        if status:  # not remembered, because the agent may only lack a package
+            reason = _errors(errors or metadata, ()) or f"exit status {status}"
+            raise KvorumError(f"{agent} fails to describe itself (action=metadata): {reason}")
+        _obstacles[key] = power_switch_obstacle(agent, metadata)
+    if _obstacles[key]:
+        raise KvorumError(_obstacles[key])
+
+
+async def _call(agent: str, text: str, timeout_s: float, stderr: int) -> tuple[int, str, str]:
+    """Run an agent with ``text`` as its input. Returns its exit status, its output and its error output."""
+    try:
         process = await asyncio.create_subprocess_exec(
-            str(FOLDER / device.agent), stdin=PIPE, stdout=PIPE, stderr=STDOUT, env={"PATH": _PATH}
+            FOLDER / agent, stdin=PIPE, stdout=PIPE, stderr=stderr, env={"PATH": _PATH}, process_group=0
         )
     except OSError as error:
-        raise KvorumError(
-            f"{device.id}: {device.agent} can't be run: {error.strerror}. Install the package fence-agents."
-        ) from None
+        raise _missing(agent, error) from None
     try:
-        async with asyncio.timeout(TIMEOUT_S):
-            output, _ = await process.communicate(agent_input(device, action, secret).encode())
+        async with asyncio.timeout(timeout_s):
+            output, errors = await process.communicate(text.encode())
     except TimeoutError:
-        raise KvorumError(f"{device.id}: {device.agent} did not end within {TIMEOUT_S:g} s.") from None
+        raise KvorumError(
+            f"{agent} did not end within {timeout_s:g} s. If the device is that slow, raise its --timeout."
+        ) from None
     finally:
         if process.returncode is None:
-            process.kill()
+            # With its children, because a surviving ipmitool could cut the power after HA has restored it.
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(process.pid, signal.SIGKILL)
             await process.wait()
-    if process.returncode not in ok_statuses:
-        text = _mask_secrets(output.decode("utf-8", "replace"), secret).strip().splitlines()
-        raise KvorumError(f"{device.id}: {text[-1] if text else f'exit status {process.returncode}'}")
-    assert process.returncode is not None
-    return process.returncode
+    return await process.wait(), output.decode(errors="replace"), (errors or b"").decode(errors="replace")
 
 
-_PATH = "/usr/sbin:/usr/bin:/sbin:/bin"
+def _missing(agent: str, error: OSError) -> MissingAgent:
+    return MissingAgent(f"{agent} can't be run: {error.strerror}. Install the package fence-agents.")
 
 
-def _mask_secrets(text: str, secret: str) -> str:
-    """Mask the passwords in a fence agent's output. ``secret`` holds them as ``password=…`` lines."""
-    for line in secret.splitlines():
-        if value := line.partition("=")[2]:
-            text = text.replace(value, "…")
-    return text
+def _errors(output: str, secrets: Sequence[str]) -> str:
+    """Returns an agent's messages in one line, without time stamps and secrets."""
+    for secret in sorted(filter(None, secrets), key=len, reverse=True):
+        output = output.replace(secret, "…")
+    lines = [_LOG_PREFIX.sub("", line.strip()) for line in output.splitlines()]
+    text = "; ".join(dict.fromkeys(line for line in lines if line and line != _USAGE_HINT))
+    return text if len(text) <= _MAX_ERROR else f"{text[: _MAX_ERROR // 2]} … {text[-_MAX_ERROR // 2 :]}"

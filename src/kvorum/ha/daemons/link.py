@@ -22,6 +22,7 @@ import msgspec
 from kvorum.ha.agent import Leaving
 from kvorum.ha.ballots import Ballot
 from kvorum.ha.daemons.wire import WireBeat
+from kvorum.ha.reports import WatchdogReport
 
 SOCKET = "ha-lrm.sock"
 MAX_LINE = 1 << 20
@@ -66,6 +67,7 @@ class Grant(msgspec.Struct, frozen=True, tag="grant"):
     """Why no guest may be started now, as a sentence."""
     slow_reason: str = msgspec.field(default="", name="slow")
     """Why this node can't use the short timeouts of ``timing=fast``, as a sentence (otherwise empty)."""
+    watchdog: WatchdogReport = WatchdogReport()
 
 
 class SeenHeartbeat(msgspec.Struct, frozen=True, tag="heard"):

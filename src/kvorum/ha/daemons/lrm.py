@@ -9,7 +9,8 @@ The lease protects a node that runs HA guests, or is about to:
   reset before its guests start elsewhere.
 - pvedaemon needs a time-limited ``link.Grant`` from this daemon to start or stop HA guests.
 
-If the cluster has no HA guests, this daemon sleeps until the store changes.
+If the cluster has no HA guests, this daemon sends no heartbeats, and only looks at the watchdog devices
+now and then.
 """
 
 from __future__ import annotations
@@ -24,6 +25,8 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from kvorum.cluster.heartbeat_key import CONFIRMATION, KEY, NEXT_KEY, key_digest, stored_key
 from kvorum.core.errors import KvorumError
 from kvorum.core.memo import Memo
@@ -32,10 +35,10 @@ from kvorum.ha.agent import Leaving
 from kvorum.ha.ballots import Ballot
 from kvorum.ha.changes import parse_record
 from kvorum.ha.config import RESOURCES
-from kvorum.ha.daemons import records, run_state, wire
+from kvorum.ha.daemons import late_resets, records, run_state, wire
 from kvorum.ha.daemons.cluster import Cluster, ensure_key, read_cluster, wants_short_times
 from kvorum.ha.daemons.datagrams import Datagrams
-from kvorum.ha.daemons.guard import Guard
+from kvorum.ha.daemons.guard import SURVEY_S, Guard
 from kvorum.ha.daemons.leaving import LEAVE_S, detect_exit_reason
 from kvorum.ha.daemons.link import (
     MAX_LINE,
@@ -48,13 +51,16 @@ from kvorum.ha.daemons.link import (
     SeenHeartbeat,
     Subscribe,
 )
-from kvorum.ha.daemons.watchdog import DEVICE
+from kvorum.ha.daemons.measurements import Measurements
+from kvorum.ha.daemons.watchdog_devices import Devices
 from kvorum.ha.heartbeat import Beat
 from kvorum.ha.jitter import Jitter
 from kvorum.ha.liveness import Liveness
+from kvorum.ha.reports import LateReset, WatchdogReport
 from kvorum.ha.status_file import FILE as MANAGER_STATUS
 from kvorum.ha.timing import FAST, Timing, announced_timing
 from kvorum.store import Expect, Store
+from kvorum.systemd.descriptors import DescriptorStore
 
 log = logging.getLogger(__name__)
 
@@ -70,20 +76,27 @@ class Lrm:
         self,
         store: Store,
         paths: Paths,
+        descriptors: DescriptorStore,
         *,
         timing: Timing | None = None,
-        watchdog: str = DEVICE,
+        watchdog: str = "",
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
+        """``watchdog`` is the path of the hardware watchdog to use, or "" to choose one."""
         self._store, self._paths, self._clock = store, paths, clock
         self._timing = timing or Timing()
-        self._guard = Guard(watchdog, paths.state, clock)
         self._jitter = Jitter()
         self._fast = False
         """Whether this node uses the short timeouts of ``timing=fast``."""
         self._slow_reason = ""
         self._run = run_state.begin(paths.state, paths.run)
-        self._needs_lease = self._runs_guests = self._run.needs_lease
+        devices = Devices(watchdog, Measurements(paths.state), round(self._timing.watchdog))
+        self._guard = Guard(
+            devices, descriptors, self._timing, paths.state, clock, resuming=self._run.needs_lease
+        )
+        self._late_reset = late_resets.OwnRecord(store, self._run.watchdog)
+        # An inherited watchdog stays armed until pvedaemon says otherwise. The saved state may be old.
+        self._needs_lease = self._runs_guests = self._run.needs_lease or bool(self._guard.armed)
         self._may_exit, self._may_disarm, self._version = False, True, 0
         self._cluster: Cluster | None = None
         self._connected = False
@@ -117,7 +130,9 @@ class Lrm:
                     await asyncio.sleep(FAST.interval if self._fast else self._timing.interval)
                 else:
                     self._go_idle()
-                    await self._changed.wait()
+                    with contextlib.suppress(TimeoutError):
+                        async with asyncio.timeout(2 * SURVEY_S):  # no event signals who uses a watchdog
+                            await self._changed.wait()
         finally:
             self._ended = True
             for task in (*watching, *self._background.values()):
@@ -140,10 +155,10 @@ class Lrm:
         self._send_grants()
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(LEAVE_S[self._leaving]):
-                while self._guard.watchdog is not None and not self._released:
+                while self._guard.armed and not self._released:
                     self._need_received.clear()
                     await self._need_received.wait()
-        if self._guard.watchdog is None:
+        if not self._guard.armed:
             return
         if self._guard.is_resetting or not self._released:
             log.error("the watchdog stays armed, because the HA resources of this node are not frozen")
@@ -197,9 +212,13 @@ class Lrm:
         liveness.apply_records(records.versions(self._store))
         interval = FAST.interval if self._fast else self._timing.interval
         self._jitter.record_delay(self._clock(), liveness.lease.confirmed_beat_age(self._clock()) - interval)
-        self._choose_times()
-        armed = self._guard.watchdog.timeout if self._guard.watchdog is not None else None
-        timing = announced_timing(self._timing, fast=self._fast, armed=armed)
+        self._guard.survey()
+        self._store_reset_time()
+        self._choose_times(liveness)
+        armed = self._guard.reset_s if self._guard.armed else None
+        timing = announced_timing(
+            self._timing, fast=self._fast, armed=armed, stored_s=self._late_reset.acknowledged_s
+        )
         beat = liveness.beat(self._clock(), idle=not self._runs_guests, timing=timing)
         data = wire.encode(beat)
         self._datagrams.send(data, self._routes)
@@ -231,6 +250,7 @@ class Lrm:
             # Heartbeat numbers restart at 1, so the CRMs need a new start number to accept them as new.
             self._run = run_state.begin(self._paths.state, self._paths.run)
         self._load_keys()
+        self._guard.survey()
         self._protect()
         self._send_grants()
 
@@ -326,10 +346,24 @@ class Lrm:
             self._guard.release()
             return
         lease = self._liveness.lease if self._liveness is not None and not self._ended else None
-        self._guard.protect(lease, needed=self._needs_lease, fast=self._fast)
+        self._guard.protect(lease, needed=self._needs_lease, stored_s=self._late_reset.acknowledged_s)
         self._needs_lease |= self._guard.is_resetting
 
-    def _choose_times(self) -> None:
+    def _store_reset_time(self) -> None:
+        """Tell the HA managers through the store whether this node's watchdog resets later than usual."""
+        guard = self._guard
+        wanted = LateReset(guard.reset_s, reason) if (reason := guard.late_reason) else None
+        if self._late_reset.needs_update(wanted, may_shorten=bool(guard.armed) or self._released):
+            self._run_in_background("reset time", lambda: self._late_reset.update(wanted))
+
+    def _watchdog_report(self) -> WatchdogReport:
+        guard, report = self._guard, self._guard.report()
+        waits = not guard.armed and guard.late_reason and guard.reset_s > self._late_reset.acknowledged_s
+        if waits and (obstacle := self._late_reset.obstacle()):
+            return replace(report, problem=f"{guard.late_reason} {obstacle}")
+        return report
+
+    def _choose_times(self, liveness: Liveness) -> None:
         """Choose between the usual and the short timeouts for the lease and the watchdog.
 
         The timeouts are short only if all of these conditions hold:
@@ -343,7 +377,7 @@ class Lrm:
         if wants_fast := wants_short_times(self._store):
             reason = self._guard.slow_reason or self._qdevice_obstacle() or self._jitter.obstacle()
         if not reason:
-            self._guard.shorten()  # before any heartbeat announces the short timeout
+            self._guard.shorten(liveness.lease)  # before any heartbeat announces the short timeout
             reason = self._guard.slow_reason
         if self._fast is bool(reason):
             self._fast = not reason
@@ -361,24 +395,29 @@ class Lrm:
         ready = (
             liveness is not None
             and liveness.may_act(self._clock(), version)
-            and self._guard.watchdog is not None
+            and bool(self._guard.armed)
+            and not self._guard.is_resetting
             and self._guard.disk.has_succeeded
         )
         until = liveness.lease.until if ready and liveness is not None else 0.0
-        reason = (
-            ""
-            if ready
-            else self._guard.problem
-            or (
-                "This node has no lease yet."
-                if self._guard.disk.has_succeeded
-                else "The system disk does not complete writes."
-            )
-        )
+        watchdog = self._watchdog_report()
+        reason = "" if ready else self._refusal(watchdog)
         for link in self._links - self._crm_links:
-            link.send(Grant(until, version if ready else 0, self._leaving, reason, self._slow_reason))
+            link.send(
+                Grant(until, version if ready else 0, self._leaving, reason, self._slow_reason, watchdog)
+            )
         if liveness is not None and liveness.question is not None:
             self._run_in_background("question", self._confirm_with_store)
+
+    def _refusal(self, watchdog: WatchdogReport) -> str:
+        """Returns why pvedaemon gets no grant."""
+        if self._guard.is_resetting:
+            return "This node is being reset."
+        if watchdog.problem:
+            return f"This node can't arm a watchdog. {watchdog.problem}"
+        if not self._guard.disk.has_succeeded:
+            return "The system disk does not complete writes."
+        return "This node has no lease yet."
 
     async def _confirm_with_store(self) -> None:
         """Send an empty transaction to the store if ``Liveness.question`` requests one.

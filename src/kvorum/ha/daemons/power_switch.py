@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Collection, Coroutine, Mapping
+from collections.abc import Callable, Collection, Mapping
+from functools import partial
 
 from kvorum.core.errors import KvorumError
 from kvorum.ha.crm import Record
@@ -23,7 +24,8 @@ class PowerSwitch:
         """``on_event`` logs an event, and ``on_end`` is called after each power-off attempt."""
         self._store, self._on_event, self._on_end = store, on_event, on_end
         self._power = Power()
-        self._tasks: dict[str, asyncio.Task[None]] = {}
+        self._switching_off: dict[str, asyncio.Task[bool]] = {}
+        self._switching_on: dict[str, asyncio.Task[None]] = {}
 
     @property
     def off(self) -> Mapping[str, int]:
@@ -39,34 +41,48 @@ class PowerSwitch:
         A node leaves ``lost`` when its guests have been taken over, or when it comes back. The keys of
         ``fencing_records`` are node names.
         """
-        for node in [node for node in self._tasks if node not in fencing_records]:
-            self._tasks.pop(node).cancel()  # its fencing record is gone, so the node is back
-        with_device = {node for node in lost if fence_agents.devices_of(self._store, node)}
+        for node in [node for node in self._switching_off if node not in fencing_records]:
+            self._switching_off.pop(node).cancel()  # its fencing record is gone, so the node is back
+        self._switching_on = {node: task for node, task in self._switching_on.items() if not task.done()}
+        # "off" waits for "on". Otherwise a node's two power supplies might never be off at the same time.
+        with_device = {
+            node
+            for node in lost
+            if node not in self._switching_on and fence_agents.devices_of(self._store, node)
+        }
         for node in self._power.to_switch_on(lost):
-            self._start_task(node, self._switch_on(node))
+            self._switching_on[node] = asyncio.create_task(self._switch_on(node), name=f"restore {node}")
         for node, version in self._power.due(fencing_records, with_device).items():
-            self._start_task(node, self._switch_off(node, version))
+            task = asyncio.create_task(self._switch_off(node, version), name=f"fence {node}")
+            task.add_done_callback(partial(self._ended, node, version))
+            self._switching_off[node] = task
 
     def cancel_all(self) -> None:
         """Cancel all running fence agents. Called when this node's CRM is not the leader."""
-        for task in self._tasks.values():
+        for task in (*self._switching_off.values(), *self._switching_on.values()):
             task.cancel()
-        self._tasks.clear()
+        self._switching_off.clear()
+        self._switching_on.clear()
+        self._power.forget_attempts()
 
-    def _start_task(self, node: str, work: Coroutine[object, object, None]) -> None:
-        self._tasks[node] = asyncio.create_task(work, name=f"fence {node}")
-
-    async def _switch_off(self, node: str, version: int) -> None:
-        switched_off = False
+    async def _switch_off(self, node: str, version: int) -> bool:
+        """Returns whether the fence agents have switched the node off."""
         try:
             if not await self._confirm_record(node, version):
-                return
+                return False
+            self._power.attempt(node)
             device = await fence_agents.switch(self._store, node, "off")
-            switched_off = True
-            self._on_event(Event("fence_agent_off", {"node": node, "device": device}))
         except KvorumError as error:
             self._on_event(Event("fence_agent_failed", {"node": node, "reason": str(error)}))
             await asyncio.sleep(RETRY_S)
+            return False
+        self._on_event(Event("fence_agent_off", {"node": node, "device": device}))
+        return True
+
+    def _ended(self, node: str, version: int, task: asyncio.Task[bool]) -> None:
+        switched_off = False
+        try:
+            switched_off = not task.cancelled() and task.result()
         finally:
             self._power.ended(node, version, switched_off=switched_off)
             self._on_end()

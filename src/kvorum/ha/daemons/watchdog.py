@@ -1,143 +1,189 @@
-"""Controls the watchdog. If nobody feeds the watchdog in time, it resets this node.
+"""Controls one watchdog device. If nobody feeds an armed watchdog in time, it resets this node.
 
-    watchdog = open_watchdog("/dev/watchdog", seconds=5)
+    watchdog = open_watchdog("/dev/watchdog0")      # arms it
+    watchdog.set_timeout(5)
     watchdog.feed()                 # again and again, at least every ``watchdog.timeout`` seconds
     watchdog.close()                # disarms it
 
 A watchdog device is controlled through the kernel's interface (linux/watchdog.h). In test clusters, the path
-may be a Unix socket instead. The process that listens on the socket simulates the device, and receives lines
+may be a Unix socket instead. The process that listens on the socket simulates softdog, and receives lines
 such as ``feed 5`` and ``close``.
+
+All functions and methods raise ``OSError``.
 """
 
 from __future__ import annotations
 
 import array
+import contextlib
 import errno
 import fcntl
 import os
 import socket
 import stat
+import struct
 from abc import ABC, abstractmethod
 from pathlib import Path
 
-from kvorum.core.errors import KvorumError
+from kvorum.ha.watchdogs import SOFTDOG
 
-DEVICE = "/dev/watchdog"
-_SETTIMEOUT = 0xC0045706
-"""The ioctl WDIOC_SETTIMEOUT, or _IOWR('W', 6, int). The driver writes back the timeout that it has set."""
-_MAGIC_CLOSE = b"V"
-_CLASS = Path("/sys/class/watchdog")
+MAX_TIMEOUT_S = 600
+MAGIC_CLOSE, ALARM_ONLY = 0x0100, 0x0400
+"""Bits of ``Watchdog.options``: closing the file doesn't disarm the device; the device never resets."""
+SYSRQ = Path("/proc/sysrq-trigger")
+
+_GETSUPPORT, _SETOPTIONS, _SETTIMEOUT, _GETTIMEOUT = 0x80285700, 0x80045704, 0xC0045706, 0x80045707
+_DISABLE, _ENABLE = 1, 2
+_INFO = struct.Struct("II32s")
 
 
 class Watchdog(ABC):
-    """An armed watchdog."""
+    """An open watchdog."""
 
-    timeout: float
-    """The timeout that the driver reports: the seconds from the last ``feed`` to the reset."""
-    kind: str = ""
-    """The name of the device or its driver, for the log."""
+    descriptor: int
+    timeout: int
+    """The timeout that the driver reports, in seconds. The reset can come later (see ``ha.watchdogs``)."""
+    identity: str
+    """The name that the driver reports."""
+    options: int
 
     @abstractmethod
     def feed(self) -> None:
-        """Keep the node running for ``timeout`` more seconds. Raises ``OSError``."""
+        """Restart the timer."""
 
     @abstractmethod
-    def shorten(self, seconds: int) -> None:
-        """Set the timeout to ``seconds``, and store the value that the driver chose in ``self.timeout``.
+    def set_timeout(self, seconds: int) -> None:
+        """Set the shortest timeout from ``seconds`` on that the driver accepts. This feeds the watchdog."""
 
-        Raises ``OSError``.
-        """
+    @abstractmethod
+    def disarm_at_close(self) -> None:
+        """Let the end of this process disarm the watchdog, until the next ``feed``."""
 
     @abstractmethod
     def reset(self) -> None:
-        """Reset the node as soon as the device can. Raises ``OSError``."""
+        """Reset the node at once."""
 
     @abstractmethod
     def close(self) -> None:
-        """Disarm the watchdog, so that nothing resets the node any more."""
+        """Disarm the watchdog and close it. It is closed even if this raises."""
 
     @abstractmethod
     def leave_armed(self) -> None:
-        """Close the watchdog but leave it armed.
-
-        To prevent a reset, a process must open and feed the watchdog within ``timeout`` seconds.
-        """
+        """Close the watchdog but leave it armed. Unless systemd holds it open, the kernel feeds it once."""
 
 
-def open_watchdog(path: str, seconds: int) -> Watchdog:
-    """Arm the watchdog. Raises ``KvorumError`` with the reason if that is impossible."""
-    try:
-        if stat.S_ISSOCK(Path(path).stat().st_mode):
-            return _SocketWatchdog(path, seconds)
-        return _Device(path, seconds)
-    except FileNotFoundError:
-        raise KvorumError(
-            f"There is no watchdog at '{path}'. Load the driver of this machine's watchdog, or the "
-            "module 'softdog'."
-        ) from None
-    except OSError as error:
-        if error.errno == errno.EBUSY:
-            raise KvorumError(
-                f"Another program uses the watchdog '{path}': systemd (RuntimeWatchdogSec), Corosync "
-                "(resources.watchdog_device) or the package watchdog. Disable the watchdog there."
-            ) from None
-        raise KvorumError(f"The watchdog '{path}' can't be used: {error.strerror}") from None
+def open_watchdog(path: str) -> Watchdog:
+    """Open and arm the watchdog at ``path``. The caller must set its timeout."""
+    if is_socket(path):
+        connection = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_CLOEXEC)
+        with connection:
+            connection.connect(path)
+            return _SocketWatchdog(connection.detach(), 0)
+    return _Device(os.open(path, os.O_WRONLY | os.O_CLOEXEC))
+
+
+def inherited_watchdog(descriptor: int, usual_timeout: int) -> Watchdog:
+    """Returns the watchdog that an earlier process has opened, without feeding it.
+
+    A simulated watchdog can't report its timeout, so it continues with ``usual_timeout``.
+    """
+    if stat.S_ISSOCK(os.fstat(descriptor).st_mode):
+        return _SocketWatchdog(descriptor, usual_timeout)
+    return _Device(descriptor, inherited=True)
+
+
+def is_socket(path: str) -> bool:
+    """Returns whether ``path`` is a simulated watchdog."""
+    return stat.S_ISSOCK(Path(path).stat().st_mode)
 
 
 class _Device(Watchdog):
-    def __init__(self, path: str, seconds: int) -> None:
-        self._descriptor = os.open(path, os.O_WRONLY | os.O_CLOEXEC)
+    def __init__(self, descriptor: int, *, inherited: bool = False) -> None:
+        self.descriptor, self._may_be_stopped = descriptor, inherited
         try:
-            self.shorten(seconds)
-        except OSError:
-            os.write(self._descriptor, _MAGIC_CLOSE)
-            os.close(self._descriptor)
+            info = bytearray(_INFO.size)
+            fcntl.ioctl(descriptor, _GETSUPPORT, info)
+            self.options, _, identity = _INFO.unpack(info)
+            self.identity = identity.partition(b"\0")[0].decode(errors="replace").strip()
+            self.timeout = self._call(_GETTIMEOUT, 0)
+        except OSError as error:
+            # Without ENOTTY the file is a watchdog, and opening it has armed it.
+            if not inherited and error.errno != errno.ENOTTY:
+                with contextlib.suppress(OSError):
+                    self.disarm_at_close()
+            os.close(descriptor)
             raise
-        name = Path(path).resolve().name
-        identity = _CLASS / ("watchdog0" if name == "watchdog" else name) / "identity"
-        self.kind = identity.read_text().strip() if identity.exists() else path
 
-    def shorten(self, seconds: int) -> None:
-        timeout = array.array("i", [seconds])
-        fcntl.ioctl(self._descriptor, _SETTIMEOUT, timeout)
-        self.timeout = float(timeout[0])
+    def set_timeout(self, seconds: int) -> None:
+        # Drivers don't round a short timeout up. They refuse it, and not all of them declare their minimum.
+        for candidate in range(seconds, MAX_TIMEOUT_S + 1):
+            try:
+                self.timeout = self._call(_SETTIMEOUT, candidate)
+                return
+            except OSError as error:
+                if error.errno == errno.EOPNOTSUPP:
+                    break
+                if error.errno != errno.EINVAL:
+                    raise
+        self.timeout = self._call(_GETTIMEOUT, 0)  # the timeout is fixed
 
     def feed(self) -> None:
-        os.write(self._descriptor, b"\0")
+        if self._may_be_stopped:  # the earlier process may have ended while it was disarming the device
+            self._call(_SETOPTIONS, _ENABLE)
+            self._may_be_stopped = False
+        os.write(self.descriptor, b"\0")
+
+    def disarm_at_close(self) -> None:
+        os.write(self.descriptor, b"V")
 
     def reset(self) -> None:
-        fcntl.ioctl(self._descriptor, _SETTIMEOUT, array.array("i", [1]))
+        try:
+            # Not reboot(2): it stops the watchdogs first, and then waits for disks that may hang.
+            SYSRQ.write_bytes(b"b")
+        except OSError:
+            self.set_timeout(1)
 
     def close(self) -> None:
-        os.write(self._descriptor, _MAGIC_CLOSE)
-        os.close(self._descriptor)
+        try:
+            self.disarm_at_close()
+            # systemd may still hold the file, so the timer must be stopped here.
+            self._call(_SETOPTIONS, _DISABLE)
+        finally:
+            os.close(self.descriptor)
 
     def leave_armed(self) -> None:
-        os.close(self._descriptor)
+        os.close(self.descriptor)
+
+    def _call(self, request: int, value: int) -> int:
+        argument = array.array("i", [value])
+        fcntl.ioctl(self.descriptor, request, argument)
+        return argument[0]
 
 
 class _SocketWatchdog(Watchdog):
-    kind = "played by another process"
+    identity, options = SOFTDOG, MAGIC_CLOSE
 
-    def __init__(self, path: str, seconds: int) -> None:
-        self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_CLOEXEC)
-        self._socket.connect(path)
-        self.timeout = float(seconds)
-        self.feed()
+    def __init__(self, descriptor: int, timeout: int) -> None:
+        self.descriptor, self.timeout = descriptor, timeout
 
-    def shorten(self, seconds: int) -> None:
-        self.timeout = float(seconds)
+    def set_timeout(self, seconds: int) -> None:
+        self.timeout = seconds
         self.feed()
 
     def feed(self) -> None:
-        self._socket.sendall(f"feed {self.timeout:g}\n".encode())
+        os.write(self.descriptor, f"feed {self.timeout}\n".encode())
+
+    def disarm_at_close(self) -> None:
+        pass  # the simulation has no such state
 
     def reset(self) -> None:
-        self._socket.sendall(b"feed 0\n")
+        os.write(self.descriptor, b"feed 0\n")
 
     def close(self) -> None:
-        self._socket.sendall(b"close\n")
-        self._socket.close()
+        try:
+            os.write(self.descriptor, b"close\n")
+        finally:
+            os.close(self.descriptor)
 
     def leave_armed(self) -> None:
-        self._socket.close()
+        os.close(self.descriptor)

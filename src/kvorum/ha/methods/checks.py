@@ -11,11 +11,13 @@ from kvorum.guests.volumes.references import volume_references
 from kvorum.ha.ballots import Ballots
 from kvorum.ha.changes import Draft
 from kvorum.ha.config import members
+from kvorum.ha.daemons import late_resets
 from kvorum.ha.daemons.cluster import ballot_of
 from kvorum.ha.daemons.replicas import ReplicaFacts
 from kvorum.ha.model import vmid_of
+from kvorum.ha.overview import late_reset_message, no_watchdog_message
 from kvorum.ha.preconditions import Volume, contradictions, obstacles, targets
-from kvorum.ha.reports import daemons_run
+from kvorum.ha.reports import daemons_run, lrm_reports
 from kvorum.ha.timing import Timing
 from kvorum.replication.jobs import jobs
 from kvorum.storage import StorageConfig
@@ -35,6 +37,8 @@ def refusals(store: Store, storages: StorageConfig, files: Draft, sid: str, owne
     config = GuestConfig.parse(vmid, file.text if file else "")
     if config.template:
         return [f"VM {vmid} is a template and can't be started."]
+    if (report := lrm_reports(store).get(owner)) is not None and report.watchdog.problem:
+        return [no_watchdog_message(owner, report), "See 'ha-manager watchdog-list' there."]
     replicated = frozenset(
         job.target for job in jobs(store).values() if job.vmid == vmid and not (job.disabled or job.removing)
     )
@@ -64,6 +68,9 @@ def warnings(store: Store, files: Draft, sid: str, owner: str) -> list[str]:
             f"HA can't start {sid} on another node until a replica is complete. "
             f"See 'pvesr status' on {owner}."
         )
+    by_node = sorted(lrm_reports(store).items())
+    messages += [no_watchdog_message(node, report) for node, report in by_node if report.watchdog.problem]
+    messages += [late_reset_message(node, late) for node, late in late_resets.read(store, nodes).items()]
     if not daemons_run(store):
         messages.append("No HA daemon runs in the cluster, so HA does nothing yet.")
     return messages

@@ -3,24 +3,43 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
+from collections.abc import Mapping
 from typing import NotRequired, TypedDict
 
 from pydantic import Field
 
 from kvorum.core.errors import KvorumError, ParameterError, check_node
+from kvorum.core.features import FENCE_SETTINGS
 from kvorum.ha.changes import queue_order, read_file, read_status, require_armed
 from kvorum.ha.config import FENCING, fence_devices
-from kvorum.ha.daemons.fence_agents import devices_of, power_state, secret_path
-from kvorum.ha.fence_devices import FenceDevice
+from kvorum.ha.daemons.fence_agents import (
+    MissingAgent,
+    check_power_switch,
+    devices_of,
+    power_state,
+    secret_path,
+)
+from kvorum.ha.fence_devices import (
+    AGENT_NAME,
+    MAX_TIMEOUT_S,
+    TIMEOUT_S,
+    FenceDevice,
+    is_secret,
+    join_options,
+    split_option,
+    split_options,
+)
 from kvorum.ha.methods.models import AUDIT, CHANGE, ConfigId, OneLine, Row, row, settings
 from kvorum.ha.model import State
 from kvorum.ha.orders import OffOrder
 from kvorum.ha.reports import require_daemons
-from kvorum.interface import Command, Context, NodeName, NoParameters, Parameters, RootOnly, method
-from kvorum.store import Delete, Expect, Operation, Write, transact_with_retry
+from kvorum.interface import Boolean, Command, Context, NodeName, NoParameters, Parameters, RootOnly, method
+from kvorum.store import Delete, Expect, Operation, Store, Write, transact_with_retry
+from kvorum.store.node_versions import need_feature
 
 _PATH = "/kvorum/cluster/ha/fence-devices"
-_SETTINGS = ("node", "agent", "options", "level", "comment")
+_SETTINGS = ("node", "agent", "options", "level", "timeout", "required", "comment")
 
 
 class DevicePath(Parameters):
@@ -39,7 +58,10 @@ class Device(DevicePath):
     options: OneLine | None = Field(
         None,
         max_length=4096,
-        description="The fence agent's options, such as ip=192.0.2.1,username=admin.",
+        description=(
+            "The fence agent's options, such as ip=192.0.2.1,username=admin,plug=1,2. Well-known secrets "
+            "among them, such as api_token, are stored where only root can read them."
+        ),
     )
     level: int | None = Field(
         None,
@@ -56,6 +78,30 @@ class Device(DevicePath):
         description=(
             "The password with which the fence agent logs in to the device. It is stored where only root "
             "can read it."
+        ),
+    )
+    secret: list[str] | None = Field(
+        None,
+        max_length=32,
+        description=(
+            "A secret option of the fence agent, such as snmp_priv_passwd=VALUE. It is stored where only "
+            "root can read it. An empty value removes the secret."
+        ),
+    )
+    timeout: int | None = Field(
+        None,
+        ge=0,
+        le=MAX_TIMEOUT_S,
+        description=(
+            f"The seconds after which HA gives up on the fence agent. Default (0): {TIMEOUT_S}, or more if "
+            "the agent's options ask for a longer wait."
+        ),
+    )
+    required: Boolean | None = Field(
+        None,
+        description=(
+            "Don't rely on the watchdog of the device's node: its guests start elsewhere only after a fence "
+            "agent has switched it off. Set this for nodes that are VMs."
         ),
     )
     comment: OneLine | None = Field(
@@ -85,11 +131,13 @@ class Tested(TypedDict):
 @method("GET", _PATH, permission=AUDIT, commands=(Command("ha-manager fence-list", output="table"),))
 async def devices(ctx: Context, p: NoParameters) -> list[Row]:
     """List the fence devices, with which HA switches lost nodes off."""
-    return [
-        row(section, device=section.id)
-        for section in read_file(ctx.store, FENCING).file.sections
-        if section.id
-    ]
+    rows = [row(s, device=s.id) for s in read_file(ctx.store, FENCING).file.sections if s.id]
+    for entry in rows:
+        with contextlib.suppress(ValueError):  # a secret can be in the file if it was edited by hand
+            options = split_options(str(entry.get("options", "")))
+            if any(map(is_secret, options)):
+                entry["options"] = join_options({k: v for k, v in options.items() if not is_secret(k)})
+    return rows
 
 
 @method(
@@ -98,28 +146,83 @@ async def devices(ctx: Context, p: NoParameters) -> list[Row]:
 )  # fmt: skip
 async def set_device(ctx: Context, p: Device) -> None:
     """Add or change a fence device, with which HA switches a lost node off."""
-    store, options = ctx.store, settings(p, *_SETTINGS)
-    emptied = [name for name, value in (("options", p.options), ("comment", p.comment)) if value == ""]
+    store, given = ctx.store, settings(p, *_SETTINGS)
+    emptied = [name for name in ("options", "comment", "timeout", "required") if getattr(p, name) in ("", 0)]
+    given = {name: value for name, value in given.items() if name not in emptied}
     if p.node is not None:
         check_node(p.node, store.membership.nodes)
-    if p.password is not None and not p.password.isprintable():
-        raise ParameterError({"password": "it contains control characters"})
+    new_secrets = _given_secrets(p)
+    await _check_device(store, p)
 
     def plan() -> tuple[list[Operation], list[Expect], None]:
-        file = read_file(store, FENCING)
-        exists = any(section.id == p.device for section in file.file.sections)
-        if exists:
-            new = file.changed(p.device, options, emptied)
+        file, options, deleted = read_file(store, FENCING), dict(given), list(emptied)
+        old = next((section for section in file.file.sections if section.id == p.device), None)
+        text = old.options.get("options", "") if old is not None and p.options is None else p.options or ""
+        public, hidden = _without_secrets(text)
+        if hidden and public:
+            options["options"] = public
+        elif hidden:
+            options.pop("options", None)
+            deleted.append("options")
+        if old is not None:
+            new = file.changed(p.device, options, deleted)
         elif missing := [name for name in ("node", "agent") if name not in options]:
             raise ParameterError(dict.fromkeys(missing, "it is required for a new device"))
         else:
             new = file.added("device", p.device, options)
         operations: list[Operation] = [Write.of(FENCING, new.render())]
-        if p.password is not None:
-            operations.append(Write.of(secret_path(p.device), f"password={p.password}\n"))
-        return operations, [Expect.as_read(FENCING, store.read(FENCING))], None
+        if hidden or new_secrets:
+            operations.append(_secrets_change(store, p.device, {**hidden, **new_secrets}))
+        paths = (FENCING, secret_path(p.device))
+        return operations, [Expect.as_read(path, store.read(path)) for path in paths], None
 
     await transact_with_retry(store, plan, who=ctx.identity.name)
+
+
+async def _check_device(store: Store, p: Device) -> None:
+    """Refuse an agent that is no power switch, and settings that a node of the cluster would not follow."""
+    try:
+        has_comma = any("," in v for k, v in split_options(p.options or "").items() if not is_secret(k))
+    except ValueError as error:
+        raise KvorumError(f"{p.device}: options: {error}") from None
+    if p.timeout or p.required or has_comma:
+        await need_feature(store, FENCE_SETTINGS)
+    if p.agent is not None and AGENT_NAME.fullmatch(p.agent):
+        # An agent may be installed later. The list of problems names it until then.
+        with contextlib.suppress(MissingAgent):
+            await check_power_switch(p.agent)
+
+
+def _given_secrets(p: Device) -> dict[str, str | None]:
+    """Returns the secrets to set. ``None`` stands for a secret to remove."""
+    if p.password is not None and not p.password.isprintable():
+        raise ParameterError({"password": "it contains control characters"})
+    try:
+        secrets = {key: value or None for key, value in map(split_option, p.secret or ())}
+    except ValueError:
+        raise ParameterError({"secret": "write NAME=VALUE in one line, such as api_token=abc"}) from None
+    return secrets if p.password is None else secrets | {"password": p.password}
+
+
+def _without_secrets(text: str) -> tuple[str, dict[str, str]]:
+    """Returns an agent's options without the well-known secrets, and these secrets."""
+    try:
+        options = split_options(text)
+    except ValueError:
+        return text, {}
+    secrets = {key: value for key, value in options.items() if is_secret(key)}
+    return join_options({key: value for key, value in options.items() if key not in secrets}), secrets
+
+
+def _secrets_change(store: Store, device: str, changes: Mapping[str, str | None]) -> Operation:
+    """Returns the operation that sets some of a device's secrets. ``None`` removes a secret."""
+    file = store.read(secret_path(device))
+    lines = file.text.splitlines() if file is not None else []
+    secrets = {**dict(line.partition("=")[::2] for line in lines if "=" in line), **changes}
+    return Write.of(
+        secret_path(device),
+        "".join(f"{key}={value}\n" for key, value in secrets.items() if value is not None),
+    )
 
 
 @method(
@@ -127,7 +230,7 @@ async def set_device(ctx: Context, p: Device) -> None:
     commands=(Command("ha-manager fence-remove", "device"),),
 )  # fmt: skip
 async def remove_device(ctx: Context, p: DevicePath) -> None:
-    """Remove a fence device and its stored password."""
+    """Remove a fence device and its stored secrets."""
     store = ctx.store
 
     def plan() -> tuple[list[Operation], list[Expect], None]:

@@ -20,8 +20,8 @@ AUDIT = Privilege("/", "Sys.Audit")
 CHANGE = Privilege("/", "Sys.Console")
 
 SID = "The guest's HA resource id, such as vm:100, or just its VMID."
-_NUMBERS = frozenset({"max_restart", "max_relocate"})
-_FLAGS = frozenset({"failback", "restricted", "nofailback", "strict", "disable"})
+_NUMBERS = frozenset({"max_restart", "max_relocate", "timeout"})
+_FLAGS = frozenset({"failback", "restricted", "nofailback", "strict", "disable", "required"})
 
 
 def resource_id(text: str) -> str:

@@ -16,6 +16,7 @@ from kvorum.guests import owners
 from kvorum.ha import config, status_file
 from kvorum.ha.changes import read_file, read_status
 from kvorum.ha.config import RESOURCES
+from kvorum.ha.daemons import late_resets
 from kvorum.ha.methods.models import AUDIT, Row
 from kvorum.ha.model import sid_of
 from kvorum.ha.node_loss import Loss, OnShutdown, node_loss
@@ -58,6 +59,7 @@ async def current(ctx: Context, p: StatusQuestion) -> list[Row]:
             frozenset(store.membership.online),
             _prospects(ctx).failover_shortages(),
             {sid_of(entry.vmid): entry for entry in failover.read_all(store)},
+            late_resets.read(store, store.membership.nodes),
         )
     )
     if p.verbose:
@@ -112,14 +114,14 @@ async def outlook(ctx: Context, p: NoParameters) -> list[NodeOutlook]:
                 by_node.get(name),
                 running.get(name, ()),
                 situation,
-                quorate=_majority_without(shape, name),
+                quorate=majority_without(shape, name),
             )
         )
         for name in ctx.store.membership.nodes
     ]
 
 
-def _majority_without(shape: Shape, node: str) -> bool:
+def majority_without(shape: Shape, node: str) -> bool:
     """Returns whether the nodes other than ``node`` have more than half of all votes.
 
     HA needs such a majority even if Corosync's options grant quorum with fewer votes.

@@ -55,6 +55,11 @@ def ha() -> None:
     is_flag=True,
     help="With --faults, give the nodes fence agents, which fail now and then.",
 )
+@click.option(
+    "--watchdogs",
+    is_flag=True,
+    help="With --faults, give the nodes various watchdogs, some of which reset late.",
+)
 def simulate(
     file: Path | None,
     faults: str | None,
@@ -64,6 +69,7 @@ def simulate(
     qdevice: bool,
     fence_agents: bool,
     replicas: bool,
+    watchdogs: bool,
 ) -> None:
     """Simulate random failures or the scenario in FILE. Print each event as a line of JSON.
 
@@ -75,7 +81,9 @@ def simulate(
         _print(_scenario(file).run())
         return
     try:
-        shape = Shape(nodes, 2 * nodes, device=qdevice, agents=fence_agents, replicas=replicas)
+        shape = Shape(
+            nodes, 2 * nodes, device=qdevice, agents=fence_agents, replicas=replicas, watchdogs=watchdogs
+        )
         world = walk(seed, hours * 3600, shape)
     except Violation as error:
         _print(error.events)

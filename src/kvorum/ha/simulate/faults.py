@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import math
 import random
 from collections.abc import Callable
+from functools import partial
 
 from kvorum.ha.ballots import Ballot
 from kvorum.ha.model import Disarm, Move, State
@@ -26,11 +28,13 @@ def walk(seed: int, seconds: float, shape: Shape, timing: Timing | None = None) 
     world = World(rng, shape, timing)
     world.run(20)
     end = world.now + seconds
+    faults = FAULTS + (WATCHDOG_FAULTS if shape.watchdogs else ()) + ((suspend,) * 3 if shape.virtual else ())
+    pauses = (*PAUSES, 60.0) if shape.watchdogs else PAUSES  # slow watchdogs delay the recovery
     while world.now < end:
-        fault = rng.choice(FAULTS)
+        fault = rng.choice(faults)
         world.log_event("fault", what=fault.__name__.replace("_", " "))
         fault(world, rng.choice(list(world.hosts.values())))
-        world.run(rng.choice(PAUSES))
+        world.run(rng.choice(pauses))
     return world
 
 
@@ -99,6 +103,8 @@ def _about_to_feed(world: World, host: Host) -> bool:
 
 def restart_daemons(world: World, host: Host) -> None:
     """The HA daemons restart, usually within a second."""
+    if not host.equipment.held:
+        world.check_watchdog(host)  # closing the device can't feed a watchdog that has already fired
     if host.liveness is None or host.frozen:
         return
     host.stop_daemons()
@@ -112,6 +118,57 @@ def restart_daemons(world: World, host: Host) -> None:
             world.changed_at = world.now
 
     _later(world, start, 0.2, world.rng.choice((1, 1, 1, 12)))
+
+
+def killed_before_reset(world: World, host: Host) -> None:
+    """The node is cut off, and its LRM is killed just before the watchdog would reset the node."""
+    _isolate(world, host)
+    boot = host.incarnation.boot
+
+    def kill_if_due() -> None:
+        if not (host.power and host.armed and host.incarnation.boot == boot and world.partition[host.name]):
+            return
+        if host.resets_at - world.now > 0.5:
+            world.at(0.25, kill_if_due)
+        else:
+            restart_daemons(world, host)
+
+    kill_if_due()
+
+
+def cut_off_and_forgotten(world: World, host: Host) -> None:
+    """The node is cut off, and the other nodes' daemons restart, so that they forget its announced times."""
+    _isolate(world, host)
+    for other in world.hosts.values():
+        if other is not host:
+            _later(world, partial(restart_daemons, world, other), 0, 1)
+
+
+def _isolate(world: World, host: Host) -> None:
+    def move(side: int) -> None:
+        world.partition[host.name] = world.direct_partition[host.name] = side
+        world.reconnect()
+
+    move(2)
+    _later(world, partial(move, 0), 20, 60)
+
+
+def suspend(world: World, host: Host) -> None:
+    """The hypervisor pauses a node that is a VM. The node's watchdog stops too."""
+    if not host.power or host.frozen:
+        return
+    world.check_watchdog(host)
+    boot, left = host.incarnation.boot, host.resets_at - world.now
+    host.frozen, host.resets_at = host.power, math.inf
+    world.reconnect()
+
+    def resume() -> None:
+        if host.power and host.incarnation.boot == boot:
+            host.resets_at = world.now + left
+            host.thaw()
+            world.reconnect()
+
+    _later(world, resume, 1, 40)
 
 
 def partition(world: World, host: Host) -> None:
@@ -220,7 +277,7 @@ def maintenance(world: World, host: Host) -> None:
 
 def changed_times(world: World, host: Host) -> None:
     """A node switches between the short and the default timeouts."""
-    host.fast = not (host.fast or world.shape.device)
+    host.wants_fast = not (host.wants_fast or world.shape.device)
 
 
 FAULTS = (
@@ -244,3 +301,4 @@ FAULTS = (
     disarm,
     maintenance,
 )
+WATCHDOG_FAULTS = (killed_before_reset, cut_off_and_forgotten) * 2

@@ -8,6 +8,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from kvorum.ha import agent as lrm
+from kvorum.ha import watchdogs
 from kvorum.ha.agent import Action, Agent, Job, Leaving, Policy
 from kvorum.ha.ballots import Ballot
 from kvorum.ha.crm import EMPTY, StoredState, Transaction, observe_node, write
@@ -19,6 +20,7 @@ from kvorum.ha.power import Power
 from kvorum.ha.round import Facts
 from kvorum.ha.simulate.disks import Disks
 from kvorum.ha.simulate.store import Answer, View
+from kvorum.ha.simulate.watchdog import MIXED, Equipment
 from kvorum.ha.timing import FAST, announced_timing
 
 if TYPE_CHECKING:
@@ -55,11 +57,20 @@ class Host:
     """The ballots (distributions of votes) that the node has saved to disk."""
     inbox: list[Beat] = field(default_factory=list)
     """The heartbeats that arrived while the node was frozen."""
+    equipment: Equipment = field(default_factory=Equipment)
+    plan: watchdogs.Plan = field(default_factory=lambda: Equipment().plan())
+    """What the LRM believes about the equipment."""
     armed: bool = False
-    fast: bool = False
-    """Whether the node uses the short timeouts (``timing.FAST``)."""
+    wants_fast: bool = False
+    """Whether the node uses the short timeouts (``timing.FAST``) if its watchdog allows them."""
     timeout: float = 0.0
-    """The timeout of the armed watchdog, in seconds."""
+    """The time from a feeding to the reset that the LRM counts with, in seconds."""
+    real_timeout: float = 0.0
+    """The real time from a feeding to the reset, in seconds."""
+    is_open: bool = False
+    """Whether the running LRM has the watchdog open."""
+    stored_s: float = 0.0
+    """The longer reset time that the store has acknowledged for this node, or 0."""
     resets_at: float = 0.0
     """The simulation time at which the armed watchdog resets the node."""
     reports: tuple[Mode, Mapping[str, Result]] = (Mode.ACTIVE, {})
@@ -80,6 +91,7 @@ class Host:
     """
     _nodes: object = None
     _asking: bool = False
+    _storing: bool = False
     _confirming: bool = False
     _deciding: bool = False
 
@@ -95,6 +107,11 @@ class Host:
         """Returns whether the node receives changes of corosync.conf."""
         view = self.world.store.views[self.name]
         return view is not None and view.quorate and self.name not in self.world.store.broken
+
+    @property
+    def fast(self) -> bool:
+        """Whether the node uses the short timeouts."""
+        return self.wants_fast and not watchdogs.short_times_obstacle(self.plan.short_reset_s)
 
     @property
     def has_short_times(self) -> bool:
@@ -114,6 +131,9 @@ class Host:
         self.running.clear()
         self.inbox.clear()
         self._lease = (0.0, 0.0)
+        if self.world.shape.watchdogs:
+            self.equipment = self.world.rng.choice(MIXED)
+            self.plan = self.equipment.plan()
         boot = self.incarnation
 
         def start() -> None:
@@ -160,10 +180,14 @@ class Host:
         self._confirmed_status = self._status = self._applied_records = self._lrm_inputs = (
             self._crm_inputs
         ) = None
-        self._asking = self._confirming = self._deciding = False
+        self._asking = self._confirming = self._deciding = self._storing = False
+        self.stored_s = min(self._lease[1], self.files().late_resets.get(self.name, 0.0))
 
     def stop_daemons(self) -> None:
-        """Stop the HA daemons. The watchdog stays armed."""
+        """Stop the HA daemons. The watchdog stays armed, and closing its device feeds it."""
+        if self.armed and self.is_open and not self.equipment.held:
+            self.resets_at = self.world.now + self.real_timeout
+        self.is_open = False
         if self.liveness is not None:
             self._lease = (self.liveness.lease.until, self.liveness.lease.watchdog)
         self.liveness = self.agent = None
@@ -182,12 +206,12 @@ class Host:
         if self.sees_cluster() and liveness.ballots.newest != self.world.ballot:
             liveness.apply_ballot(self.world.ballot, self.clock())
         self.ballots = liveness.ballots.active
-        if self.fast and self.armed and self.timeout > FAST.watchdog:
-            self.timeout = FAST.watchdog
-            self.resets_at = self.world.now + self.timeout
-        timing = announced_timing(
-            self.world.timing, fast=self.fast, armed=self.timeout if self.armed else None
-        )
+        if self.fast and self.armed and self.timeout > FAST.watchdog and liveness.lease.holds(self.clock()):
+            self._set_timeout(short=True)
+            self.resets_at = self.world.now + self.real_timeout
+        self._store_reset_time()
+        armed = self.timeout if self.armed else None
+        timing = announced_timing(self.world.timing, fast=self.fast, armed=armed, stored_s=self.stored_s)
         self.world.broadcast_beat(
             self, liveness.beat(self.clock(), idle=not self.guests_with_process(), timing=timing)
         )
@@ -233,6 +257,24 @@ class Host:
         elif liveness.lease.holds(self.clock()):
             self.feed()
 
+    def _store_reset_time(self) -> None:
+        """Write the watchdog's reset time into the store if it is longer than usual, or else remove it."""
+        wanted = self.plan.reset_s if self.plan.reset_s > self.world.timing.watchdog else 0.0
+        if self._storing or wanted == self.stored_s == self.files().late_resets.get(self.name, 0.0):
+            return
+        self._storing, incarnation = True, self.incarnation
+
+        def answered(committed: bool) -> None:
+            if self.incarnation == incarnation:
+                self._storing = False
+                self.stored_s = wanted if committed else 0.0
+
+        self._send(Transaction(late_resets={self.name: wanted}, record_versions={self.name: None}), answered)
+
+    def _set_timeout(self, *, short: bool) -> None:
+        self.timeout = self.plan.short_reset_s if short else self.plan.reset_s
+        self.real_timeout = self.equipment.real_reset_s(short=short)
+
     def _confirm(self, status: ManagerStatus) -> None:
         """Ask the store to confirm that ``status``, which the CRM wrote, is committed.
 
@@ -252,9 +294,15 @@ class Host:
     def feed(self) -> None:
         """Feed the watchdog. Then reset the node if its lease has ended."""
         if not self.armed and self.liveness is not None:
-            self.timeout = self.liveness.lease.watchdog
-        self.armed = True
-        self.resets_at = self.world.now + self.timeout
+            limit_s = watchdogs.allowed_reset_s(
+                self.liveness.lease.watchdog, self.world.timing, self.stored_s
+            )
+            timeouts = watchdogs.arming(self.plan, limit_s)
+            if timeouts is None:
+                return
+            self._set_timeout(short=timeouts is watchdogs.Timeouts.SHORT)
+        self.armed = self.is_open = True
+        self.resets_at = self.world.now + self.real_timeout
         # Check the lease again, because the LRM may have been paused since its last check.
         if self.liveness is not None and not self.liveness.lease.holds(self.clock()):
             self.world.reset(self, "its lease ended while the LRM was paused")
@@ -403,6 +451,7 @@ class Host:
 
         def proven(committed: bool) -> None:
             if committed:
+                power.attempt(name)
                 self.world.run_fence_agent(self, name, version, ended)
             else:
                 ended(False)

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 RECOVERY_DEADLINE_SECONDS = 35.0
 """The deadline for recovery, in seconds after the last failure or repair.
 
-By then, every guest that can run must be running.
+By then, every guest that can run must be running. The longer wait for a slow watchdog is added.
 """
 
 
@@ -22,7 +22,9 @@ def check_recovery(world: World) -> None:
 
     Every guest that can run must be running. A node in maintenance must have no movable guests.
     """
-    if world.now - world.changed_at < RECOVERY_DEADLINE_SECONDS:
+    late = max(world.store.files.late_resets.values(), default=0.0)
+    delay = world.timing.wait_for(late) - world.timing.fenced
+    if world.now - world.changed_at < RECOVERY_DEADLINE_SECONDS + delay:
         return
     members = frozenset[str]()
     for name, host in world.hosts.items():
@@ -49,6 +51,8 @@ def check_recovery(world: World) -> None:
             continue
         if running[sid] == 0 and status and not status.seen and status.node not in members:
             continue  # its node was lost while HA was disarmed, so the guest may still run there
+        if running[sid] == 0 and world.shape.virtual and status and status.state is State.FENCE:
+            continue  # its node requires a fence agent, which may fail again and again
         if running[sid] != 1 and not (status and _may_keep_guests(world, status.node, members)):
             problem = f"{sid} runs {running[sid]} times after {RECOVERY_DEADLINE_SECONDS:g} s"
             world.fail(f"{problem}: {status}")

@@ -36,6 +36,8 @@ def carry_out(change: Transaction, state: StoredState, version: int) -> StoredSt
     if change.move:
         moved = {sid: Owner(node, version) for sid, node in change.move.items()}
         changed = replace(changed, owners={**state.owners, **moved})
+    if change.late_resets:
+        changed = replace(changed, late_resets={**state.late_resets, **change.late_resets})
     if change.status is not None:
         changed = replace(changed, status=change.status, status_version=version)
     return changed

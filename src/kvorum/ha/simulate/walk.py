@@ -37,7 +37,10 @@ AGENT_SECONDS = (0.2, 6.0)
 AGENT_FAILS = 0.3
 """The probability that a fence agent fails."""
 RESET_SECONDS = 12.0
-"""It is a ``Violation`` to reset a node that has been healthy for more than this many seconds."""
+"""It is a ``Violation`` to reset a node that has been healthy for more than this many seconds.
+
+The delay of a slow watchdog is added.
+"""
 
 
 class Violation(AssertionError):
@@ -62,6 +65,10 @@ class Shape:
     """Whether all nodes use the short timeouts. Has no effect with a quorum device."""
     replicas: bool = False
     """Whether the guests have local disks, which replication jobs copy to other nodes."""
+    watchdogs: bool = False
+    """Whether each boot gives a node other watchdogs (``watchdog.MIXED``). Otherwise it has softdog."""
+    virtual: bool = False
+    """Whether the nodes are VMs that the hypervisor may pause, and require their agents. Needs ``agents``."""
 
 
 class World:
@@ -78,10 +85,12 @@ class World:
         self.moving: dict[str, str] = {}
         """The guests that are paused for a migration, each with its source node."""
         owners = {sid: Owner(names[n % len(names)], 1) for n, sid in enumerate(self.resources)}
-        self.store = Store(StoredState(owners=owners), names)
+        self.store = Store(
+            StoredState(owners=owners, needs_agent=frozenset(names if shape.virtual else ())), names
+        )
         self.hosts = {name: Host(name, self, rate=1 + rng.uniform(-0.002, 0.002)) for name in names}
         for host in self.hosts.values():
-            host.fast = shape.fast and not shape.device
+            host.wants_fast = shape.fast and not shape.device
         self.partition = dict.fromkeys(names, 0)
         """Each node's partition number in Corosync's network.
 
@@ -250,7 +259,9 @@ class World:
 
     def reset(self, host: Host, reason: str) -> None:
         """Reset a node, which then boots again."""
-        if self.now - self._last_unhealthy_at[host.name] > RESET_SECONDS:
+        if self.now - self._last_unhealthy_at[host.name] > RESET_SECONDS + max(
+            0.0, host.real_timeout - self.timing.watchdog
+        ):
             raise Violation(self, f"{host.name} is reset without need: {reason}")
         self.log_event("reset", node=host.name, reason=reason)
         self.reboot(host)

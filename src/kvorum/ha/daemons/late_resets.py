@@ -1,0 +1,85 @@
+"""Keeps a record in the store for each node whose watchdog resets later than usual.
+
+The HA manager waits correspondingly longer before it takes over the node's guests. The node arms such a
+watchdog only after the store has acknowledged the record.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+import msgspec
+
+from kvorum.core.features import LATE_WATCHDOGS
+from kvorum.ha.daemons import records
+from kvorum.ha.daemons.watchdog import MAX_TIMEOUT_S
+from kvorum.ha.reports import LateReset
+from kvorum.store import Delete, Expect, Operation, Store, Write
+from kvorum.store.node_versions import node_versions
+
+_UNREADABLE = LateReset(4.0 * MAX_TIMEOUT_S, "Its file ha-watchdog.json is damaged.")
+"""Stands in for a record that can't be read. No watchdog that HA accepts is expected to take longer."""
+
+
+def path(node: str) -> str:
+    """Returns the path of a node's record."""
+    return f"nodes/{node}/ha-watchdog.json"
+
+
+def read(store: Store, nodes: Iterable[str]) -> dict[str, LateReset]:
+    """Returns the records of those ``nodes`` that have one."""
+    found = {}
+    for node in nodes:
+        if (file := store.read(path(node))) is not None:
+            try:
+                found[node] = msgspec.json.decode(file.data, type=LateReset)
+            except msgspec.MsgspecError:
+                found[node] = _UNREADABLE
+    return found
+
+
+class OwnRecord:
+    """This node's record."""
+
+    def __init__(self, store: Store, announced_s: float) -> None:
+        """``announced_s`` is the reset time that the lease of the daemon's previous run allowed.
+
+        That run announced a longer time only after the store had acknowledged it. So a restarted daemon can
+        go on while the store has no quorum.
+        """
+        self._store = store
+        stored = self._stored()
+        self.acknowledged_s = min(announced_s, stored.reset_s) if stored is not None else 0.0
+        """The longer reset time that every HA manager will wait for, or 0."""
+
+    def obstacle(self) -> str:
+        """Returns why the record would have no effect (a manager of Kvorum 0.2 ignores it), or ""."""
+        return node_versions(self._store).missing_feature_message(LATE_WATCHDOGS)
+
+    def needs_update(self, wanted: LateReset | None, *, may_shorten: bool) -> bool:
+        """Returns whether ``update`` has to be called. ``None`` stands for the usual reset time.
+
+        ``may_shorten`` must be false while a slower watchdog than ``wanted`` may still be armed.
+        """
+        stored, wanted_s = self._stored(), wanted.reset_s if wanted is not None else 0.0
+        if stored == wanted and self.acknowledged_s == wanted_s:
+            return False
+        if stored is not None and wanted_s < stored.reset_s and not may_shorten:
+            return False
+        return wanted is None or not self.obstacle()
+
+    async def update(self, wanted: LateReset | None) -> None:
+        """Write or delete the record. Raises ``KvorumError``."""
+        store, wanted_s = self._store, wanted.reset_s if wanted is not None else 0.0
+        self.acknowledged_s = min(self.acknowledged_s, wanted_s)
+        operations: list[Operation] = []
+        if wanted is not None:
+            operations.append(Write(path(store.node), msgspec.json.encode(wanted)))
+        elif self._stored() is not None:
+            operations.append(Delete(path(store.node)))
+        # A manager that is already fencing this node may have read the old record.
+        await store.transact(operations, [Expect(records.path(store.node), None)], who="root@pam")
+        self.acknowledged_s = wanted_s
+
+    def _stored(self) -> LateReset | None:
+        return read(self._store, [self._store.node]).get(self._store.node)
