@@ -8,6 +8,7 @@ from __future__ import annotations
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
+from dataclasses import dataclass, field
 
 import pytest
 from depth import THOROUGH
@@ -15,6 +16,8 @@ from lab_cluster import Cluster
 
 pytestmark = pytest.mark.timeout(600)
 KILLS = 12 if THOROUGH else 6
+WRITES = 10
+"""How many files each writer must write before the store is interrupted again."""
 _SHELL = """
 i=0
 while ! read -t 0; do
@@ -38,23 +41,43 @@ WRITERS = {"shell": ("bash", "-c", _SHELL), "program": ("python3", "-c", _PROGRA
 """Two kinds of writer: a shell, which ignores the result of close(), and a program that checks it."""
 
 
-@contextmanager
-def writing(cluster: Cluster, folder: str) -> Iterator[list[tuple[str, str]]]:
-    """Run both writers at full speed during the block.
+@dataclass
+class Writers:
+    """The running writers of n1. Each logs the names of the files that it wrote successfully."""
 
-    Afterwards, the yielded list has the folder and name of each file that was written successfully.
-    """
-    succeeded: list[tuple[str, str]] = []
-    running = {}
-    for name, argv in WRITERS.items():
-        subfolder = f"{folder}-{name}"
-        cluster.run_ok("n1", "mkdir", f"/etc/pve/{subfolder}")
-        command = [part.replace("FOLDER", subfolder) for part in argv]
-        running[subfolder] = cluster.lab.popen("n1", command, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
-    yield succeeded
-    for subfolder, process in running.items():
-        stdout, _ = process.communicate(b"end\n", timeout=60)
-        succeeded += [(subfolder, line) for line in stdout.decode().split()]
+    cluster: Cluster
+    folders: list[str] = field(default_factory=list)
+    succeeded: list[tuple[str, str]] = field(default_factory=list)
+    """The folder and name of each file that was written successfully. Filled when the writers have ended."""
+
+    def await_writes(self) -> None:
+        """Wait until each writer has written ``WRITES`` more files."""
+        for folder in self.folders:
+            count = f"$(wc -l < /tmp/{folder}.log)"
+            goal = int(self.cluster.run_ok("n1", "sh", "-c", f"echo {count}")) + WRITES
+            self.cluster.until("n1", f"[ {count} -ge {goal} ]", timeout_s=120)
+
+
+@contextmanager
+def writing(cluster: Cluster, prefix: str) -> Iterator[Writers]:
+    """Run both writers at full speed during the block. They have written some files before it begins."""
+    writers, processes = Writers(cluster), []
+    try:
+        for name, argv in WRITERS.items():
+            folder = f"{prefix}-{name}"
+            cluster.run_ok("n1", "sh", "-c", f"mkdir /etc/pve/{folder} && : > /tmp/{folder}.log")
+            command = ["sh", "-c", f'exec "$@" >> /tmp/{folder}.log', "-"]
+            command += [part.replace("FOLDER", folder) for part in argv]
+            processes.append(cluster.lab.popen("n1", command, stdin=subprocess.PIPE))
+            writers.folders.append(folder)
+        writers.await_writes()
+        yield writers
+    finally:
+        for process in processes:
+            process.communicate(b"end\n", timeout=60)
+    for folder in writers.folders:
+        names = cluster.run_ok("n1", "cat", f"/tmp/{folder}.log").split()
+        writers.succeeded += [(folder, name) for name in names]
 
 
 def lost(cluster: Cluster, succeeded: list[tuple[str, str]]) -> list[tuple[str, str]]:
@@ -114,25 +137,22 @@ def test_a_killed_store_leaves_no_mount_below_the_next_one(cluster: Cluster) -> 
 
 
 def test_restarts_of_the_store_lose_no_write_that_succeeded(cluster: Cluster) -> None:
-    with writing(cluster, "restarted") as succeeded:
-        for number in range(1, 5):
+    with writing(cluster, "restarted") as writers:
+        for _ in range(4):
             cluster.run_ok("n1", "systemctl", "restart", "pve-cluster")
             cluster.settled()
-            cluster.until("n1", f"[ $(ls /etc/pve/restarted-program | wc -l) -gt {30 * number} ]")
-    print(f"{len(succeeded)} writes succeeded")
-    assert len(succeeded) > 100
-    assert lost(cluster, succeeded) == []
+            writers.await_writes()
+    print(f"{len(writers.succeeded)} writes succeeded")
+    assert lost(cluster, writers.succeeded) == []
 
 
 def test_kills_of_the_store_lose_no_file_whose_close_succeeded(cluster: Cluster) -> None:
-    with writing(cluster, "killed") as succeeded:
+    with writing(cluster, "killed") as writers:
         for _ in range(KILLS):
-            cluster.run_ok("n1", "sh", "-c", f"kill -9 {main_pid(cluster)} 2>/dev/null || true")
+            cluster.run_ok("n1", "sh", "-c", f"kill -9 {main_pid(cluster)}")
             cluster.run_ok("n1", "systemctl", "start", "pve-cluster")  # systemd waits longer after each kill
-            cluster.until("n1", "(echo x > /etc/pve/up) 2>/dev/null")
-    closed = [file for file in succeeded if file[0] == "killed-program"]
-    print(f"{len(closed)} files were closed")
-    assert len(closed) > 50
-    assert lost(cluster, closed) == []
-    lost_in_close = lost(cluster, succeeded)
-    assert len(lost_in_close) <= KILLS, "a kill may lose only the file that the shell was closing"
+            writers.await_writes()
+    print(f"{len(writers.succeeded)} writes succeeded")
+    missing = lost(cluster, writers.succeeded)
+    assert [file for file in missing if file[0] == "killed-program"] == []
+    assert len(missing) <= KILLS, "a kill may lose only the file that the shell was closing"
