@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from kvorum.storage import subvolumes
+from kvorum.storage import mount_table, subvolumes
 
 _BLOCK_BYTES = 4096
 
@@ -32,6 +32,12 @@ def supports_guest_direct_io(path: Path, format: str) -> bool:
 
     The result is ``False`` for a file on btrfs with checksums, because its data could become unreadable. With
     O_DIRECT, a guest can change a buffer while the host is writing the buffer to disk. The stored checksum
-    then does not match the data, and btrfs refuses to read that data.
+    then does not match the data, and btrfs refuses to read that data. The same holds for a file on ZFS,
+    which fails such a write with EIO (zfs(4), ``zfs_vdev_direct_write_verify``). Zvols are not affected.
     """
-    return supports_direct_io(path, format) and not subvolumes.keeps_checksums(path)
+    return supports_direct_io(path, format) and not subvolumes.keeps_checksums(path) and not _is_on_zfs(path)
+
+
+def _is_on_zfs(path: Path) -> bool:
+    mounted = mount_table.of_file(path)
+    return mounted is not None and mounted.type == "zfs"

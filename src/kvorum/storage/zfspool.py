@@ -228,7 +228,7 @@ class ZfsPoolStorage(DiskStorage):
 
         def claim(new_volume: VolumeId) -> None:
             try:
-                zfs.run("clone", origin, self._dataset(new_volume))
+                zfs.run("clone", *self._new_disk_options, origin, self._dataset(new_volume))
             except zfs.DatasetExists as error:
                 raise FileExistsError(str(error)) from error
             if self.zvols:
@@ -250,7 +250,8 @@ class ZfsPoolStorage(DiskStorage):
         name = reserve_read_clone()
         try:
             origin = f"{self._dataset(volume)}@{snapshot}"
-            await asyncio.shield(asyncio.to_thread(zfs.run, "clone", origin, f"{self.pool}/{name}"))
+            arguments = ("clone", *self._new_disk_options, origin, f"{self.pool}/{name}")
+            await asyncio.shield(asyncio.to_thread(zfs.run, *arguments))
             if self.zvols:
                 await asyncio.to_thread(zvols.await_device, self._disk_path(name))
             yield Source(self._disk_path(name), "raw")
@@ -338,6 +339,7 @@ class ZfsPoolStorage(DiskStorage):
         try:
             if self.zvols:
                 options = [*(["-s"] if self.sparse else []), *(["-b", block_size] if block_size else [])]
+                options += self._new_disk_options
                 zfs.run("create", *options, "-V", str(_round_up_to_mib(size_bytes)), dataset)
                 zvols.await_device(self.path(volume))
                 return
@@ -356,6 +358,11 @@ class ZfsPoolStorage(DiskStorage):
         return ("-n",) if self.zvols else ()
 
     # Helpers
+
+    @property
+    def _new_disk_options(self) -> tuple[str, ...]:
+        """The options of ``zfs create`` and ``zfs clone`` that hide a guest's partitions from the host."""
+        return ("-o", "volmode=dev") if self.zvols else ()
 
     @property
     def _datasets(self) -> Datasets:

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from kvorum.storage import images, qemu_img, subvolumes
+from kvorum.storage import images, mount_table, qemu_img, subvolumes
 from kvorum.storage.direct_io import supports_direct_io, supports_guest_direct_io
 
 
@@ -50,3 +50,15 @@ def test_a_guest_writes_through_the_cache_where_data_get_checksums(
     assert not subvolumes.keeps_checksums(Path("/proc/self/status"))
     monkeypatch.setattr(subvolumes, "keeps_checksums", lambda path: checksums and path == file)
     assert supports_guest_direct_io(file, "raw") is not checksums
+
+
+@pytest.mark.parametrize("file_system", ["zfs", "ext4"])
+def test_a_guest_writes_through_the_cache_to_a_file_on_zfs(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, file_system: str
+) -> None:
+    file = tmp_path / "disk"
+    file.write_bytes(bytes(4096))
+    monkeypatch.setattr(
+        mount_table, "read", lambda: [mount_table.Mounted("/", file_system, file.stat().st_dev)]
+    )
+    assert supports_guest_direct_io(file, "raw") is (file_system != "zfs")
