@@ -246,8 +246,13 @@ def add_files(content: Path, version: str) -> None:
     for source in sorted((HERE / "units").iterdir()):
         put(content / "usr/lib/systemd/system" / source.name, source.read_text())
     put(content / "usr/lib/tmpfiles.d/kvorum.conf", (HERE / "kvorum.tmpfiles").read_text())
+    put(content / "usr/lib/modprobe.d/kvorum-vhost.conf", (HERE / "kvorum-vhost.conf").read_text())
     put(
         content / "usr/share/kvorum/corosync.conf.d/kvorum.conf", (HERE / "corosync-drop-in.conf").read_text()
+    )
+    put(
+        content / "usr/lib/systemd/system/networking.service.d/kvorum.conf",
+        (HERE / "networking-drop-in.conf").read_text(),
     )
     modules = next((content / HOME).glob("lib/python3.*/site-packages")) / "kvorum"
     table = json.loads((modules / "cli/commands.json").read_text())["commands"]

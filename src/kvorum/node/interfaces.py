@@ -131,6 +131,14 @@ class Interfaces:
         """Returns whether the interface is started at boot."""
         return name in self._automatic
 
+    def automatic_names(self) -> tuple[str, ...]:
+        """Returns the interfaces that are started at boot, in the order of their ``auto`` lines."""
+        return tuple(name for b in self.blocks if b.word in ("auto", "allow-auto") for name in b.words)
+
+    def hotplug(self, name: str) -> bool:
+        """Returns whether the interface is started when its device appears."""
+        return any(block.word == "allow-hotplug" and name in block.words for block in self.blocks)
+
     def sources(self) -> tuple[str, ...]:
         """Returns the paths in the ``source`` and ``source-directory`` lines, without reading those files."""
         return tuple(
@@ -144,14 +152,14 @@ class Interfaces:
         """
         if not self.stanzas(name):
             raise InterfacesError(f"interface '{name}' is not configured in /etc/network/interfaces")
-        return self._without_auto(name)._drop(self.stanzas(name))
+        return self.without_start(name)._drop(self.stanzas(name))
 
     def with_automatic(self, name: str, automatic: bool) -> Interfaces:
         """Returns a copy with the interface's autostart at boot turned on or off."""
         if automatic == self.automatic(name):
             return self
         if not automatic:
-            return self._without_auto(name)
+            return self.without_start(name)
         index = next((n for n, block in enumerate(self.blocks) if block.iface == name), len(self.blocks))
         blocks = list(self.blocks)
         above: tuple[str, ...] = ()
@@ -257,7 +265,8 @@ class Interfaces:
             remaining[-1] = replace(remaining[-1], below=tuple(below))
         return Interfaces(tuple(remaining))
 
-    def _without_auto(self, name: str) -> Interfaces:
+    def without_start(self, name: str) -> Interfaces:
+        """Returns a copy in which no ``auto`` or ``allow-`` line names the interface."""
         blocks, empty_blocks = [], []
         for block in self.blocks:
             if block.word.startswith(("auto", "allow-")) and name in block.words:

@@ -12,12 +12,14 @@ from dataclasses import dataclass, field
 
 Row = dict[str, object]
 
-DEADLINE_S = 5.0
+DEADLINE_S = 30.0
+"""The time limit for ``read``, whose first call imports pyroute2. A rollback on a busy node depends on it."""
 LOCAL_BRIDGES = frozenset({"bridge", "OVSBridge"})
 ALL_BRIDGES = LOCAL_BRIDGES | {"vnet"}
 
 _GUEST_INTERFACE = re.compile(r"(tap|veth|fwbr|fwpr|fwln)\d+[ip]?\d*o?\d*")
 _LOOPBACK, _UP = 0x8, 0x1  # IFF_LOOPBACK, IFF_UP: netdevice(7)
+_ETHERNET = 1  # ARPHRD_ETHER: linux/if_arp.h
 _FOREVER_S = 0xFFFFFFFF
 _TYPES = {"bridge": "bridge", "bond": "bond", "vlan": "vlan"}
 _BOND_MODES = (
@@ -38,6 +40,8 @@ class Address:
     interface: ipaddress.IPv4Interface | ipaddress.IPv6Interface
     permanent: bool = True
     """Whether the address is permanent: configured statically, not assigned by DHCP or a router."""
+    deprecated: bool = False
+    """Whether the address is about to expire, so that new connections don't use it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,6 +62,8 @@ class Link:
     bond_mode: int = 0
     addresses: tuple[Address, ...] = ()
     gateways: tuple[str, ...] = field(default=())
+    mac: str = ""
+    """The MAC address. Empty if the interface is not of the type Ethernet."""
 
 
 def read() -> list[Link]:
@@ -79,13 +85,16 @@ def read() -> list[Link]:
         ]
 
 
+def is_guest_interface(name: str) -> bool:
+    """Returns whether an interface belongs to a guest, as ``tap100i0`` does."""
+    return _GUEST_INTERFACE.fullmatch(name) is not None
+
+
 def rows(links: Iterable[Link]) -> list[Row]:
     """Returns a row for each interface except the loopback and the guests' taps, sorted by name."""
     links_by_index = {link.index: link for link in links}
     host_links = [
-        link
-        for link in links_by_index.values()
-        if not link.loopback and not _GUEST_INTERFACE.fullmatch(link.name)
+        link for link in links_by_index.values() if not link.loopback and not is_guest_interface(link.name)
     ]
     return [
         _row(link, number, host_links, links_by_index)
@@ -162,9 +171,13 @@ def _type(link: Link) -> str:
 def _address(message: object) -> Address:
     get = message.get_attr  # type: ignore[attr-defined]  # pyroute2's messages have no types
     text = get("IFA_LOCAL") or get("IFA_ADDRESS")
-    lifetime = (get("IFA_CACHEINFO") or {}).get("ifa_valid", _FOREVER_S)
+    lifetimes = get("IFA_CACHEINFO") or {}
     interface = ipaddress.ip_interface(f"{text}/{message['prefixlen']}")  # type: ignore[index]  # as above
-    return Address(interface, permanent=lifetime == _FOREVER_S)
+    return Address(
+        interface,
+        permanent=lifetimes.get("ifa_valid", _FOREVER_S) == _FOREVER_S,
+        deprecated=lifetimes.get("ifa_preferred", _FOREVER_S) == 0,
+    )
 
 
 def _link(message: object, addresses: tuple[Address, ...], gateways: tuple[str, ...]) -> Link:
@@ -188,4 +201,5 @@ def _link(message: object, addresses: tuple[Address, ...], gateways: tuple[str, 
         bond_mode=detail("IFLA_BOND_MODE") or 0,
         addresses=addresses,
         gateways=gateways,
+        mac=(get("IFLA_ADDRESS") or "") if header["ifi_type"] == _ETHERNET else "",
     )

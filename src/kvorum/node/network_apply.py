@@ -1,7 +1,8 @@
-"""Applies a pending /etc/network/interfaces with ifreload(8), and rolls back if the node is cut off.
+"""Applies a new /etc/network/interfaces, and rolls back if the node is cut off.
 
 The old file is first backed up as /etc/network/interfaces.before. Removing this backup makes the change
-final. If the change fails or is interrupted, the old file is restored and the change remains pending.
+final. If the change fails or is interrupted, the old file is restored and loaded, and the node checks its
+connections again.
 
 After a crash or a power failure, the restarted daemon tries the rollback once. This module does not use
 ``core.recovery``, which would retry every minute and overwrite an administrator's manual repairs.
@@ -10,46 +11,62 @@ After a crash or a power failure, the restarted daemon tries the rollback once. 
 from __future__ import annotations
 
 import asyncio
-import contextlib
+import json
 import logging
-import re
-import shutil
 import time
-from collections.abc import Awaitable, Callable, Collection
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
 from pathlib import Path
+
+from pydantic import TypeAdapter
 
 from kvorum.core import durable
 from kvorum.core.errors import Conflict, KvorumError
 from kvorum.interface import TaskLog
+from kvorum.node import network_steps
 from kvorum.node.host_files import HostFiles
-from kvorum.node.interfaces import Interfaces
+from kvorum.node.network_host import NetworkHost
 from kvorum.node.network_rollback import CONFIRM_S, Reachability, Trial, Verdict
+from kvorum.node.network_sources import with_sourced
+from kvorum.node.network_steps import Running
+from kvorum.node.network_tools import lacks
 
-DEADLINE_S = 120.0
 POLL_INTERVAL_S = 1.0
+RESTORED_S = 60.0
+"""For how many seconds a rollback waits for the node's connections to return."""
 CURRENT, PENDING = "network/interfaces", "network/interfaces.new"
 BACKUP_FILE = "network/interfaces.before"
 """The backup of the old interfaces file. It is kept until the change is final or has been rolled back."""
-IFRELOAD = "ifreload"
-LOCKS = Path("/run/network")
-"""The directory of ifupdown2's lock file.
-
-The directory may be missing until networking.service has run.
-"""
-_ERROR = re.compile(r"error: (?P<name>[^\s:]+(?::\d+)?): ?(?P<reason>.*)")
-LOCKED_TRIES = 60
-_LOCKED_STATUS = 89
-"""The exit status of ifupdown2 while another instance holds its lock."""
 
 _log = logging.getLogger(__name__)
 
 
-class NetworkChange:
-    """Applies changes to this node's network, one at a time. ``probe`` checks which hosts answer."""
+@dataclass(frozen=True, slots=True)
+class _Before:
+    """The network before a change, which a rollback must bring back."""
 
-    def __init__(self, files: HostFiles, probe: Callable[[], Awaitable[Reachability]]) -> None:
+    running: Running
+    reachability: Reachability
+
+
+class NetworkChange:
+    """Applies changes to this node's network, one at a time. ``probe`` checks which hosts answer.
+
+    ``attempt_file`` tells a restarted daemon about an unfinished change. It belongs in /run, because a boot
+    sets up the network anew.
+    """
+
+    def __init__(
+        self,
+        files: HostFiles,
+        host: NetworkHost,
+        probe: Callable[[], Awaitable[Reachability]],
+        attempt_file: Path,
+    ) -> None:
         self._files = files
+        self._host = host
         self._probe = probe
+        self._attempt_file = attempt_file
         self._lock = asyncio.Lock()
         self._confirmed: asyncio.Event | None = None
 
@@ -63,58 +80,88 @@ class NetworkChange:
         self._confirmed.set()
         return True
 
+    def is_busy(self) -> bool:
+        """Returns whether a change is being applied or rolled back."""
+        return self._lock.locked()
+
+    def refuse_if_busy(self) -> None:
+        """Raise ``Conflict`` while a change is being applied or rolled back."""
+        if self.is_busy():
+            raise Conflict("another change of the network is being applied; wait until that task has ended")
+
+    async def check(self, text: str) -> None:
+        """Raise ``KvorumError`` if the installed programs can't bring up an interfaces file."""
+        tools = await asyncio.to_thread(self._host.tools)
+        if not tools.program:
+            raise KvorumError(
+                "neither ifupdown2 nor ifupdown is installed on this node, so another program "
+                "manages its network and ignores /etc/network/interfaces"
+            )
+        for lack in lacks(await asyncio.to_thread(with_sourced, self._files, text), tools):
+            raise KvorumError(lack.sentence(tools))
+
     async def apply(
-        self, new_text: str | None, log: TaskLog, *, remote: bool, confirm_s: float = CONFIRM_S
+        self,
+        new_text: str | None,
+        log: TaskLog,
+        *,
+        remote: bool,
+        confirm_s: float = CONFIRM_S,
+        same_addresses: bool = False,
     ) -> None:
         """Write ``new_text`` to /etc/network/interfaces and apply it. Roll back if the node is cut off.
 
-        If ``new_text`` is ``None``, the current file is reloaded. ``remote`` means that the change was
-        requested over the network. In that case, the client must confirm the change with another request (see
-        ``record_confirmation``).
+        If ``new_text`` is ``None``, the current file is reloaded. ``remote`` means that the client must
+        confirm the change with another request (see ``record_confirmation``). With ``same_addresses``, the
+        change is also rolled back if the node loses one of its addresses.
 
-        If ifupdown2 is not installed, the file only takes effect at the next boot, and the task logs a
-        warning. Raises ``KvorumError`` after a rollback.
+        Raises ``KvorumError`` if the change is refused or was rolled back.
         """
-        if self._lock.locked():
-            raise Conflict("another change of the network is being applied; wait until that task has ended")
+        self.refuse_if_busy()
         async with self._lock:
-            command = _find_program(IFRELOAD)
-            if command is None and _find_program("ifup") is None:
-                raise KvorumError(
-                    "neither ifupdown2 nor ifupdown is installed on this node, so another program "
-                    "manages its network and ignores /etc/network/interfaces"
-                )
-            before = await self._probe()
             old = await asyncio.to_thread(self._files.read, CURRENT)
+            new = old if new_text is None else new_text
+            await self.check(new)
+            before = _Before(await self._host.running(), await self._probe())
+            await durable.in_thread(self._save_attempt, new, before)
             await durable.in_thread(self._files.write, BACKUP_FILE, old)
+            loaded = old
             try:
                 if new_text is not None:
                     await durable.in_thread(self._files.write, CURRENT, new_text)
-                if command is None:
-                    log.warn(
-                        "ifupdown2 is not installed, so the changes take effect at the next boot of this node"
-                    )
-                else:
-                    await _run(command, log, Interfaces.parse(old if new_text is None else new_text).names())
-                    await self._wait_until_reachable(Trial(before, remote, confirm_s), log)
+                loaded = new
+                await self._load(old, new, before.running, log)
+                trial = Trial(before.reachability, remote, confirm_s, exact=same_addresses)
+                await self._wait_until_reachable(trial, log, "the old configuration is restored after")
             except BaseException as error:
                 failure = error if isinstance(error, KvorumError) else None
-                await self._roll_back(old, command, log, failure)
+                await self._roll_back(loaded, old, before, log, failure)
                 raise
             await durable.in_thread(self._commit, new_text)
 
     async def recover(self) -> None:
-        """Restore and reload the old interfaces file, if the daemon was interrupted during a change."""
+        """Restore and load the old interfaces file, if the daemon was interrupted during a change."""
         async with self._lock:
             if not await asyncio.to_thread((self._files.etc / BACKUP_FILE).exists):
                 await durable.in_thread(self._remove_pending_if_applied)
                 return
             _log.warning("a change of /etc/%s was interrupted; restoring the old configuration", CURRENT)
             old = await asyncio.to_thread(self._files.read, BACKUP_FILE)
-            await self._restore(old, _find_program(IFRELOAD), _DaemonLog())
+            loaded, before = await asyncio.to_thread(self._read_attempt)
+            await self._restore(loaded, old, before, _DaemonLog())
 
-    async def _wait_until_reachable(self, trial: Trial, log: TaskLog) -> None:
-        """Wait until the node is known to be reachable. Raises ``KvorumError`` if that takes too long."""
+    async def _load(self, old: str, new: str, before: Running, log: TaskLog, *, back: bool = False) -> None:
+        """Take the running network from the file ``old`` to ``new``, which must be the current file."""
+        old_file = await asyncio.to_thread(with_sourced, self._files, old)
+        new_file = await asyncio.to_thread(with_sourced, self._files, new)
+        tools, now = await asyncio.to_thread(self._host.tools), await self._host.running()
+        await self._host.run(network_steps.plan(old_file, new_file, tools, now, before), log, keep_going=back)
+
+    async def _wait_until_reachable(self, trial: Trial, log: TaskLog, outlook: str) -> None:
+        """Wait until the node is known to be reachable. Raises ``KvorumError`` if that takes too long.
+
+        ``outlook`` is the phrase that precedes the time limit in the log.
+        """
         self._confirmed = confirmed = asyncio.Event()
         started_at, logged_reason = time.monotonic(), ""
         try:
@@ -131,9 +178,7 @@ class NetworkChange:
                     )
                     if trial.reason not in ("", logged_reason):
                         logged_reason = trial.reason
-                        log.line(
-                            f"{logged_reason}; the old configuration is restored after {trial.confirm_s:g} s"
-                        )
+                        log.line(f"{logged_reason}; {outlook} {trial.confirm_s:g} s")
                     await _pause(confirmed)
         finally:
             self._confirmed = None
@@ -142,46 +187,80 @@ class NetworkChange:
         log.line(trial.reason)
 
     async def _roll_back(
-        self, old: str, command: str | None, log: TaskLog, failure: KvorumError | None
+        self, loaded: str, old: str, before: _Before, log: TaskLog, failure: KvorumError | None
     ) -> None:
-        """Restore the old interfaces file, and log the reason.
+        """Restore the old configuration, and log the reason.
 
         ``failure`` is the error that caused the rollback, or ``None`` if the change was interrupted. Raises
-        ``KvorumError`` if ``failure`` is set, or if the old file can't be restored.
+        ``KvorumError`` if ``failure`` is set, or if the rollback fails.
         """
         reason = "the change was interrupted" if failure is None else str(failure)
         log.line(f"{reason}; restoring the old configuration")
+        # A request to stop the task must not leave the network half restored.
+        restoring = asyncio.ensure_future(self._restore(loaded, old, before, log))
         try:
-            await self._restore(old, command, log)
+            await asyncio.shield(restoring)
+        except asyncio.CancelledError:
+            await restoring
+            raise
         except KvorumError as error:
             raise KvorumError(f"{reason}; {error}") from error
         if failure is not None:
-            raise KvorumError(
-                f"{reason}; the old configuration was restored, and the change is still pending"
-            )
+            is_pending = await asyncio.to_thread(self._files.read, PENDING)
+            suffix = ", and the change is still pending" if is_pending else ""
+            raise KvorumError(f"{reason}; the old configuration was restored{suffix}")
 
-    async def _restore(self, old: str, command: str | None, log: TaskLog) -> None:
-        """Restore the old interfaces file, load it, and remove the backup. Raises ``KvorumError``."""
+    async def _restore(self, loaded: str, old: str, before: _Before | None, log: TaskLog) -> None:
+        """Restore and load the old interfaces file, and check the connections. Raises ``KvorumError``.
+
+        ``loaded`` is the file that the network was last set up from, wholly or in part. ``before`` is
+        ``None`` after a boot, and the connections are then not checked.
+        """
         try:
             if await asyncio.to_thread(self._files.read, CURRENT) != old:
                 await durable.in_thread(self._files.write, CURRENT, old)
         except KvorumError as error:
             raise KvorumError(
                 f"the old file could not be restored: {error}; on the node, move /etc/{BACKUP_FILE} to "
-                f"/etc/{CURRENT}, then run 'ifreload -a'"
+                f"/etc/{CURRENT}, then reboot"
             ) from error
         try:
-            if command is not None:
-                await _run(command, log, Interfaces.parse(old).names())
-        except (KvorumError, OSError) as error:
+            await self._load(loaded, old, before.running if before else Running(), log, back=True)
+        except KvorumError as error:
             # An administrator must now repair the network by hand. If the backup stayed, a restarted daemon
             # would restore it and overwrite the repairs.
             await durable.in_thread(self._files.remove, BACKUP_FILE)
             raise KvorumError(
-                f"the old file was restored, but could not be loaded: {error}; run 'ifreload -a' on the node"
+                f"the old file was restored, but could not be loaded: {error}; check the network on the "
+                "node's console, or reboot the node"
             ) from error
-        # Remove the backup last, so that a restarted daemon can repeat an interrupted restore.
+        # Remove the backup only now, so that a restarted daemon can repeat an interrupted restore.
         await durable.in_thread(self._files.remove, BACKUP_FILE)
+        if before is None:
+            return
+        try:
+            trial = Trial(before.reachability, remote=False, confirm_s=RESTORED_S, exact=True)
+            await self._wait_until_reachable(trial, log, "waiting for up to")
+        except KvorumError as error:
+            raise KvorumError(
+                f"the old file was restored and loaded, but {error}; check the network on the node's "
+                "console, or reboot the node"
+            ) from error
+
+    def _save_attempt(self, text: str, before: _Before) -> None:
+        state = TypeAdapter(_Before).dump_python(before, mode="json")
+        try:
+            durable.write(self._attempt_file, json.dumps({"text": text, "before": state}).encode())
+        except OSError as error:
+            raise KvorumError(f"can't write {self._attempt_file}: {error.strerror}") from error
+
+    def _read_attempt(self) -> tuple[str, _Before | None]:
+        """Returns the file that the network was last set up from, and the state before that if known."""
+        try:
+            attempt = json.loads(self._attempt_file.read_bytes())
+            return attempt["text"], TypeAdapter(_Before).validate_python(attempt["before"])
+        except (OSError, ValueError):
+            return self._files.read(CURRENT), None
 
     def _commit(self, new_text: str | None) -> None:
         """Make a network change final by removing the backup of the old interfaces file.
@@ -214,70 +293,14 @@ async def _pause(confirmed: asyncio.Event) -> None:
         return
 
 
-def _find_program(command: str) -> str | None:
-    return shutil.which(command, path="/usr/sbin:/sbin:/usr/bin:/bin")
-
-
-async def _run(command: str, log: TaskLog, names: Collection[str] = ()) -> None:
-    """Run ifreload to apply the interfaces file. Waits up to about a minute if ifupdown2 is busy.
-
-    Raises ``KvorumError`` on a timeout, or if ifreload can't set up one of the interfaces in ``names``.
-    """
-    await asyncio.to_thread(_create_lock_dir)
-    for _ in range(LOCKED_TRIES):
-        status, lines = await _run_once(command, log)
-        if status != _LOCKED_STATUS:
-            break
-        await asyncio.sleep(POLL_INTERVAL_S)
-    if status == 0:
-        return
-    if status == _LOCKED_STATUS:
-        raise KvorumError("another run of ifupdown2 has not ended; check it on the node, then try again")
-    for line in lines:
-        if (match := _ERROR.match(line)) and match["name"] in names:
-            raise KvorumError(f"ifreload could not set up '{match['name']}': {match['reason']}")
-    # ifreload can fail even though all interfaces are fine. For example, it fails on Debian 13 because
-    # /etc/iproute2/rt_tables.d is missing.
-    log.warn(f"ifreload ended with status {status}, but reported no error for a configured interface")
-
-
-def _create_lock_dir() -> None:
-    """Create ifupdown2's lock directory. Without it, ifreload wrongly reports another running instance."""
-    with contextlib.suppress(OSError):
-        LOCKS.mkdir(exist_ok=True)
-
-
-async def _run_once(command: str, log: TaskLog) -> tuple[int | None, list[str]]:
-    process = await asyncio.create_subprocess_exec(
-        command,
-        "-a",
-        stdin=asyncio.subprocess.DEVNULL,
-        stdout=asyncio.subprocess.PIPE,
-        stderr=asyncio.subprocess.STDOUT,
-    )
-    try:
-        async with asyncio.timeout(DEADLINE_S):
-            output, _ = await process.communicate()
-    except TimeoutError:
-        raise KvorumError(f"ifreload did not end within {DEADLINE_S:g} s") from None
-    finally:
-        if process.returncode is None:
-            process.kill()
-            await process.wait()
-    lines = output.decode(errors="replace").splitlines()
-    for line in lines:
-        log.line(line)
-    return process.returncode, lines
-
-
 class _DaemonLog:
     """A ``TaskLog`` that writes to the daemon's log, because ``recover`` runs outside any task."""
 
     def line(self, text: str) -> None:
-        _log.info("ifreload: %s", text)
+        _log.info("network: %s", text)
 
     def warn(self, text: str) -> None:
-        _log.warning("ifreload: %s", text)
+        _log.warning("network: %s", text)
 
     def progress(self, fraction: float, text: str = "") -> None:
         return

@@ -5,15 +5,18 @@ from __future__ import annotations
 import difflib
 import ipaddress
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 
 from kvorum.core.errors import ParameterError
 from kvorum.core.plain_text import lines, readable
 from kvorum.node.interfaces import Block, Interfaces, key_of
-from kvorum.node.network_rules import vlan_of
+from kvorum.node.network import Link
+from kvorum.node.network_rules import in_start_order, member_devices, options_of, vlan_of
 
 Row = dict[str, object]
 
+CARD_WAIT_S = 60
+"""For how many seconds the boot waits for a bridge's card, such as a USB card that appears late."""
 _OPTIONS = {
     "bridge_ports": "bridge-ports",
     "bridge_vlan_aware": "bridge-vlan-aware",
@@ -70,6 +73,40 @@ def change(
         changed = changed.with_automatic(name, bool(params.get("autostart")))
     _check_address_conflicts(changed, name)
     return changed
+
+
+def bridge_identity(mac: str, cards: Sequence[str]) -> dict[str, str]:
+    """Returns the options that give a bridge this MAC address, and make the boot wait for these cards.
+
+    udev would give the bridge an address of its own, which DHCP servers and switches don't know. ifupdown
+    applies ``hwaddress`` only when the bridge has already sent packets, and ifupdown2 ignores ``bridge-hw``.
+    """
+    options = {"bridge-waitport": f"{CARD_WAIT_S} {' '.join(cards)}"} if cards else {}
+    return options | ({"bridge-hw": mac, "hwaddress": mac} if mac else {})
+
+
+def with_port_identity(old: Interfaces, new: Interfaces, name: str, links: Iterable[Link]) -> Interfaces:
+    """Returns ``new`` with the ``bridge_identity`` that fits a bridge's ports, if the ports have changed.
+
+    The bridge keeps a MAC address that is already set, unless it belongs to a card that leaves the bridge.
+    """
+    options = options_of(new, name)
+    old_ports, ports = member_devices(options_of(old, name)), member_devices(options)
+    if "bridge-ports" not in options or ports == old_ports:
+        return new
+    cards = {link.name: link for link in links if link.kind not in ("bridge", "bond", "vlan")}
+    macs, old_macs = (
+        [cards[device].mac for device in in_start_order(file, names) if device in cards]
+        for file, names in ((new, ports), (old, old_ports))
+    )
+    mac = options.get("hwaddress", options.get("bridge-hw", "")).removeprefix("ether").strip()
+    if not mac or (mac.lower() in old_macs and mac.lower() not in macs):
+        mac = macs[0] if macs else ""
+    elif ":" not in mac:  # 'random', or the name of a card
+        return new
+    settings = bridge_identity(mac, [port for port in ports if port in cards])
+    method = next(block.method for block in new.stanzas(name) if block.family == "inet")
+    return new.with_stanza(name, "inet", method, settings, ("bridge-waitport", "bridge-hw", "hwaddress"))
 
 
 def _change_family(

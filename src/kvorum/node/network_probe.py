@@ -20,6 +20,9 @@ PORT = 8006
 PROBE_TIMEOUT_S = 1.5
 _ECHO = {4: (8, 0), 6: (128, 129)}
 """Maps each IP version to the ICMP types of echo request and echo reply (RFC 792, RFC 4443)."""
+_ARP = 0x0806
+_ARP_HEADER = struct.pack("!HHBB", 1, 0x0800, 6, 4)
+"""The start of an ARP packet for Ethernet and IPv4. The operation follows: 1 is a request, 2 a reply."""
 
 
 async def probe_reachability(store: Store, port: int = PORT) -> Reachability:
@@ -34,14 +37,30 @@ async def probe_reachability(store: Store, port: int = PORT) -> Reachability:
     except OSError:
         links = []
     gateways = gateways_of(links)
-    answers = await asyncio.gather(
-        *(_answers_tcp(address, port) for address in other_nodes.values()),
-        *(_answers_ping(gateway) for gateway in gateways),
+    nodes, pings, arps, pings6 = await asyncio.gather(
+        asyncio.gather(*(_answers_tcp(address, port) for address in other_nodes.values())),
+        asyncio.gather(*(_answers_ping(gateway) for gateway in gateways if ":" not in gateway)),
+        asyncio.gather(*(_answers_arp(link, g) for link in links for g in link.gateways if ":" not in g)),
+        asyncio.gather(*(_answers_ping(gateway) for gateway in gateways if ":" in gateway)),
     )
     return Reachability(
-        nodes=frozenset(name for name, answered in zip(other_nodes, answers, strict=False) if answered),
+        nodes=frozenset(name for name, answered in zip(other_nodes, nodes, strict=True) if answered),
         quorate=membership.cluster is not None and membership.quorate,
-        gateway=any(answers[len(other_nodes) :]),
+        gateway=any(pings),
+        gateway_arp=any(arps),
+        gateway6=any(pings6),
+        addresses=addresses_of(links),
+    )
+
+
+def addresses_of(links: Iterable[Link]) -> frozenset[str]:
+    """Returns the addresses for ``Reachability``. An address on a bridge's port is of no use."""
+    return frozenset(
+        str(address.interface if address.interface.version == 4 else network)
+        for link in links
+        if link.up and not link.loopback and link.master is None
+        for address in link.addresses
+        if not (network := address.interface.network).is_link_local and not address.deprecated
     )
 
 
@@ -102,6 +121,27 @@ async def _answers_ping(address: str) -> bool:
                         and icmp_header[0] == reply
                         and icmp_header[4:6] == struct.pack("!H", echo_id)
                     ):
+                        return True
+    except (OSError, TimeoutError):
+        return False
+
+
+async def _answers_arp(link: Link, address: str) -> bool:
+    """Returns whether an IPv4 address answers an ARP request (RFC 826) on an interface. Requires root."""
+    sender = next((own.interface.ip for own in link.addresses if own.interface.version == 4), None)
+    if sender is None or not link.mac:
+        return False
+    target = socket.inet_aton(address)
+    request = _ARP_HEADER + b"\0\1" + bytes.fromhex(link.mac.replace(":", "")) + sender.packed + bytes(6)
+    try:
+        with socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM) as sock:
+            sock.setblocking(False)
+            sock.bind((link.name, _ARP))
+            sock.sendto(request + target, (link.name, _ARP, 0, 0, b"\xff" * 6))
+            async with asyncio.timeout(PROBE_TIMEOUT_S):
+                while True:
+                    packet = await asyncio.get_running_loop().sock_recv(sock, 2048)
+                    if packet.startswith(_ARP_HEADER + b"\0\2") and packet[14:18] == target:
                         return True
     except (OSError, TimeoutError):
         return False

@@ -1,7 +1,7 @@
 """Decides from reachability checks whether to keep a new network configuration or roll it back. Does no I/O.
 
 The new configuration is kept if this node regains what it had before the change: quorum, an answer from each
-reachable node, and an answer from a default gateway.
+reachable node, and an answer from a default gateway. The same test checks the node after a rollback.
 
 A remote client must also confirm its change by sending another request to this node.
 """
@@ -29,7 +29,13 @@ class Reachability:
     """The other nodes of the cluster that answer."""
     quorate: bool = False
     gateway: bool = False
-    """Whether a default gateway answers."""
+    """Whether a default gateway answers a ping over IPv4."""
+    gateway_arp: bool = False
+    """Whether a default gateway answers an ARP request. Gateways that drop pings still do."""
+    gateway6: bool = False
+    """Whether a default gateway answers a ping over IPv6."""
+    addresses: frozenset[str] = frozenset()
+    """The node's own usable addresses. An IPv6 address counts as its network, because SLAAC may vary it."""
 
 
 class Verdict(enum.Enum):
@@ -51,6 +57,8 @@ class Trial:
     remote: bool
     """Whether the change was requested over the network."""
     confirm_s: float = CONFIRM_S
+    exact: bool = False
+    """Whether the node must also have all its addresses again, because the change should alter none."""
     confirmed: bool = False
     """Whether the client has reached this node again after the change."""
     passing_since_s: float | None = None
@@ -84,12 +92,18 @@ class Trial:
     def _failed_checks(self, now: Reachability) -> list[str]:
         """Returns a phrase for each check that fails now, such as "no quorum"."""
         failures = []
+        if self.exact and (lost_addresses := sorted(self.before.addresses - now.addresses)):
+            failures.append(f"the node lacks its address {', '.join(lost_addresses)}")
         if lost_nodes := sorted(self.before.nodes - now.nodes):
             failures.append(f"no answer from {', '.join(lost_nodes)}")
         if self.before.quorate and not now.quorate:
             failures.append("no quorum")
-        if self.before.gateway and not now.gateway:
+        if (self.before.gateway and not now.gateway) or (self.before.gateway_arp and not now.gateway_arp):
             failures.append("no answer from the default gateway")
+        # A node with IPv4 may give up IPv6 on purpose.
+        needs_ipv6 = self.exact or not (self.before.gateway or self.before.gateway_arp)
+        if needs_ipv6 and self.before.gateway6 and not now.gateway6:
+            failures.append("no answer from the default IPv6 gateway")
         if self.remote and not self.confirmed:
             failures.append("no request from the client that made the change")
         return failures
@@ -99,10 +113,12 @@ class Trial:
         proofs = []
         if self.before.nodes:
             proofs.append(f"{', '.join(sorted(self.before.nodes))} answer")
-        if self.before.gateway:
+        if self.before.gateway or self.before.gateway_arp or self.before.gateway6:
             proofs.append("the default gateway answers")
         if self.remote:
             proofs.append("the client that made the change is connected")
         if not proofs:
             return "no other node, gateway or client can show whether this node is reachable"
+        if self.exact and self.before.addresses:
+            proofs.insert(0, "it has its addresses")
         return f"the node is reachable: {', '.join(proofs)}"

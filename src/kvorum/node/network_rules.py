@@ -88,6 +88,34 @@ def member_devices(options: Mapping[str, str]) -> list[str]:
     return [word for word in words.split() if word != "none"]
 
 
+def lower_devices(file: Interfaces, name: str) -> list[str]:
+    """Returns the interfaces directly below a bridge, bond, VLAN or alias."""
+    if ":" in name:
+        return [name.partition(":")[0]]
+    options = options_of(file, name)
+    members = member_devices(options)
+    # A port such as eno1.5 needs no stanza, so its own device counts too.
+    vlans = [vlan_of(name, options), *(vlan_of(port, {}) for port in members if not file.stanzas(port))]
+    return [*members, *(vlan.raw for vlan in vlans if vlan)]
+
+
+def in_start_order(file: Interfaces, names: Iterable[str]) -> list[str]:
+    """Returns these interfaces and all devices below them. Each comes after the devices that it needs."""
+    seen: set[str] = set()
+    ordered: list[str] = []
+
+    def visit(name: str) -> None:
+        if name not in seen:
+            seen.add(name)
+            for lower in lower_devices(file, name):
+                visit(lower)
+            ordered.append(name)
+
+    for name in names:
+        visit(name)
+    return ordered
+
+
 def _check_vlan(
     file: Interfaces, name: str, options: Mapping[str, str], known_names: Collection[str]
 ) -> None:
@@ -176,6 +204,15 @@ def _check_member_devices(
                     parameter: (
                         f"'{member}' has its own address; move the address to '{name}', "
                         f"because it has no effect on '{member}'"
+                    )
+                }
+            )
+        if any(block.method == "dhcp" for block in file.stanzas(member)):
+            raise ParameterError(
+                {
+                    parameter: (
+                        f"'{member}' gets an address by DHCP, which has no effect in '{name}'; remove the "
+                        f"configuration of '{member}' first, or let 'pvenode network bridge' create a bridge"
                     )
                 }
             )

@@ -37,6 +37,14 @@ def sourced(files: HostFiles, main: Interfaces) -> list[Sourced]:
     return list(included.values())
 
 
+def with_sourced(files: HostFiles, text: str) -> Interfaces:
+    """Returns the stanzas of an interfaces file and of the files that it includes. Not for rendering."""
+    main = Interfaces.parse(text)
+    # Debian's file includes the others at its top.
+    included = (block for source in sourced(files, main) for block in source.file.blocks)
+    return Interfaces((*included, *main.blocks))
+
+
 def refuse_sourced(included: list[Sourced], name: str) -> None:
     """Refuse to change an interface that is defined in a file included by /etc/network/interfaces.
 

@@ -12,11 +12,12 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.paths import Paths
 from kvorum.guests import GuestManager
 from kvorum.interface import Services
-from kvorum.node import edited_files, network_probe, realm_sync, record
+from kvorum.node import edited_files, network_probe, network_problems, realm_sync, record
 from kvorum.node.facts import Sampler
 from kvorum.node.history import Databases, Recorder
 from kvorum.node.host_files import HostFiles
 from kvorum.node.network_apply import NetworkChange
+from kvorum.node.network_host import NetworkHost
 from kvorum.node.services import ServiceControl
 from kvorum.node.updates import Updates
 from kvorum.store import ClusterLog, Severity, Store
@@ -41,8 +42,13 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
     services.add(Updates, Updates())
     files = HostFiles()
     services.add(HostFiles, files)
-    change = NetworkChange(files, lambda: network_probe.probe_reachability(store))
+    host = NetworkHost()
+    services.add(NetworkHost, host)
+    change = NetworkChange(
+        files, host, lambda: network_probe.probe_reachability(store), paths.run / "network-change.json"
+    )
     services.add(NetworkChange, change)
+    services.checks.add(network_problems.CHECK, lambda: network_problems.find(store, files, host, change))
     tasks = [
         asyncio.create_task(_recover_network(change), name="network"),
         keep_running("publish node record", lambda: _publish(sampler, store)),

@@ -8,6 +8,7 @@ from pathlib import Path
 from kvorum.interface import Context, Identity, Services
 from kvorum.node.host_files import HostFiles
 from kvorum.node.network_apply import NetworkChange
+from kvorum.node.network_host import NetworkHost
 from kvorum.node.network_rollback import Reachability
 from kvorum.store.memory import MemoryStore
 
@@ -36,5 +37,7 @@ def context(etc: Path | None = None, *granted: str) -> Context:
         (etc / "network").mkdir(parents=True, exist_ok=True)
         files = HostFiles(etc)
         services.add(HostFiles, files)
-        services.add(NetworkChange, NetworkChange(files, _nobody))
+        host = NetworkHost(etc / "root")
+        services.add(NetworkHost, host)
+        services.add(NetworkChange, NetworkChange(files, host, _nobody, etc / "run/attempt.json"))
     return Context(MemoryStore("n1"), services, Identity("root@pam"), Rights(*granted))

@@ -10,19 +10,23 @@ import pytest
 from stand_ins import Lines
 
 from kvorum.core.errors import Conflict, KvorumError
-from kvorum.node import network_apply, network_rollback
+from kvorum.node import network_apply, network_host, network_rollback
 from kvorum.node.host_files import HostFiles
 from kvorum.node.network_apply import NetworkChange
+from kvorum.node.network_host import NetworkHost
 from kvorum.node.network_rollback import Reachability
+from kvorum.node.network_steps import Running, Start
+from kvorum.node.network_tools import Tools
 
 OLD, NEW = "# old\n", "# new\n"
+RELOAD = [Start(("ifreload", "-a"), ("vmbr0",))]
 
 
 class Dead(BaseException):
     """Simulates the daemon's death at the point where it is raised, so that no later step runs."""
 
 
-class World:
+class World(NetworkHost):
     """A node with a simulated ifupdown2.
 
     ``reachability`` gets the text of the loaded configuration, and returns which hosts answer.
@@ -35,12 +39,20 @@ class World:
         self.loaded: list[str] = []
         self.fails_on: set[str] = set()
         self.reachability: Callable[[str], Reachability] = lambda loaded: Reachability()
-        self.change = NetworkChange(self.files, self.probe)
+        self.installed = Tools("ifupdown2")
+        self.attempt = etc / "attempt.json"
+        self.change = NetworkChange(self.files, self, self.probe, self.attempt)
+
+    def tools(self) -> Tools:
+        return self.installed
+
+    async def running(self) -> Running:
+        return Running()
 
     async def probe(self) -> Reachability:
         return self.reachability(self.loaded[-1] if self.loaded else OLD)
 
-    async def run(self, command: str, log: object, names: object = ()) -> None:
+    async def run(self, steps: object, log: object, *, keep_going: bool = False) -> None:
         text = self.files.read("network/interfaces")
         self.loaded.append(text)
         if text in self.fails_on:
@@ -58,8 +70,6 @@ KEPT = {"interfaces": NEW}
 @pytest.fixture
 def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> World:
     world = World(tmp_path)
-    monkeypatch.setattr(network_apply, "_find_program", lambda command: f"/usr/sbin/{command}")
-    monkeypatch.setattr(network_apply, "_run", world.run)
     monkeypatch.setattr(network_apply, "POLL_INTERVAL_S", 0.01)
     monkeypatch.setattr(network_rollback, "SETTLE_S", 0.05)
     return world
@@ -93,11 +103,11 @@ async def test_a_remote_caller_that_does_not_confirm_gets_the_old_configuration(
 async def test_a_call_before_the_new_configuration_does_not_confirm_it(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def early(command: str, log: object, names: object = ()) -> None:
+    async def early(steps: object, log: object, *, keep_going: bool = False) -> None:
         assert not world.change.record_confirmation()
-        await world.run(command, log)
+        await World.run(world, steps, log)
 
-    monkeypatch.setattr(network_apply, "_run", early)
+    monkeypatch.setattr(world, "run", early)
     with pytest.raises(KvorumError, match="no request from the client"):
         await world.change.apply(NEW, Lines(), remote=True, confirm_s=0.2)
 
@@ -129,7 +139,7 @@ async def test_a_repair_by_hand_after_a_failed_rollback_survives_the_next_start(
         world.files.write("network/interfaces.before", OLD)
         world.files.write("network/interfaces", NEW)
     work = world.change.recover() if at_start else world.change.apply(NEW, Lines(), remote=False)
-    with pytest.raises(KvorumError, match=r"could not be loaded: .*run 'ifreload -a' on the node"):
+    with pytest.raises(KvorumError, match=r"could not be loaded: .*or reboot the node"):
         await work
     assert world.network_files() == ROLLED_BACK
     world.files.write("network/interfaces", "# repaired\n")
@@ -174,7 +184,7 @@ async def test_edits_during_an_apply_stay_pending(world: World) -> None:
         world.files.write("network/interfaces.new", "# newer\n")
         return Reachability()
 
-    world.change = NetworkChange(world.files, edit)
+    world.change = NetworkChange(world.files, world, edit, world.attempt)
     await world.change.apply(NEW, Lines(), remote=False, confirm_s=0.2)
     assert world.network_files() == {"interfaces": NEW, "interfaces.new": "# newer\n"}
 
@@ -207,18 +217,20 @@ async def test_a_daemon_that_dies_at_any_step_leaves_the_old_or_the_new_wholly(
         monkeypatch.setattr(dying_files, "write", lambda *a, w=write: (effect(), w(*a)))
         monkeypatch.setattr(dying_files, "remove", lambda *a, r=remove: (effect(), r(*a)))
 
-        async def run(command: str, log: object, names: object = ()) -> None:
+        async def run(steps: object, log: object, *, keep_going: bool = False) -> None:
             effect()
-            await world.run(command, log)
+            await World.run(world, steps, log)
 
-        monkeypatch.setattr(network_apply, "_run", run)
+        monkeypatch.setattr(world, "run", run)
         try:
-            await NetworkChange(dying_files, world.probe).apply(NEW, Lines(), remote=False, confirm_s=0.2)
+            await NetworkChange(dying_files, world, world.probe, world.attempt).apply(
+                NEW, Lines(), remote=False, confirm_s=0.2
+            )
         except (Dead, KvorumError):
             pass
         died = steps_left < 0
-        monkeypatch.setattr(network_apply, "_run", world.run)
-        await NetworkChange(world.files, world.probe).recover()
+        monkeypatch.setattr(world, "run", World.run.__get__(world))
+        await NetworkChange(world.files, world, world.probe, world.attempt).recover()
         assert world.network_files() in (ROLLED_BACK, KEPT), f"died at step {step}"
         inside = world.loaded[-1] if world.loaded else OLD
         assert world.files.read("network/interfaces") == inside, "what is loaded is what the file says"
@@ -230,80 +242,107 @@ async def test_a_daemon_that_dies_at_any_step_leaves_the_old_or_the_new_wholly(
     raise AssertionError("it never came to its end")
 
 
-async def test_without_ifupdown2_it_counts_from_the_next_boot(
+async def test_a_rollback_that_does_not_bring_the_connection_back_says_so(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(network_apply, "_find_program", {"ifup": "/usr/sbin/ifup"}.get)
-    log = Lines()
-    await world.change.apply(NEW, log, remote=True, confirm_s=0.2)
-    assert (world.network_files(), world.loaded) == (KEPT, [])
-    assert "next boot" in log.warnings[0]
+    monkeypatch.setattr(network_apply, "RESTORED_S", 0)
+    world.reachability = lambda _: Reachability(gateway=not world.loaded)
+    with pytest.raises(KvorumError, match="restored and loaded, but the node was not reachable again"):
+        await world.change.apply(NEW, Lines(), remote=False, confirm_s=0)
+
+
+async def test_a_bridge_that_gets_another_address_is_rolled_back(world: World) -> None:
+    world.reachability = lambda loaded: Reachability(
+        addresses=frozenset({f"10.0.2.{15 + (loaded == NEW)}/24"})
+    )
+    with pytest.raises(KvorumError, match=r"lacks its address 10\.0\.2\.15/24; the old configuration was"):
+        await world.change.apply(NEW, Lines(), remote=False, confirm_s=0, same_addresses=True)
+
+
+@pytest.mark.parametrize(
+    ("program", "stanza", "remedy"),
+    [
+        ("ifupdown", "inet manual\n bridge-ports eno1", "apt install bridge-utils"),
+        ("ifupdown", "inet manual\n bond-slaves eno1", "apt install ifenslave"),
+        ("ifupdown2", "inet dhcp", "apt install isc-dhcp-client"),
+        ("ifupdown2", "inet6 auto", "remove the stanza 'inet6 auto'"),
+    ],
+)
+async def test_a_file_that_the_installed_programs_can_not_bring_up_is_refused(
+    world: World, program: str, stanza: str, remedy: str
+) -> None:
+    world.installed = Tools(program, frozenset({"dhcpcd"}))
+    with pytest.raises(KvorumError, match=remedy):
+        await world.change.apply(f"auto x0\niface x0 {stanza}\n", Lines(), remote=False)
+    assert (world.network_files(), world.loaded) == (ROLLED_BACK, [])
 
 
 async def test_a_network_that_something_else_manages_is_left_alone(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(network_apply, "_find_program", {}.get)
+    world.installed = Tools("")
     with pytest.raises(KvorumError, match="another program manages its network"):
         await world.change.apply(NEW, Lines(), remote=False, confirm_s=0.2)
     assert world.network_files() == ROLLED_BACK
 
 
 @pytest.fixture
-def ifreload(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[[str], str]:
+def ifreload(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[[str], NetworkHost]:
     """Returns a function that creates a fake ifreload from shell lines."""
-    monkeypatch.setattr(network_apply, "LOCKS", tmp_path / "locks")
-    monkeypatch.setattr(network_apply, "POLL_INTERVAL_S", 0.01)
+    monkeypatch.setattr(network_host, "LOCKED_PAUSE_S", 0.01)
 
-    def make(lines: str) -> str:
-        command = tmp_path / "ifreload"
-        command.write_text(f"#!/bin/sh\n{lines}\n")
+    def make(lines: str) -> NetworkHost:
+        command = tmp_path / "sbin/ifreload"
+        command.parent.mkdir()
+        command.write_text(f"#!/bin/sh\nPATH=/bin\n{lines}\n")
         command.chmod(0o755)
-        return str(command)
+        return NetworkHost(tmp_path)
 
     return make
 
 
-async def test_an_interface_that_ifreload_could_not_set_up_is_named(ifreload: Callable[[str], str]) -> None:
+async def test_an_interface_that_ifreload_could_not_set_up_is_named(
+    ifreload: Callable[[str], NetworkHost],
+) -> None:
     log = Lines()
-    command = ifreload("echo error: vmbr0: no such port; exit 1")
+    host = ifreload("echo error: vmbr0: no such port; exit 1")
     with pytest.raises(KvorumError, match="ifreload could not set up 'vmbr0': no such port"):
-        await network_apply._run(command, log, ["vmbr0"])
-    assert log.lines == ["error: vmbr0: no such port"]
-    assert network_apply.LOCKS.is_dir(), "ifreload needs it for its lock"
+        await host.run(RELOAD, log)
+    assert log.lines[1:] == ["error: vmbr0: no such port"]
 
 
 async def test_an_interface_that_the_rollback_could_not_set_up_is_named(
-    ifreload: Callable[[str], str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    ifreload: Callable[[str], NetworkHost], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    command = ifreload("echo error: vmbr0: no such port; exit 1")
-    monkeypatch.setattr(network_apply, "_find_program", lambda name: command)
+    host = ifreload("echo error: vmbr0: no such port; exit 1")
     world = World(tmp_path / "etc")
     world.files.write("network/interfaces.before", "iface vmbr0 inet manual\n")
     with pytest.raises(KvorumError, match="could not be loaded: ifreload could not set up 'vmbr0'"):
-        await world.change.recover()
+        await NetworkChange(world.files, host, world.probe, world.attempt).recover()
 
 
-async def test_ifreloads_messages_about_the_whole_node_are_warnings(ifreload: Callable[[str], str]) -> None:
+async def test_ifreloads_messages_about_the_whole_node_are_warnings(
+    ifreload: Callable[[str], NetworkHost],
+) -> None:
     log = Lines()
-    command = ifreload("echo \"error: [Errno 2] No such file: '/etc/iproute2/rt_tables.d/x'\"; exit 1")
-    await network_apply._run(command, log, ["vmbr0"])
+    host = ifreload("echo \"error: [Errno 2] No such file: '/etc/iproute2/rt_tables.d/x'\"; exit 1")
+    await host.run(RELOAD, log)
     assert log.warnings == ["ifreload ended with status 1, but reported no error for a configured interface"]
 
 
 async def test_another_run_of_ifupdown2_is_waited_for(
-    ifreload: Callable[[str], str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    ifreload: Callable[[str], NetworkHost], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     marker = tmp_path / "held"
-    command = ifreload(f"rmdir {marker} 2>/dev/null && echo error: Another instance && exit 89\nexit 0")
+    host = ifreload(f"rmdir {marker} 2>/dev/null && echo error: Another instance && exit 89\nexit 0")
     marker.mkdir()
     log = Lines()
-    await network_apply._run(command, log)
-    assert log.lines == ["error: Another instance"]
-    monkeypatch.setattr(network_apply, "LOCKED_TRIES", 1)
+    await host.run(RELOAD, log)
+    assert log.lines[1:] == ["error: Another instance"]
+    monkeypatch.setattr(network_host, "LOCKED_TRIES", 1)
     marker.mkdir()
     with pytest.raises(KvorumError, match="another run of ifupdown2 has not ended"):
-        await network_apply._run(command, log)
+        await host.run(RELOAD, log)
 
 
 async def test_a_change_that_version_0_1_0_broke_off_is_taken_back(world: World) -> None:

@@ -7,14 +7,18 @@ when ``reload`` applies it.
 from __future__ import annotations
 
 import asyncio
+import re
 from typing import Annotated, Literal
 
 from pydantic import AfterValidator, Field
 
 from kvorum.core import durable
-from kvorum.core.errors import Conflict, DeadlineExceeded, KvorumError, ParameterError
+from kvorum.core.errors import Conflict, ParameterError
+from kvorum.corosync.configuration import Configuration
+from kvorum.guests.high_availability import high_availability
 from kvorum.interface import (
     Boolean,
+    Command,
     Context,
     Identity,
     LoggedIn,
@@ -26,13 +30,15 @@ from kvorum.interface import (
     Work,
     method,
 )
-from kvorum.node import network, network_config, network_rollback
+from kvorum.node import network, network_bridge, network_config, network_problems, network_rollback
 from kvorum.node.host_files import HostFiles
 from kvorum.node.interfaces import Interfaces, InterfacesError
 from kvorum.node.methods.models import AUDIT, MODIFY, NodePath, Row
 from kvorum.node.network_apply import CURRENT, PENDING, NetworkChange
-from kvorum.node.network_rules import check, check_unused
-from kvorum.node.network_sources import Sourced, refuse_sourced, sourced
+from kvorum.node.network_host import NetworkHost
+from kvorum.node.network_rules import NAME_MAX, check, check_unused
+from kvorum.node.network_sources import Sourced, refuse_sourced, sourced, with_sourced
+from kvorum.node.network_steps import interrupted
 
 Type = Literal[
     "bridge", "bond", "eth", "alias", "vlan", "fabric", "OVSBridge", "OVSBond", "OVSPort", "OVSIntPort",
@@ -61,6 +67,18 @@ def _interface(text: str) -> str:
     return text
 
 
+def _bridge_name(text: str) -> str:
+    if not re.fullmatch(_BRIDGE_NAME, text):
+        raise ValueError(
+            f"'{text}' is not a name for a bridge; start with a letter, then use letters, digits, _"
+        )
+    return text
+
+
+_BRIDGE_NAME = r"[A-Za-z][A-Za-z0-9_]*"
+BridgeName = Annotated[
+    str, Field(min_length=2, max_length=NAME_MAX), AfterValidator(_bridge_name), SchemaPattern(_BRIDGE_NAME)
+]
 Line = Annotated[str, AfterValidator(_printable), SchemaPattern(r"[^\x00-\x1f\x7f]*")]
 Iface = Annotated[
     str,
@@ -258,7 +276,7 @@ class ChangedInterface(Interface):
     )
 
 
-class Apply(NodePath):
+class Reverting(NodePath):
     revert_after: int = Field(
         network_rollback.CONFIRM_S,
         alias="revert-after",
@@ -269,6 +287,20 @@ class Apply(NodePath):
             "not reachable."
         ),
     )
+
+
+class NewBridge(Reverting):
+    card: Iface | None = Field(
+        None,
+        description=(
+            "The network card that becomes the bridge's port. The default is the card with the default "
+            "route, or else the only configured card."
+        ),
+    )
+    bridge: BridgeName = Field(network_bridge.DEFAULT_BRIDGE, description="The name of the new bridge.")
+
+
+class Apply(Reverting):
     regenerate_frr: Boolean = Field(
         False, alias="regenerate-frr", description="Has no effect: Kvorum does not configure FRR."
     )
@@ -281,7 +313,7 @@ async def index(ctx: Context, p: NetworkFilter) -> Page[Row]:
     If changes are pending, the field 'changes' shows them as a diff.
     """
     files = ctx.service(HostFiles)
-    rows = [row for row in await _rows(files) if network.matches_type(row, p.type)]
+    rows = [row for row in await _rows(ctx) if network.matches_type(row, p.type)]
     current, pending = await asyncio.to_thread(_read_current_and_pending, files)
     extra_fields = {} if pending is None else {"changes": network_config.difference(current, pending)}
     return Page(rows, len(rows), extra_fields)
@@ -290,7 +322,7 @@ async def index(ctx: Context, p: NetworkFilter) -> Page[Row]:
 @method("GET", "/nodes/{node}/network/{iface}", permission=AUDIT, where=Where.NODE, protected=True)
 async def read(ctx: Context, p: InterfacePath) -> Row:
     """Get the settings and the state of a network interface, with pending changes included."""
-    for row in await _rows(ctx.service(HostFiles)):
+    for row in await _rows(ctx):
         if row["iface"] == p.iface:
             return row
     raise ParameterError({"iface": f"node '{p.node}' has no interface '{p.iface}'"})
@@ -307,8 +339,7 @@ async def create(ctx: Context, p: Interface) -> None:
         if p.iface in old.names():
             raise ParameterError({"iface": f"interface '{p.iface}' is already configured"})
         new = network_config.change(old, p.iface, p.settings())
-        await _check(new, included, p)
-        await durable.in_thread(files.write, PENDING, new.render())
+        await _stage(ctx, old, new, included, p)
 
 
 @method("PUT", "/nodes/{node}/network/{iface}", permission=MODIFY, where=Where.NODE, protected=True)
@@ -320,11 +351,10 @@ async def update(ctx: Context, p: ChangedInterface) -> None:
         old = Interfaces.parse(current if pending is None else pending)
         included = await asyncio.to_thread(sourced, files, old)
         refuse_sourced(included, p.iface)
-        if p.iface not in old.names() and not any(row["iface"] == p.iface for row in await _kernel_rows()):
+        if p.iface not in old.names() and not any(row["iface"] == p.iface for row in await _kernel_rows(ctx)):
             raise ParameterError({"iface": f"node '{p.node}' has no interface '{p.iface}'"})
         new = network_config.change(old, p.iface, p.settings(), p.delete)
-        await _check(new, included, p)
-        await durable.in_thread(files.write, PENDING, new.render())
+        await _stage(ctx, old, new, included, p)
 
 
 @method("DELETE", "/nodes/{node}/network/{iface}", permission=MODIFY, where=Where.NODE, protected=True)
@@ -356,10 +386,11 @@ async def revert(ctx: Context, p: NodePath) -> None:
 
 @method("PUT", "/nodes/{node}/network", permission=MODIFY, where=Where.NODE, protected=True, task=True)
 async def reload(ctx: Context, p: Apply) -> Work:
-    """Write a node's pending network changes into /etc/network/interfaces, and run ifreload.
+    """Write a node's pending network changes into /etc/network/interfaces, and apply them.
 
     The change may cut the node off from the quorum, another node or the default gateway. If the node does not
-    regain all of these in time, the old file is restored.
+    regain all of these in time, the old configuration is restored. A file that the node's network programs
+    can't bring up is refused.
 
     If you call this method over the network, you must also confirm the change. To confirm, request the task's
     status or log, or call `confirm`.
@@ -367,6 +398,7 @@ async def reload(ctx: Context, p: Apply) -> Work:
     files, change = ctx.service(HostFiles), ctx.service(NetworkChange)
     remote = _is_remote(ctx.identity)
     current, pending = await asyncio.to_thread(_read_current_and_pending, files)
+    await _refuse_under_ha(ctx, current, pending or current)
 
     async def run(log: TaskLog) -> None:
         latest_current, latest_pending = await asyncio.to_thread(_read_current_and_pending, files)
@@ -374,13 +406,68 @@ async def reload(ctx: Context, p: Apply) -> Work:
             raise Conflict("the network configuration was changed in the meantime; check it, then try again")
         if latest_pending is None:
             log.line("no changes are pending; reloading the current configuration")
-        await change.apply(latest_pending, log, remote=remote, confirm_s=p.revert_after)
+        try:
+            await change.apply(latest_pending, log, remote=remote, confirm_s=p.revert_after)
+        finally:
+            ctx.services.checks.run_soon(network_problems.CHECK)
 
     def on_status_request(identity: Identity) -> None:
         if _is_remote(identity):
             change.record_confirmation()
 
     return Work("srvreload", "networking", run, on_status_request)
+
+
+@method(
+    "POST",
+    "/kvorum/nodes/{node}/network/bridge",
+    permission=MODIFY,
+    where=Where.NODE,
+    protected=True,
+    task=True,
+    commands=(Command("pvenode network bridge"),),
+)
+async def create_bridge(ctx: Context, p: NewBridge) -> Work:
+    """Create a bridge for guests that takes over a network card's addresses, and apply it at once.
+
+    The bridge gets the card's MAC address and its static or DHCP settings. The node checks by itself that it
+    has the same addresses and connections as before, and otherwise restores the old configuration. The client
+    need not confirm the change, or stay connected. If the bridge already exists, nothing changes.
+    """
+    files, host, change = ctx.service(HostFiles), ctx.service(NetworkHost), ctx.service(NetworkChange)
+    change.refuse_if_busy()
+    current, pending = await asyncio.to_thread(_read_current_and_pending, files)
+    file, running = Interfaces.parse(current), await host.running()
+    included = await asyncio.to_thread(sourced, files, file)
+    foreign = await asyncio.to_thread(host.foreign, running.links.values())
+    planned = network_bridge.plan(network_bridge.Facts(file, included, running, foreign), p.bridge, p.card)
+    if planned.text is not None:
+        if pending not in (None, current):
+            raise Conflict(
+                f"other network changes are pending; apply them with 'pvesh set /nodes/{p.node}/network', or "
+                f"discard them with 'pvesh delete /nodes/{p.node}/network'"
+            )
+        await change.check(planned.text)
+        await _refuse_under_ha(ctx, current, planned.text)
+
+    async def run(log: TaskLog) -> None:
+        if planned.text is None:
+            log.line(f"{p.bridge} is already a bridge on {planned.card}; nothing was changed")
+            return
+        async with files.edit_lock:  # an edit that began with the old file would undo the bridge
+            if await asyncio.to_thread(_read_current_and_pending, files) != (current, pending):
+                raise Conflict("the network configuration was changed in the meantime; try again")
+            await durable.in_thread(files.remove, PENDING)
+            log.line(f"moving the addresses of {planned.card} to {p.bridge}; connections pause for a moment")
+            try:
+                await change.apply(
+                    planned.text, log, remote=False, confirm_s=p.revert_after, same_addresses=True
+                )
+            finally:
+                ctx.services.checks.run_soon(network_problems.CHECK)
+        log.line(f"{p.bridge} is a bridge on {planned.card}; connect guests to it with bridge={p.bridge}")
+
+    return Work("srvreload", "networking", run)
 
 
 @method(
@@ -410,34 +497,50 @@ def _read_current_and_pending(files: HostFiles) -> tuple[str, str | None]:
     return files.read(CURRENT), pending or None
 
 
-async def _rows(files: HostFiles) -> list[Row]:
+async def _rows(ctx: Context) -> list[Row]:
+    files = ctx.service(HostFiles)
     current, pending = await asyncio.to_thread(_read_current_and_pending, files)
     file = Interfaces.parse(current if pending is None else pending)
     configured: dict[str, Row] = {}
     for source in await asyncio.to_thread(sourced, files, file):
         configured |= network_config.configured_rows(source.file)
-    return network_config.merged(configured | network_config.configured_rows(file), await _kernel_rows())
+    return network_config.merged(configured | network_config.configured_rows(file), await _kernel_rows(ctx))
 
 
-async def _check(new: Interfaces, included: list[Sourced], p: Interface) -> None:
-    """Raise ``ParameterError`` if the interface ``p`` does not fit the rest of the node's network.
+async def _stage(
+    ctx: Context, old: Interfaces, new: Interfaces, included: list[Sourced], p: Interface
+) -> None:
+    """Write the pending file. Raises ``ParameterError`` if the interface ``p`` does not fit the network.
 
     The interface is checked against the new interfaces file, the included files and the existing devices.
     """
     refuse_sourced(included, p.iface)
-    existing = {str(row["iface"]) for row in await _kernel_rows()}
+    links = (await ctx.service(NetworkHost).running()).links.values()
+    existing = {str(row["iface"]) for row in network.rows(links)}
     existing.update(name for source in included for name in source.file.names())
     check(new, p.iface, p.type, existing)
+    new = network_config.with_port_identity(old, new, p.iface, links)
+    await durable.in_thread(ctx.service(HostFiles).write, PENDING, new.render())
 
 
-async def _kernel_rows() -> list[Row]:
+async def _refuse_under_ha(ctx: Context, current: str, new: str) -> None:
+    """Refuse a change that interrupts all of this node's Corosync links while HA is armed."""
+    configuration = ctx.store.read("corosync.conf")
+    if configuration is None or len(ctx.store.membership.members) < 2 or not high_availability(ctx).armed():
+        return
+    files, host = ctx.service(HostFiles), ctx.service(NetworkHost)
+    old_file, new_file = [await asyncio.to_thread(with_sourced, files, text) for text in (current, new)]
+    running = await host.running()
+    names = interrupted(old_file, new_file, await asyncio.to_thread(host.tools), running)
+    node = Configuration.read(configuration.text).node(ctx.store.node)
+    if node and (carriers := running.carriers(node.addresses.values())) and carriers <= set(names):
+        raise Conflict(
+            f"the change interrupts the cluster's connection over {', '.join(sorted(carriers))}, so HA "
+            f"could reset node '{node.name}'; run 'ha-manager crm-command disarm-ha freeze' first, and wait "
+            "until 'ha-manager status' shows 'disarmed'"
+        )
+
+
+async def _kernel_rows(ctx: Context) -> list[Row]:
     """Returns the node's current interfaces. Raises ``KvorumError`` if the kernel does not list them."""
-    try:
-        async with asyncio.timeout(network.DEADLINE_S):
-            return network.rows(await asyncio.to_thread(network.read))
-    except TimeoutError:
-        raise DeadlineExceeded(
-            f"the kernel did not list the interfaces within {network.DEADLINE_S:g} s"
-        ) from None
-    except OSError as error:
-        raise KvorumError(f"can't list the interfaces: {error.strerror}") from error
+    return network.rows((await ctx.service(NetworkHost).running()).links.values())

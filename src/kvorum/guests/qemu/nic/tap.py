@@ -102,8 +102,9 @@ def read_bridge(name: str, root: Path = Path("/sys/class/net")) -> Bridge:
     folder = root / name
     if not (folder / "bridge").is_dir():
         raise GuestError(
-            f"bridge '{name}' does not exist on this node; create it, or choose another "
-            "bridge for the VM's network card"
+            f"bridge '{name}' does not exist on this node; create it with 'pvenode network bridge"
+            f"{'' if name == 'vmbr0' else f' --bridge {name}'}', or choose another bridge for the VM's "
+            "network card"
         )
     try:
         vlan_aware = (folder / "bridge" / "vlan_filtering").read_text().strip() == "1"

@@ -1,0 +1,103 @@
+"""Finds the entries of the list of problems that concern a node's bridges and its network programs."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Iterator, Mapping
+
+from kvorum.core.errors import KvorumError
+from kvorum.core.problems import Object, Problem, Severity
+from kvorum.guests import Registry
+from kvorum.node.host_files import HostFiles
+from kvorum.node.interfaces import Interfaces
+from kvorum.node.network_apply import CURRENT, NetworkChange
+from kvorum.node.network_host import NetworkHost
+from kvorum.node.network_rules import member_devices, options_of
+from kvorum.node.network_sources import with_sourced
+from kvorum.node.network_steps import Running
+from kvorum.node.network_tools import Tools, lacks
+from kvorum.store import Store
+
+CHECK = "network"
+
+
+async def find(store: Store, files: HostFiles, host: NetworkHost, change: NetworkChange) -> list[Problem]:
+    """Returns this node's problems. Returns none while a change takes interfaces down and up."""
+    file = await asyncio.to_thread(lambda: with_sourced(files, files.read(CURRENT)))
+    tools, running = await asyncio.to_thread(host.tools), await host.running()
+    if change.is_busy():
+        return []
+    registry, guests = Registry(store), {}
+    for vmid in registry.vmids():
+        with contextlib.suppress(KvorumError):  # a guest that has just left, or whose file is damaged
+            config = registry.config(vmid)
+            if not config.template:
+                guests[vmid] = {nic.bridge for nic in config.nics.values() if nic.bridge}
+        await asyncio.sleep(0)  # a node may have a thousand guests
+    return list(problems_of(store.node, file, tools, running, guests))
+
+
+def problems_of(
+    node: str, file: Interfaces, tools: Tools, running: Running, guests: Mapping[int, set[str]]
+) -> Iterator[Problem]:
+    """Yields a node's problems. ``guests`` maps each of the node's guests to its bridges. Does no I/O."""
+    bridges = {name for name, link in running.links.items() if link.kind == "bridge"}
+    configured = [name for name in file.names() if "bridge-ports" in options_of(file, name)]
+    # Docker and libvirt create bridges for themselves, which lead to no card.
+    uplinks = (
+        running.master(name) for name, link in running.links.items() if link.kind in ("", "bond", "vlan")
+    )
+    if (
+        not configured
+        and not any(name.startswith("vmbr") for name in bridges)
+        and bridges.isdisjoint(uplinks)
+    ):
+        yield Problem(
+            "no-bridge",
+            Severity.WARNING,
+            Object.node(node),
+            f"Node {node} has no bridge, so its VMs can't reach the network.",
+            f"Run 'pvenode network bridge' on {node}.",
+            {"node": node},
+        )
+    for vmid, needed in guests.items():
+        for bridge in sorted(needed - bridges):
+            yield Problem(
+                "guest-bridge-missing",
+                Severity.ERROR,
+                Object.guest(vmid),
+                f"VM {vmid} uses the bridge {bridge}, which does not exist on its node {node}.",
+                f"Run 'pvenode network bridge --bridge {bridge}' on {node}, or give the VM another bridge.",
+                {"vmid": vmid, "bridge": bridge, "node": node},
+            )
+    if tools.program:
+        yield from _problems_of_file(node, file, tools, running, configured)
+
+
+def _problems_of_file(
+    node: str, file: Interfaces, tools: Tools, running: Running, bridges: list[str]
+) -> Iterator[Problem]:
+    for lack in lacks(file, tools):
+        yield Problem(
+            "network-package-missing",
+            Severity.ERROR,
+            Object.node(node),
+            f"Node {node} can't bring up {lack.iface} at its next boot without the package {lack.package}.",
+            f"Run 'apt install {lack.package}' on {node}.",
+            {"node": node, "iface": lack.iface, "package": lack.package},
+        )
+    for bridge in filter(file.automatic, bridges):
+        ports = member_devices(options_of(file, bridge))
+        if {"all", "regex", "glob"}.intersection(ports):  # patterns instead of names
+            continue
+        for port in ports:
+            if running.master(port) != bridge:
+                yield Problem(
+                    "bridge-port-missing",
+                    Severity.ERROR,
+                    Object.node(node),
+                    f"The bridge {bridge} on node {node} is not connected to its port {port}.",
+                    f"Check that 'ip link' lists {port}, then run 'pvesh set /nodes/{node}/network'.",
+                    {"node": node, "bridge": bridge, "port": port},
+                )
