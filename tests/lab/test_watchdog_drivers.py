@@ -36,7 +36,8 @@ from kvorum.systemd.descriptors import DescriptorStore
 holder = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)  # its unread messages hold the devices open
 holder.bind("/tmp/notify")
 store = DescriptorStore("/tmp/notify" if sys.argv[1] == "held" else "", {})
-guard = Guard(Devices("", Measurements(Path("/tmp")), 5), store, Timing(), Path("/tmp"), time.monotonic, resuming=False)
+devices = Devices("", Measurements(Path("/tmp")), 5)
+guard = Guard(devices, store, Timing(), Path("/tmp"), time.monotonic, resuming=False)
 guard.disk = SimpleNamespace(problem="", start_if_due=lambda: None)
 counted = guard.reset_s
 guard.protect(SimpleNamespace(holds=lambda now: True, watchdog=counted), needed=True, stored_s=counted)

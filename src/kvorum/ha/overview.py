@@ -105,7 +105,8 @@ def _lrm(node: str, facts: Facts) -> Row:
         row["kvorum-trouble"] = late_reset_message(node, late)
     if report is None:
         if node in facts.online:
-            row["kvorum-trouble"] = _without_lrm(node, facts)
+            troubles = (_without_lrm(node, facts), str(row.get("kvorum-trouble", "")))
+            row["kvorum-trouble"] = "\n".join(filter(None, troubles))
         return {**row, "status": f"{node} (unable to read lrm status)"}
     active = report.state == "active"
     watchdog = "released" if report.mode is Mode.DISARM else "active" if active else "standby"

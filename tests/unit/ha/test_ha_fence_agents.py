@@ -10,11 +10,11 @@ from pathlib import Path
 import pytest
 
 from kvorum.core.errors import KvorumError
-from kvorum.ha.config import FENCING, HaFile, fence_devices
+from kvorum.ha.config import FENCING, HaFile, fence_devices, nodes_requiring_agent
 from kvorum.ha.crm import Record
 from kvorum.ha.daemons import fence_agents, power_switch
 from kvorum.ha.daemons.power_switch import PowerSwitch
-from kvorum.ha.fence_devices import FenceDevice, agent_input, levels, parse_options
+from kvorum.ha.fence_devices import FenceDevice, agent_input, levels, parse_options, power_switch_obstacle
 from kvorum.ha.model import Event
 from kvorum.lab import fence_lab
 from kvorum.lab import power_switch as lab_switch
@@ -158,3 +158,52 @@ def test_a_device_is_read_and_a_wrong_one_is_named() -> None:
     assert "'/bin/sh' is not a fence agent" in str(parsed.problems[0])
     assert levels(parsed.entries.values(), "n3") == [[device]]
     assert agent_input(device, "off", "password=x\n") == "ip=192.0.2.1\npassword=x\naction=off\n"
+
+
+async def test_a_node_is_switched_on_after_a_failed_attempt_to_switch_it_off(
+    tmp_path: Path, strip: Strip
+) -> None:
+    store, ended = await configured(tmp_path, ("bmc", "n3", 1)), asyncio.Event()
+    await store.write("ha/fence/n3", '{"boot": 1}')
+    file = store.read("ha/fence/n3")
+    assert file is not None
+    switch = PowerSwitch(store, lambda event: None, ended.set)
+    strip.stuck.add("n3")
+    switch.reconcile({"n3": Record(file.version, 1)}, {"n3"})
+    await until(ended.is_set)
+    strip.stuck.clear()
+    strip.on.clear()  # the agent had cut the power all the same
+    events = list[Event]()
+    switch._on_event = events.append
+    for _ in range(2):
+        switch.reconcile({}, set())
+    await until(lambda: events)
+    assert strip.on == {"n3"}
+
+
+async def test_a_level_with_an_unusable_entry_switches_nothing_off(tmp_path: Path, strip: Strip) -> None:
+    store = await configured(tmp_path, ("left", "n3", 1), ("right", "n3,action=on", 1))
+    with pytest.raises(KvorumError, match="right: its entry"):
+        await fence_agents.switch(store, "n3", "off")
+    assert strip.requests == []
+
+
+@pytest.mark.parametrize(
+    ("actions", "reason"),
+    [
+        ('<action name="on" automatic="0"/><action name="status"/>', ""),
+        ('<action name="on" automatic="1"/><action name="status"/>', "only cuts a node off"),
+        ('<action name="on" on_target="1"/><action name="status"/>', "only cuts a node off"),
+        ('<action name="on"/>', "can't switch a machine"),
+        ("<", "does not describe itself"),
+    ],
+)
+def test_only_a_power_switch_is_accepted(actions: str, reason: str) -> None:
+    obstacle = power_switch_obstacle("fence_x", f'<agent><action name="off"/>{actions}</agent>')
+    assert reason in obstacle and bool(obstacle) == bool(reason)
+
+
+def test_a_value_may_have_commas_and_a_mistake_does_not_lift_required() -> None:
+    assert parse_options("plug=1,2,ip=a, ssl=1,") == {"plug": "1,2", "ip": "a", "ssl": "1"}
+    text = "device: a\n\tnode n2\n\trequired maybe\ndevice: b\n\tnode n3\n\trequired 0\n"
+    assert nodes_requiring_agent(HaFile.parse(FENCING, text)) == {"n2"}

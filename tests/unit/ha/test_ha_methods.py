@@ -28,7 +28,7 @@ from kvorum.guests import config_path
 from kvorum.guests.status.statistics import KEY as GUESTS_TOLD
 from kvorum.guests.status.statistics import GuestRecord, encode_records
 from kvorum.ha.model import Mode
-from kvorum.ha.reports import CRM, LRM, CrmReport, LrmReport, encode
+from kvorum.ha.reports import CRM, LRM, CrmReport, LrmReport, WatchdogReport, encode
 from kvorum.interface import Caller, Identity, Match, Router, Services
 from kvorum.replication import failover
 from kvorum.replication.failover import Failover
@@ -552,3 +552,24 @@ async def test_hand_written_nonsense_does_not_keep_the_rest_from_being_shown(api
     assert (await api("GET", "groups"))[0]["restricted"] == "maybe"
     await api("DELETE", "resources/100")
     assert api.text("ha/resources.cfg") == "rubbish\nvm: x\nct: 105\nvm:\n"
+
+
+async def test_a_fence_device_keeps_any_secret_out_of_its_listing(api: Api) -> None:
+    device = {"node": "n3", "agent": "fence_none", "required": 1, "timeout": 300}
+    await api("PUT", f"{FENCE}/bmc", **device, options="plug=1,2,api_token=t", password="p")
+    await api("PUT", f"{FENCE}/bmc", secret="pin=1,x=2")
+    assert await api("GET", FENCE) == [{"device": "bmc", **device, "options": "plug=1,2"}]
+    assert api.text("priv/ha-fence/bmc") == "api_token=t\npassword=p\npin=1,x=2\n"
+
+
+async def test_add_and_status_name_a_missing_and_a_slow_watchdog(api: Api) -> None:
+    await api.store.write("nodes/n2/ha-watchdog.json", '{"reset": 10, "reason": "It is slow."}')
+    message = "If n2 fails, HA waits 17 s instead of 12 s. It is slow."
+    assert message in (await api("POST", "resources", sid="100"))["warnings"]
+    watchdog = WatchdogReport(problem="It has no watchdog device.")
+    await api.store.publish(LRM, encode(LrmReport("idle", Mode.ACTIVE, 1, watchdog=watchdog)))
+    with pytest.raises(KvorumError, match="n1 can't arm a watchdog"):
+        await api("POST", "resources", sid="101")
+    rows = {row["id"]: row for row in await api("GET", "status/current")}
+    assert "no watchdog device" in rows["lrm:n1"]["kvorum-trouble"]
+    assert "HA waits 17 s" in rows["lrm:n2"]["kvorum-trouble"]
