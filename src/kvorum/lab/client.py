@@ -8,6 +8,7 @@ import json
 import os
 import secrets
 import select
+import shlex
 import shutil
 import socket
 import subprocess
@@ -15,12 +16,14 @@ import sys
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
+from dataclasses import asdict
 from pathlib import Path
 from typing import IO
 
 from kvorum.core.errors import DeadlineExceeded, KvorumError
 from kvorum.lab import enter, needs, plan
 from kvorum.lab.cgroup import Cgroup, hierarchy
+from kvorum.lab.server.setup import ssh_argv
 
 _UP_S = 180.0
 _REQUEST_S = 90.0
@@ -48,8 +51,9 @@ class Lab:
     def up(self, lab: plan.Plan, roots: Mapping[str, Path], page_port: int | None = 8006) -> None:
         """Create and boot the machines that are defined in ``lab``, and wait until all are up.
 
-        ``roots`` maps each kind of machine ("node" and "plain") to its root file system. The host serves the
-        first node's web page at ``127.0.0.1:page_port``. Pass ``page_port=None`` to turn that off.
+        ``roots`` maps each kind of machine (``Machine.kind``) to its root file system. Test servers also need
+        the root "node", for its QEMU. The host serves the first node's web page at ``127.0.0.1:page_port``.
+        Pass ``page_port=None`` to turn that off.
         """
         if obstacle := needs.missing(needs.inspect_host()):
             raise LabError(obstacle)
@@ -59,7 +63,8 @@ class Lab:
                     "The lab is already up. See `kvorum lab status`, or stop it with `kvorum lab down`."
                 )
             self._clear()
-            page_socket = self._listen(page_port) if page_port is not None and lab.nodes else None
+            has_page = not lab.machines[0].plain
+            page_socket = self._listen(page_port) if page_port is not None and has_page else None
             try:
                 self._start(lab, roots, page_socket)
             except BaseException:
@@ -110,9 +115,7 @@ class Lab:
             "state": str(self.places.state),
             "machines": str(self.places.machines),
             "cgroup": str(base.path),
-            "nodes": lab.nodes,
-            "plain": lab.plain,
-            "lossy": lab.lossy,
+            "plan": asdict(lab),
             "roots": {kind: str(path) for kind, path in roots.items()},
             "page_port": page_socket.getsockname()[1] if page_socket else None,
         }
@@ -137,13 +140,14 @@ class Lab:
             finally:
                 os.close(write_fd)
             starter.wait(_UP_S)
-            self._await_startup_report(report)
+            self._await_startup_report(report, plan.SERVER_BOOT_S if lab.servers or lab.fresh else _UP_S)
 
-    def _await_startup_report(self, report: IO[bytes]) -> None:
-        ready, _, _ = select.select([report], [], [], _UP_S)
+    def _await_startup_report(self, report: IO[bytes], timeout_s: float) -> None:
+        ready, _, _ = select.select([report], [], [], timeout_s)
         if not ready:
             raise LabError(
-                f"The lab did not start within {_UP_S:g} s. Last output of its supervisor: {self._last_log()}"
+                f"The lab did not start within {timeout_s:g} s. "
+                f"Last output of its supervisor: {self._last_log()}"
             )
         data = report.read()
         answer = json.loads(data) if data else {"error": f"its supervisor ended: {self._last_log()}"}
@@ -204,8 +208,8 @@ class Lab:
     def status(self) -> dict[str, object]:
         """Returns the lab's machines, its active faults, the URL of its web page, and root's password.
 
-        Each machine has the keys ``name``, ``state``, ``addresses``, ``plain`` and ``resets``. ``plain`` is
-        true if the machine is not a Kvorum node. ``resets`` is how often the watchdog has reset the machine.
+        Each machine has the keys ``name``, ``state``, ``kind``, ``addresses``, ``plain`` and ``resets``.
+        ``plain`` is true if the machine has no Kvorum. ``resets`` is how often the watchdog has reset it.
         """
         answer, _ = self._request("status")
         port = json.loads(self.places.record.read_text())["page_port"]
@@ -242,8 +246,11 @@ class Lab:
         """Start ``argv`` as root in a machine.
 
         If ``machine`` is ``switch``, the command runs in the lab's network namespace and sees the host's
-        files.
+        files. A test server is reached by SSH, so it needs its network.
         """
+        if server := self.server(machine):
+            login = ssh_argv(server, self.places, terminal=stdin is None and sys.stdin.isatty())
+            machine, argv = "switch", [*login, shlex.join(argv)]
         with self._open_init(machine) as (init, group):
             return _start_in_machine(machine, init, group, argv, (stdin, stdout, stderr))
 
@@ -261,6 +268,29 @@ class Lab:
         Raises ``LabError`` if the machine goes down while the command runs. With ``check``, a failed command
         raises ``LabError`` too. Raises ``DeadlineExceeded`` after ``timeout_s`` seconds.
         """
+        run = self._exec_in_server if self.server(machine) else self._exec_in_container
+        result = run(machine, argv, input, timeout_s)
+        if result is None:
+            raise DeadlineExceeded(f"'{' '.join(argv)}' on {machine} did not end within {timeout_s:g} s")
+        if check and result.returncode:
+            output = (result.stderr or result.stdout).strip()
+            raise LabError(f"'{' '.join(argv)}' on {machine} ended with {result.returncode}: {output}")
+        return result
+
+    def _exec_in_server(
+        self, machine: str, argv: Sequence[str], input: str | None, timeout_s: float
+    ) -> subprocess.CompletedProcess[str] | None:
+        """Returns ``None`` after ``timeout_s``. The command then keeps running."""
+        command = {"argv": list(argv), "input": input or "", "timeout_s": timeout_s}
+        answer, _ = self._request("execute", timeout_s + _REQUEST_S, machine=machine, **command)
+        if not isinstance(status := answer["status"], int):
+            return None
+        return subprocess.CompletedProcess(list(argv), status, str(answer["stdout"]), str(answer["stderr"]))
+
+    def _exec_in_container(
+        self, machine: str, argv: Sequence[str], input: str | None, timeout_s: float
+    ) -> subprocess.CompletedProcess[str] | None:
+        """Returns ``None`` after ``timeout_s``, when it has killed the command."""
         input_bytes = None if input is None else input.encode()
         streams = (
             subprocess.DEVNULL if input_bytes is None else subprocess.PIPE,
@@ -274,18 +304,28 @@ class Lab:
             except subprocess.TimeoutExpired:
                 process.kill()
                 process.communicate()
-                raise DeadlineExceeded(
-                    f"'{' '.join(argv)}' on {machine} did not end within {timeout_s:g} s"
-                ) from None
+                return None
             if process.returncode and not enter.can_enter(init):
                 raise LabError(f"{machine} went down while it ran '{' '.join(argv)}'")
-        result = subprocess.CompletedProcess(
+        return subprocess.CompletedProcess(
             list(argv), process.returncode, out.decode(errors="replace"), err.decode(errors="replace")
         )
-        if check and result.returncode:
-            output = (result.stderr or result.stdout).strip()
-            raise LabError(f"'{' '.join(argv)}' on {machine} ended with {result.returncode}: {output}")
-        return result
+
+    def server(self, name: str) -> plan.Machine | None:
+        """Returns the test server with this name, or ``None`` if the lab has no such server."""
+        try:
+            lab = plan.Plan(**json.loads(self.places.record.read_text())["plan"])
+        except FileNotFoundError:
+            return None
+        return next((machine for machine in lab.machines if machine.server and machine.name == name), None)
+
+    def reboot(self, server: str) -> None:
+        """Reboot a test server, and wait until it is up again."""
+        self._request("reboot", 2 * plan.SERVER_BOOT_S, machine=server)
+
+    def wait_until_up(self, server: str) -> None:
+        """Wait for a test server that is booting, for example after its watchdog has reset it."""
+        self._request("wait", plan.SERVER_BOOT_S + _REQUEST_S, machine=server)
 
     @contextmanager
     def _open_init(self, machine: str) -> Iterator[tuple[int, Cgroup | None]]:
@@ -322,7 +362,8 @@ class Lab:
 
     def power(self, machine: str) -> None:
         """Switch on a machine after a power cut or a shutdown, and wait until it is up."""
-        self._request("power", machine=machine)
+        boot_s = plan.SERVER_BOOT_S if self.server(machine) else 0
+        self._request("power", boot_s + _REQUEST_S, machine=machine)
 
     def freeze(self, machine: str) -> None:
         """Stop every process of a machine."""
@@ -375,10 +416,12 @@ class Lab:
             raise LabError(needs.missing(needs.inspect_host()) or "The lab needs version 2 control groups.")
         return Cgroup(mount_point / self.places.cgroup)
 
-    def _request(self, op: str, **parameters: object) -> tuple[dict[str, object], list[int]]:
+    def _request(
+        self, op: str, wait_s: float = _REQUEST_S, /, **parameters: object
+    ) -> tuple[dict[str, object], list[int]]:
         connection = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         with connection:
-            connection.settimeout(_REQUEST_S)
+            connection.settimeout(wait_s)
             try:
                 connection.connect(str(self.places.socket))
             except OSError:
@@ -390,7 +433,7 @@ class Lab:
                 data, descriptors = b"", []  # the supervisor was killed before it read the request
             except TimeoutError:
                 raise DeadlineExceeded(
-                    f"The lab's supervisor did not answer '{op}' within {_REQUEST_S:g} s"
+                    f"The lab's supervisor did not answer '{op}' within {wait_s:g} s"
                 ) from None
         if not data:
             raise LabError(f"The lab's supervisor ended during '{op}'. See {self.places.log}")

@@ -6,10 +6,10 @@ import json
 import os
 import subprocess
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import wraps
 from pathlib import Path
-from typing import ParamSpec
+from typing import NoReturn, ParamSpec
 
 import click
 
@@ -49,13 +49,20 @@ def lab(context: click.Context, directory: Path | None) -> None:
 
 
 @lab.command()
-@click.option("--nodes", default=3, show_default=True, help="The number of nodes (n1, n2, …).")
+@click.option(
+    "--nodes", type=int, help="The number of nodes (n1, n2, …): 3, or 0 in a lab with test servers."
+)
 @click.option(
     "--plain",
     default=0,
     show_default=True,
     help="The number of Debian machines without Kvorum (p1, …), such as for a QDevice.",
 )
+@click.option(
+    "--servers", default=0, help="The number of test servers (s1, …): whole emulated machines with KVM."
+)
+@click.option("--fresh", default=0, help="The number of test servers without Kvorum (d1, …).")
+@click.option("--static", is_flag=True, help="Give the test servers static addresses instead of DHCP.")
 @click.option(
     "--lossy",
     is_flag=True,
@@ -74,16 +81,33 @@ def lab(context: click.Context, directory: Path | None) -> None:
 )
 @click.pass_obj
 @_report_errors
-def up(client: Lab, nodes: int, plain: int, lossy: bool, deb: str, root: Path | None, page_port: int) -> None:
+def up(
+    client: Lab,
+    nodes: int | None,
+    plain: int,
+    servers: int,
+    fresh: int,
+    static: bool,
+    lossy: bool,
+    deb: str,
+    root: Path | None,
+    page_port: int,
+) -> None:
     """Create and boot a new lab."""
-    lab_plan = plan.Plan(nodes, plain, lossy)
+    if nodes is None:
+        nodes = 0 if servers or fresh else 3
+    lab_plan = plan.Plan(nodes, plain, lossy, servers, fresh, static)
     if obstacle := needs.missing(needs.inspect_host()):
         raise click.ClickException(obstacle)
     if client.is_up():
         raise click.ClickException(
             "The lab is already up. See `kvorum lab status`, or stop it with `kvorum lab down`."
         )
+    if root and (servers or fresh):
+        raise click.ClickException("Test servers can't boot from --root. Leave that option out.")
     roots = {"node": root, "plain": root} if root else cached_roots(lab_plan, find_deb(deb))
+    if servers or fresh:
+        click.echo("booting the test servers, which takes some minutes", err=True)
     client.up(lab_plan, roots, page_port or None)
     _print_status(client.status())
 
@@ -107,13 +131,20 @@ def find_deb(choice: str) -> Path | None:
 
 def cached_roots(lab_plan: plan.Plan, deb: Path | None) -> dict[str, Path]:
     """Returns a root file system for each kind of machine in ``lab_plan``, and builds it if needed."""
-    from kvorum.lab.rootfs import cached_root
+    from kvorum.lab.rootfs import cached_root, dependencies
+    from kvorum.lab.server import setup
 
     roots = {}
-    if lab_plan.nodes:
+    if lab_plan.nodes or lab_plan.servers or lab_plan.fresh:
         roots["node"] = cached_root("node", plan.PACKAGES, deb, offered=plan.OFFERED)
     if lab_plan.plain:
         roots["plain"] = cached_root("plain", plan.PLAIN_PACKAGES, offered=plan.PLAIN_OFFERED)
+    options = setup.BOOTSTRAP_OPTIONS
+    if lab_plan.servers:
+        roots["server"] = cached_root("server", setup.PACKAGES, deb, offered=setup.OFFERED, options=options)
+    if lab_plan.fresh:
+        offered = (*setup.FRESH_OFFERED, *(dependencies(deb) if deb else ()))
+        roots["fresh"] = cached_root("fresh", setup.PACKAGES, offered=offered, options=options)
     return roots
 
 
@@ -143,8 +174,8 @@ def _print_status(lab_status: dict[str, object]) -> None:
     faults = lab_status["faults"]
     assert isinstance(machines, list) and isinstance(faults, list)
     for machine in machines:
-        kind = "plain" if machine["plain"] else "node"
-        click.echo(f"{machine['name']:<5} {kind:<6} {machine['state']:<8} {'  '.join(machine['addresses'])}")
+        addresses = "  ".join(machine["addresses"])
+        click.echo(f"{machine['name']:<5} {machine['kind']:<6} {machine['state']:<8} {addresses}")
     for fault in faults:
         click.echo(f"fault: {fault}")
     if lab_status["page"]:
@@ -171,12 +202,22 @@ def _strip_double_dash(words: tuple[str, ...]) -> tuple[str, ...]:
 def exec_(client: Lab, machine: str, command: tuple[str, ...]) -> None:
     """Run COMMAND in MACHINE.
 
-    To run one of this host's programs in the lab's network, give `switch` as MACHINE.
+    To run one of this host's programs in the lab's network, give `switch` as MACHINE. In a test server, the
+    command needs no network. It gets no input there, and its output appears when it has ended.
     """
     argv = _strip_double_dash(command)
     if not argv:
         raise click.UsageError("Missing argument 'COMMAND...'.")
+    if client.server(machine):
+        _exec_in_server(client, machine, argv)
     sys.exit(_wait(client.popen(machine, argv)))
+
+
+def _exec_in_server(client: Lab, server: str, argv: Sequence[str]) -> NoReturn:
+    result = client.exec(server, argv, timeout_s=plan.SERVER_BOOT_S)
+    sys.stdout.write(result.stdout)
+    sys.stderr.write(result.stderr)
+    sys.exit(result.returncode if result.returncode >= 0 else 128 - result.returncode)
 
 
 @lab.command()
@@ -203,7 +244,12 @@ def _wait(process: subprocess.Popen[bytes]) -> int:
 @click.pass_obj
 @_report_errors
 def log(client: Lab, machine: str, arguments: tuple[str, ...]) -> None:
-    """Show the journal of MACHINE, even if it is off. ARGUMENTS are for journalctl (-u pvedaemon -f)."""
+    """Show the journal of MACHINE. ARGUMENTS are for journalctl (-u pvedaemon -f).
+
+    This works even if the machine is off, except for a test server.
+    """
+    if client.server(machine):
+        _exec_in_server(client, machine, ["journalctl", "--no-pager", *_strip_double_dash(arguments)])
     argv = [*client.journal_argv(machine), *_strip_double_dash(arguments)]
     sys.stdout.flush()
     os.execvp(argv[0], argv)  # noqa: S606 (an argument list, no shell)

@@ -16,11 +16,8 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from cryptography.hazmat.primitives import serialization
-from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
-
 from kvorum.core.errors import DeadlineExceeded, KvorumError
-from kvorum.lab import kernel, kvm, machine_setup, plan
+from kvorum.lab import kernel, kvm, machine_files, machine_setup, plan
 from kvorum.lab.cgroup import Cgroup
 from kvorum.lab.watchdog import SimulatedWatchdog
 
@@ -66,6 +63,11 @@ class MachineRuntime:
         return self._cgroup
 
     @property
+    def resets(self) -> int:
+        """How often the watchdog has reset the machine."""
+        return self.watchdog.resets
+
+    @property
     def _has_lossy(self) -> bool:
         return self._lab.lossy and not self.machine.plain
 
@@ -88,14 +90,7 @@ class MachineRuntime:
     def _write_files(self, password_hash: str) -> None:
         root = self._machine_places.root
         files = machine_setup.machine_files(self.machine, self._lab, password_hash, secrets.token_hex(16))
-        for name, file in files.items():
-            target = root / name
-            target.parent.mkdir(parents=True, exist_ok=True)
-            target.unlink(missing_ok=True)
-            target.write_text(file.text)
-            target.chmod(file.mode)
-        shadow = root / "etc/shadow"
-        shadow.write_text(machine_setup.with_root_password(shadow.read_text(), password_hash))
+        machine_files.write(root, self.machine.name, files, password_hash)
         units = root / "etc/systemd/system"
         for unit in machine_setup.masked_units():
             (units / unit).unlink(missing_ok=True)
@@ -116,26 +111,6 @@ class MachineRuntime:
             "var/lib/pve-cluster",
         ):
             (root / mount_point).mkdir(parents=True, exist_ok=True)
-        self._write_host_key(root / "etc/ssh")
-
-    def _write_host_key(self, folder: Path) -> None:
-        folder.mkdir(parents=True, exist_ok=True)
-        for old in folder.glob("ssh_host_*"):
-            old.unlink()
-        key = Ed25519PrivateKey.generate()
-        private = folder / "ssh_host_ed25519_key"
-        private.touch(mode=0o600)
-        private.write_bytes(
-            key.private_bytes(
-                serialization.Encoding.PEM,
-                serialization.PrivateFormat.OpenSSH,
-                serialization.NoEncryption(),
-            )
-        )
-        public = key.public_key().public_bytes(
-            serialization.Encoding.OpenSSH, serialization.PublicFormat.OpenSSH
-        )
-        (folder / "ssh_host_ed25519_key.pub").write_bytes(public + f" root@{self.machine.name}\n".encode())
 
     async def _make_disks(self) -> None:
         for name in ("btrfs.img", "zfs.img"):
@@ -322,7 +297,7 @@ class MachineRuntime:
             await run("ip", "netns", "delete", self.machine.name)
 
 
-async def run(*argv: str, text: Sequence[str] | None = None) -> None:
+async def run(*argv: str, text: Sequence[str] | None = None, timeout_s: float = _TOOL_TIMEOUT_S) -> None:
     """Run a program on the host, with the lines of ``text`` as its input.
 
     Raises ``KvorumError`` if the program fails. The error contains the program's output.
@@ -334,7 +309,7 @@ async def run(*argv: str, text: Sequence[str] | None = None) -> None:
         stderr=asyncio.subprocess.STDOUT,
     )
     input_bytes = None if text is None else ("\n".join(text) + "\n").encode()
-    async with asyncio.timeout(_TOOL_TIMEOUT_S):
+    async with asyncio.timeout(timeout_s):
         output, _ = await process.communicate(input_bytes)
     if process.returncode:
         raise KvorumError(

@@ -2,7 +2,8 @@
 
 Three networks connect the machines. Two are for Corosync: 198.18.10.0/24 is link 0, and 198.18.11.0/24 is
 link 1. The third, 198.18.12.0/24, is for the guests and is connected to each node's vmbr0. In each network,
-the host reaches the machines from the address .254. RFC 2544 reserves all these addresses for tests.
+the host reaches the machines from the address .254. Test servers have one card, on link 0. RFC 2544
+reserves all these addresses for tests.
 """
 
 from __future__ import annotations
@@ -22,6 +23,13 @@ NODES_MAX = 32
 PLAIN_MAX = 8
 PLAIN_FIRST = 201
 """The last octet in p1's addresses. p1 is the first plain machine, which means a machine without Kvorum."""
+SERVERS_MAX = 8
+SERVER_FIRST = 101
+"""The last octet in the address of s1, the first test server."""
+FRESH_FIRST = 151
+"""The last octet in the address of d1, the first test server without Kvorum."""
+SERVER_BOOT_S = 3600.0
+"""The time limit for a test server's boot, which takes minutes. Servers that boot together take longer."""
 DISK_BYTES = 8 << 30
 """Size of each node's btrfs and ZFS disk (sparse files)."""
 EXIT_REBOOT = 133
@@ -69,15 +77,28 @@ PLAIN_OFFERED = ("corosync-qnetd",)
 
 @dataclass(frozen=True, slots=True)
 class Machine:
-    """A machine. ``number`` is the last octet of its addresses."""
+    """A machine. ``number`` is the last octet of its addresses.
+
+    A ``plain`` machine has no Kvorum. A ``server`` is a whole emulated machine instead of a container.
+    """
 
     name: str
     number: int
     plain: bool = False
+    server: bool = False
+
+    @property
+    def kind(self) -> str:
+        """The machine's kind, which selects its root file system: node, plain, server or fresh."""
+        if self.server:
+            return "fresh" if self.plain else "server"
+        return "plain" if self.plain else "node"
 
     @property
     def networks(self) -> tuple[int, ...]:
         """The networks to which the machine is connected."""
+        if self.server:
+            return (0,)
         return LINKS if self.plain else NETWORKS
 
     def address(self, network: int) -> str:
@@ -98,12 +119,18 @@ class Plan:
     """The machines that a lab should have.
 
     ``nodes`` is the number of Kvorum nodes (n1, n2, …). ``plain`` is the number of Debian machines without
-    Kvorum (p1, p2, …).
+    Kvorum (p1, p2, …). These machines are containers.
+
+    ``servers`` is the number of test servers with Kvorum (s1, s2, …), and ``fresh`` the number of test
+    servers without it (d1, d2, …). They get their addresses by DHCP, unless ``static`` is set.
     """
 
     nodes: int = 3
     plain: int = 0
     lossy: bool = False
+    servers: int = 0
+    fresh: int = 0
+    static: bool = False
 
     def __post_init__(self) -> None:
         if not 0 <= self.nodes <= NODES_MAX or not 0 <= self.plain <= PLAIN_MAX:
@@ -111,15 +138,22 @@ class Plan:
                 f"a lab can't have {self.nodes} nodes and {self.plain} plain machines; use 0 to "
                 f"{NODES_MAX} nodes and 0 to {PLAIN_MAX} plain machines"
             )
-        if self.nodes + self.plain == 0:
-            raise ValueError("a lab needs at least one machine; use --nodes or --plain")
+        if not 0 <= self.servers <= SERVERS_MAX or not 0 <= self.fresh <= SERVERS_MAX:
+            raise ValueError(
+                f"a lab can't have {self.servers} servers and {self.fresh} fresh servers; use 0 to "
+                f"{SERVERS_MAX} of each"
+            )
+        if not self.machines:
+            raise ValueError("a lab needs at least one machine; use --nodes, --plain, --servers or --fresh")
 
     @property
     def machines(self) -> tuple[Machine, ...]:
         """All machines, nodes first."""
         nodes = (Machine(f"n{i}", i) for i in range(1, self.nodes + 1))
         plain = (Machine(f"p{i}", PLAIN_FIRST + i - 1, plain=True) for i in range(1, self.plain + 1))
-        return (*nodes, *plain)
+        servers = (Machine(f"s{i + 1}", SERVER_FIRST + i, server=True) for i in range(self.servers))
+        fresh = (Machine(f"d{i + 1}", FRESH_FIRST + i, plain=True, server=True) for i in range(self.fresh))
+        return (*nodes, *servers, *plain, *fresh)
 
 
 @dataclass(frozen=True, slots=True)
@@ -159,7 +193,7 @@ class Places:
 
     @property
     def shared(self) -> Path:
-        """The directory that all nodes mount at /mnt/shared."""
+        """The directory that all nodes and test servers mount at /mnt/shared."""
         return self.machines / "shared"
 
     @property
@@ -232,6 +266,36 @@ class MachinePlaces:
     def console(self) -> Path:
         """The output of systemd-nspawn and of the machine's console."""
         return self.base / "console.log"
+
+    @property
+    def system_disk(self) -> Path:
+        """A test server's first disk, which is one ext4 file system."""
+        return self.disks / "system.raw"
+
+    @property
+    def empty_disk(self) -> Path:
+        """A test server's second disk, which is empty at first."""
+        return self.disks / "empty.raw"
+
+    @property
+    def kernel(self) -> Path:
+        """The kernel that a test server boots."""
+        return self.base / "vmlinuz"
+
+    @property
+    def initrd(self) -> Path:
+        """The initramfs that a test server boots."""
+        return self.base / "initrd"
+
+    @property
+    def agent(self) -> Path:
+        """The socket of a test server's guest agent."""
+        return self.base / "agent"
+
+    @property
+    def login_key(self) -> Path:
+        """The private SSH key that logs in to a test server as root."""
+        return self.base / "login-key"
 
     @property
     def journal(self) -> Path:

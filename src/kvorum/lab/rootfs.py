@@ -77,6 +77,7 @@ def cached_root(
     deb: Path | None = None,
     *,
     offered: Sequence[str] = (),
+    options: Sequence[str] = (),
     cache: Path | None = None,
     on_progress: Callable[[str], None] | None = None,
 ) -> Path:
@@ -85,10 +86,12 @@ def cached_root(
     The root is built if needed, and stays in the cache at least until this process ends. A build removes the
     least recently used roots (see ``_remove_old``).
 
-    ``variant`` names the kind of root: ``node``, ``plain`` or ``build``.
+    ``variant`` names the kind of root, such as ``node`` or ``build``.
 
     ``offered`` lists packages that a lab machine can install later, without a Debian mirror. They and their
     dependencies are stored in ``REPOSITORY``.
+
+    ``options`` are further options for mmdebstrap, which override the default ones.
 
     ``on_progress`` gets a line of text for each step of a build. By default, the lines go to stderr.
 
@@ -97,7 +100,7 @@ def cached_root(
     log = on_progress or _log_to_stderr
     folder = cache or cache_dir()
     all_packages = sorted({*packages, *(dependencies(deb) if deb else ())})
-    key_parts = [*all_packages, *(f"offered {package}" for package in offered)]
+    key_parts = [*all_packages, *(f"offered {package}" for package in offered), *options]
     base_name = f"{variant}-base-{key(variant, key_parts, None)}"
     name = f"{variant}-deb-{key(variant, key_parts, deb)}" if deb else base_name
     root = folder / name
@@ -106,7 +109,7 @@ def cached_root(
     _check_host()
     with exclusive_lock(folder, log):
         base = _build_atomically(
-            folder / base_name, lambda path: _bootstrap(path, variant, all_packages, offered, log)
+            folder / base_name, lambda path: _bootstrap(path, variant, all_packages, offered, options, log)
         )
         if deb:
             package = deb
@@ -221,7 +224,12 @@ def _build_atomically(root: Path, build: Callable[[Path], None]) -> Path:
 
 
 def _bootstrap(
-    root: Path, variant: str, packages: Sequence[str], offered: Sequence[str], log: Callable[[str], None]
+    root: Path,
+    variant: str,
+    packages: Sequence[str],
+    offered: Sequence[str],
+    options: Sequence[str],
+    log: Callable[[str], None],
 ) -> None:
     log(
         f"building a Debian 13 root '{variant}' of {len(packages)} packages (half a minute and the downloads)"
@@ -239,6 +247,7 @@ def _bootstrap(
             "--dpkgopt=path-exclude=/usr/share/locale/*",
             f"--include={','.join(packages)}",
             *_download_options(offered),
+            *options,
             SUITE,
             str(root),
             *sources(mirror),

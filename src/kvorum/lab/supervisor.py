@@ -28,22 +28,27 @@ from kvorum.core.errors import Conflict, KvorumError
 from kvorum.lab import cache, faults, kernel, machine_setup, plan, power_switch, relay
 from kvorum.lab.cgroup import Cgroup
 from kvorum.lab.machine import MachineRuntime, run
+from kvorum.lab.server import setup as server_setup
+from kvorum.lab.server.clocks import SharedClock
+from kvorum.lab.server.runtime import ServerRuntime
 
 Answer = tuple[dict[str, object], list[int]]
+Runtime = MachineRuntime | ServerRuntime
 
 
 class Supervisor:
     """Carries out requests on a lab's machines, one at a time for each machine."""
 
-    def __init__(self, lab: plan.Plan, places: plan.Places, base: Cgroup) -> None:
+    def __init__(self, lab: plan.Plan, places: plan.Places, base: Cgroup, roots: dict[str, Path]) -> None:
+        """``roots`` has the root file system for each kind of machine. Test servers use the node's QEMU."""
         self._lab = lab
+        self._roots = roots
+        self._servers_clock = SharedClock()
+        self._background: set[asyncio.Task[None]] = set()
         self._places = places
         self._faults = faults.Faults()
         self._faults_lock = asyncio.Lock()
-        self._machines = {
-            m.name: MachineRuntime(m, lab, places, Cgroup(base.path / m.name), partial(self._reset, m.name))
-            for m in lab.machines
-        }
+        self._machines = {m.name: self._runtime_for(m, Cgroup(base.path / m.name)) for m in lab.machines}
         self._locks = {name: asyncio.Lock() for name in self._machines}
         self._ops: dict[str, Callable[[dict[str, object]], Awaitable[Answer]]] = {
             "status": self._status,
@@ -56,26 +61,40 @@ class Supervisor:
             "heal": self._heal,
             "clock": self._clock,
             "enter": self._enter,
+            "execute": self._execute,
+            "reboot": self._reboot,
+            "wait": self._wait,
             "socket": self._socket,
             "down": self._down,
         }
 
-    async def up(self, roots: dict[str, Path], password_hash: str) -> None:
+    def _runtime_for(self, machine: plan.Machine, cgroup: Cgroup) -> Runtime:
+        if machine.server:
+            emulator = self._roots["node"]
+            return ServerRuntime(machine, self._lab, self._places, cgroup, emulator, self._servers_clock)
+        return MachineRuntime(machine, self._lab, self._places, cgroup, partial(self._reset, machine.name))
+
+    async def up(self, password_hash: str) -> None:
         """Create the switch and boot all machines at once. Raises ``KvorumError`` or ``OSError``."""
         await run("ip", "-batch", "-", text=plan.switch_setup())
         self._places.shared.mkdir(parents=True, exist_ok=True)
+        if servers := [runtime for runtime in self._machines.values() if isinstance(runtime, ServerRuntime)]:
+            dhcp = server_setup.dhcp_argv([server.machine for server in servers], self._places)
+            await asyncio.create_subprocess_exec(*dhcp, stdin=asyncio.subprocess.DEVNULL)
+            start_task(self._servers_clock.keep_in_step(servers), keep_in=self._background)
         try:
             async with asyncio.TaskGroup() as group:
                 for name, runtime in self._machines.items():
-                    root = roots["plain" if runtime.machine.plain else "node"]
-                    group.create_task(self._first_boot(name, root, password_hash))
+                    group.create_task(
+                        self._first_boot(name, self._roots[runtime.machine.kind], password_hash)
+                    )
         except* (KvorumError, OSError) as errors:
             raise errors.exceptions[0] from None
 
     async def _first_boot(self, name: str, root: Path, password_hash: str) -> None:
         async with self._locks[name]:
             await self._machines[name].create_filesystems(root, password_hash)
-            if not self._machines[name].machine.plain:
+            if self._machines[name].machine.kind == "node":
                 await power_switch.serve(self._places.machine(name).watchdog, self._switch)
             await self._machines[name].boot()
 
@@ -86,20 +105,37 @@ class Supervisor:
             raise ValueError(f"the lab's supervisor knows no '{request.get('op')}'")
         return await op(request)
 
-    def _find_machine(self, request: dict[str, object]) -> MachineRuntime:
+    def _find_machine(self, request: dict[str, object]) -> Runtime:
         name = str(request.get("machine"))
         if name not in self._machines:
             raise ValueError(f"there is no machine '{name}' in this lab, only {', '.join(self._machines)}")
         return self._machines[name]
+
+    def _find_container(self, request: dict[str, object]) -> MachineRuntime:
+        machine = self._find_machine(request)
+        if isinstance(machine, ServerRuntime):
+            raise ValueError(
+                f"{machine.machine.name} is a test server, but '{request['op']}' needs a container"
+            )
+        return machine
+
+    def _find_server(self, request: dict[str, object]) -> ServerRuntime:
+        machine = self._find_machine(request)
+        if not isinstance(machine, ServerRuntime):
+            raise ValueError(
+                f"{machine.machine.name} is a container, but '{request['op']}' needs a test server"
+            )
+        return machine
 
     async def _status(self, request: dict[str, object]) -> Answer:
         machines = [
             {
                 "name": m.name,
                 "plain": m.plain,
+                "kind": m.kind,
                 "state": runtime.state,
                 "addresses": [m.address(n) for n in m.networks],
-                "resets": runtime.watchdog.resets,
+                "resets": runtime.resets,
             }
             for m, runtime in ((r.machine, r) for r in self._machines.values())
         ]
@@ -150,7 +186,7 @@ class Supervisor:
     async def _thaw(self, request: dict[str, object]) -> Answer:
         return await self._set_frozen(self._find_machine(request), frozen=False)
 
-    async def _set_frozen(self, machine: MachineRuntime, *, frozen: bool) -> Answer:
+    async def _set_frozen(self, machine: Runtime, *, frozen: bool) -> Answer:
         async with self._locks[machine.machine.name]:
             required_state = "running" if frozen else "frozen"
             if machine.state != required_state:
@@ -182,7 +218,7 @@ class Supervisor:
         return {"faults": new.describe()}, []
 
     async def _clock(self, request: dict[str, object]) -> Answer:
-        machine = self._find_machine(request)
+        machine = self._find_container(request)
         if machine.state != "running":
             raise Conflict(f"{machine.machine.name} is {machine.state}: its clock can be set while it runs")
         seconds = float(str(request.get("seconds")))
@@ -200,13 +236,9 @@ class Supervisor:
     async def _enter(self, request: dict[str, object]) -> Answer:
         if request.get("machine") == "switch":
             return {"cgroup": None}, [os.pidfd_open(os.getpid())]
-        machine = self._find_machine(request)
+        machine = self._find_container(request)
         name = machine.machine.name
-        if machine.state == "booting":
-            raise Conflict(f"{name} is booting: try again when it runs")
-        if machine.state != "running":
-            hint = "thaw" if machine.state == "frozen" else "power"
-            raise Conflict(f"{name} is {machine.state}: first `kvorum lab {hint} {name}`")
+        _require_running(machine)
         exec_group = Cgroup(machine.cgroup.path / "exec")
         try:
             if machine.leader is None:
@@ -215,6 +247,27 @@ class Supervisor:
             return {"cgroup": f"{name}/exec"}, [os.pidfd_open(machine.leader)]
         except (ProcessLookupError, FileNotFoundError):
             raise Conflict(f"{name} went down just now: try again when it runs") from None
+
+    async def _execute(self, request: dict[str, object]) -> Answer:
+        server, argv = self._find_server(request), request["argv"]
+        assert isinstance(argv, list)
+        _require_running(server)
+        try:
+            async with asyncio.timeout(float(str(request["timeout_s"]))):
+                result = await server.execute(argv, str(request["input"]))
+        except TimeoutError:
+            return {"status": None}, []
+        return {"status": result.returncode, "stdout": result.stdout, "stderr": result.stderr}, []
+
+    async def _reboot(self, request: dict[str, object]) -> Answer:
+        server = self._find_server(request)
+        _require_running(server)
+        await server.reboot()
+        return {}, []
+
+    async def _wait(self, request: dict[str, object]) -> Answer:
+        await self._find_server(request).wait_until_up()
+        return {}, []
 
     async def _socket(self, request: dict[str, object]) -> Answer:
         lab_socket = socket.socket(int(str(request["family"])), int(str(request["type"])))
@@ -226,6 +279,15 @@ class Supervisor:
                 await runtime.cut()
             await runtime.unmount_filesystems()
         return {}, []
+
+
+def _require_running(machine: Runtime) -> None:
+    name = machine.machine.name
+    if machine.state == "booting":
+        raise Conflict(f"{name} is booting: try again when it runs")
+    if machine.state != "running":
+        hint = "thaw" if machine.state == "frozen" else "power"
+        raise Conflict(f"{name} is {machine.state}: first `kvorum lab {hint} {name}`")
 
 
 async def _handle_connection(supervisor: Supervisor, connection: socket.socket) -> None:
@@ -247,7 +309,9 @@ async def _handle_connection(supervisor: Supervisor, connection: socket.socket) 
             traceback.print_exc()
             reply = {"ok": False, "error": f"the lab's supervisor failed: {error!r}"}
         try:
-            socket.send_fds(connection, [json.dumps(reply).encode() + b"\n"], descriptors)
+            line = json.dumps(reply).encode() + b"\n"
+            sent = socket.send_fds(connection, [line], descriptors)
+            await loop.sock_sendall(connection, line[sent:])
         except OSError as error:
             sys.stderr.write(f"an answer could not be given: {error}\n")
         finally:
@@ -257,16 +321,14 @@ async def _handle_connection(supervisor: Supervisor, connection: socket.socket) 
 
 async def _serve(settings: dict[str, object], report_fd: int, page_fd: int | None) -> None:
     places = plan.Places(Path(str(settings["state"])), Path(str(settings["machines"])))
-    lab = plan.Plan(int(str(settings["nodes"])), int(str(settings["plain"])), bool(settings["lossy"]))
-    supervisor = Supervisor(lab, places, Cgroup(Path("/sys/fs/cgroup") / places.cgroup))
-    roots = settings["roots"]
-    assert isinstance(roots, dict)
+    machines, root_paths = settings["plan"], settings["roots"]
+    assert isinstance(machines, dict) and isinstance(root_paths, dict)
+    lab, roots = plan.Plan(**machines), {kind: Path(path) for kind, path in root_paths.items()}
+    supervisor = Supervisor(lab, places, Cgroup(Path("/sys/fs/cgroup") / places.cgroup), roots)
     for root in roots.values():
-        cache.hold(Path(root))  # keep it cached, because a machine that is off boots from it again
+        cache.hold(root)  # keep it cached, because a machine that is off boots from it again
     try:
-        await supervisor.up(
-            {k: Path(v) for k, v in roots.items()}, kernel.password_hash(places.password.read_text().strip())
-        )
+        await supervisor.up(kernel.password_hash(places.password.read_text().strip()))
         if page_fd is not None:
             _relay = await relay.serve(socket.socket(fileno=page_fd), lab.machines[0].address(0), 8006)
         listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)

@@ -22,7 +22,7 @@ from kvorum.lab.supervisor import Supervisor
     ],
 )
 async def test_only_monitor_works_without_a_plug(tmp_path, monkeypatch, action, plug, socket, exit_status):
-    supervisor = Supervisor(plan.Plan(), plan.Places.under(tmp_path), Cgroup(tmp_path))
+    supervisor = Supervisor(plan.Plan(), plan.Places.under(tmp_path), Cgroup(tmp_path), {})
     monkeypatch.setattr("sys.stdin", io.StringIO(f"action={action}\nplug={plug}\nip={tmp_path / socket}\n"))
     async with await power_switch.serve(tmp_path, supervisor._switch):
         assert await asyncio.to_thread(fence_lab.main) == exit_status

@@ -28,7 +28,8 @@ async def test_concurrent_network_faults_have_the_same_effect_as_consecutive_one
 
     monkeypatch.setattr(supervisor, "run", fake_nft)
     consecutive, concurrent = (
-        supervisor.Supervisor(plan.Plan(), plan.Places.under(tmp_path), Cgroup(tmp_path)) for _ in range(2)
+        supervisor.Supervisor(plan.Plan(), plan.Places.under(tmp_path), Cgroup(tmp_path), {})
+        for _ in range(2)
     )
     answers = [await consecutive.answer(request) for request in requests]
     assert await asyncio.gather(*(concurrent.answer(request) for request in requests)) == answers

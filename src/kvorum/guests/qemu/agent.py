@@ -29,8 +29,10 @@ _DELIMITER = b"\xff"
 class AgentChannel:
     """The channel to one guest's agent."""
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path: Path, *, sync_s: float = SYNC_S) -> None:
+        """An agent that is silent for ``sync_s`` seconds counts as absent."""
         self._path = path
+        self._sync_s = sync_s
         self._lock = asyncio.Lock()
 
     async def execute(
@@ -94,7 +96,7 @@ class AgentChannel:
         number = secrets.randbelow(1 << 31)
         writer.write(_DELIMITER + _request("guest-sync-delimited", {"id": number}))
         try:
-            async with asyncio.timeout(SYNC_S):
+            async with asyncio.timeout(self._sync_s):
                 while True:
                     await reader.readuntil(_DELIMITER)
                     line = await reader.readuntil(b"\n")
