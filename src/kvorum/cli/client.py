@@ -7,6 +7,7 @@ milliseconds. The kernel tells pvedaemon who is calling (SO_PEERCRED), so root n
 from __future__ import annotations
 
 import json
+import os
 import socket
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
@@ -74,9 +75,10 @@ class Client:
             except PermissionError:
                 raise DaemonSilent(f"only root may use {self.path}; run this command as root") from None
             except OSError:
-                raise DaemonSilent(
-                    f"pvedaemon does not answer at {self.path}; see 'systemctl status pvedaemon'"
-                ) from None
+                remedy = "see 'systemctl status pvedaemon'"
+                if os.environ.get("KVORUM_ROOT"):
+                    remedy = "start 'kvorum serve', or set KVORUM_ROOT to its --dir"
+                raise DaemonSilent(f"pvedaemon does not answer at {self.path}; {remedy}") from None
             try:
                 connection.sendall(request)
                 answer = bytearray()

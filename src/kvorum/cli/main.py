@@ -33,18 +33,23 @@ If the variable is set, commands connect to that instance.
 """
 
 
-def main(prog: str | None = None, argv: Sequence[str] | None = None) -> int:
-    """Run the command ``prog`` (by default the name of the process); returns its exit status."""
+def main(prog: str | None = None, argv: Sequence[str] | None = None, parent: str = "") -> int:
+    """Run the command ``prog`` (by default the name of the process); returns its exit status.
+
+    ``parent`` is the word that the user typed before the command's name, as in ``kvorum qm``.
+    """
     program = prog or Path(sys.argv[0]).name
     words = list(sys.argv[1:] if argv is None else argv)
     if isinstance(sys.stdout, io.TextIOWrapper):
         sys.stdout.reconfigure(errors="replace")  # for characters that the terminal's encoding lacks
-    command = _Run(program, words)
+    command = _Run(program, words, parent)
     try:
         return command.run()
     except UsageFailure as failure:
         print(failure, file=sys.stderr)
-        print(_usage_after(program, failure.command), file=sys.stderr, end="")
+        print(
+            usage.as_typed(_usage_after(program, failure.command), program, parent), file=sys.stderr, end=""
+        )
         return failure.exit_status
     except CommandFailure as failure:
         print(failure, file=sys.stderr)
@@ -96,7 +101,8 @@ def _usage_after(program: str, command_name: str) -> str:
 class _Run:
     """Runs one command line."""
 
-    def __init__(self, program: str, words: list[str]) -> None:
+    def __init__(self, program: str, words: list[str], parent: str) -> None:
+        self._parent = parent
         self._program = program
         self._words = words
         self.started_task = False
@@ -105,7 +111,7 @@ class _Run:
         words = self._words
         if self._program in small_programs.USAGE:
             if {"help", "--help", "-h"} & set(words):
-                print(small_programs.USAGE[self._program], end="")
+                self._print_usage(small_programs.USAGE[self._program])
             else:
                 client = Client(node_paths().daemon_socket)
                 print(small_programs.PROGRAMS[self._program](words, client, local_node()), end="")
@@ -121,6 +127,9 @@ class _Run:
             return self._pvesh(words[0], words[1:])
         return self._command(table)
 
+    def _print_usage(self, text: str) -> None:
+        print(usage.as_typed(text, self._program, self._parent), end="")
+
     def _help(self, words: list[str]) -> int:
         """Print the help for ``help``, ``help COMMAND`` and ``--help``."""
         verbose = bool({"--verbose", "-verbose"} & set(words))
@@ -130,7 +139,7 @@ class _Run:
         if self._program == "pvesh":
             from kvorum.cli.pvesh import USAGE
 
-            print(USAGE, end="")
+            self._print_usage(USAGE)
             return 0
         table = Table.load()
         text = usage.program_help(table, self._program, verbose=verbose)
@@ -141,7 +150,7 @@ class _Run:
                 if not failure.command:
                     raise
                 text = usage.program_help(table, self._program, f"{failure.command} ", verbose=verbose)
-        print(text, end="")
+        self._print_usage(text)
         return 0
 
     def _command(self, table: Table) -> int:
@@ -149,7 +158,7 @@ class _Run:
         entry, rest = table.find(self._program, self._words)
         before_dashes = rest[: rest.index("--")] if "--" in rest else rest
         if {"--help", "-h", "-help"} & set(before_dashes):
-            print(usage.command_help(entry), end="")
+            self._print_usage(usage.command_help(entry))
             return 0
         parsed = parse(entry, rest, {"node": local_node()})
         if entry.method.verb == local.VERB:

@@ -5,6 +5,17 @@ from __future__ import annotations
 from kvorum.cli.table import Entry, Parameter, Table
 
 
+def as_typed(text: str, program: str, parent: str) -> str:
+    """Returns a help text whose usage lines have ``parent`` before the program's name: ``kvorum qm``."""
+    if not parent:
+        return text
+    starts = (f"USAGE: {program}", f"       {program} ", f"{program} ")
+    return "".join(
+        line.replace(program, f"{parent} {program}", 1) if line.startswith(starts) else line
+        for line in text.splitlines(keepends=True)
+    )
+
+
 def synopsis(entry: Entry) -> str:
     """Returns the usage in one line: ``qm start <vmid> [OPTIONS]``."""
     words = [f"{entry.program} {entry.name}".rstrip()]

@@ -6,8 +6,15 @@ own. Other code gets its paths from this module instead of hard-coding them.
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
 from typing import NamedTuple
+
+
+def default_directory() -> Path:
+    """Returns the default data directory of ``kvorum serve`` (XDG Base Directory Specification)."""
+    base = os.environ.get("XDG_DATA_HOME")
+    return (Path(base) if base else Path.home() / ".local" / "share") / "kvorum"
 
 
 class Paths(NamedTuple):

@@ -1,4 +1,4 @@
-"""The host's ``kvorum`` command, with the subcommands ``lab``, ``serve`` and ``ha``.
+"""The host's ``kvorum`` command, with the subcommands ``lab``, ``serve``, ``ha`` and a node's commands.
 
 The modules of ``serve`` and ``ha`` are imported only when those commands run.
 """
@@ -10,6 +10,7 @@ import sys
 
 import click
 
+from kvorum.cli import subcommands
 from kvorum.lab.commands import lab
 
 
@@ -41,4 +42,14 @@ def ha(arguments: tuple[str, ...]) -> None:
     module.ha(args=list(arguments), prog_name="kvorum ha")
 
 
+def _node_command(program: str) -> click.Command:
+    class Unparsed(click.Command):
+        def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+            ctx.exit(subcommands.run(program, args))  # Click's parser would swallow a leading ``--``
+
+    return Unparsed(program, help=f"Run {program} on this machine's node.")
+
+
 main.add_command(lab)
+for _program in subcommands.programs():
+    main.add_command(_node_command(_program))

@@ -18,18 +18,12 @@ from pathlib import Path
 from kvorum.access import GeneratedPassword, PamRealm, Realm, stored_password
 from kvorum.core.errors import KvorumError
 from kvorum.core.journal import log_to_stderr
-from kvorum.core.paths import Paths
+from kvorum.core.paths import Paths, default_directory
 from kvorum.server import pvedaemon, pveproxy
 from kvorum.server.daemon import allow_many_connections, plain_errors, wait_for_stop_signal
 from kvorum.server.forward import PORT
 from kvorum.server.listen import PortTaken
 from kvorum.server.standalone import own_store
-
-
-def default_directory() -> Path:
-    """Returns the default data directory of ``kvorum serve`` (XDG Base Directory Specification)."""
-    base = os.environ.get("XDG_DATA_HOME")
-    return (Path(base) if base else Path.home() / ".local" / "share") / "kvorum"
 
 
 def parser() -> argparse.ArgumentParser:

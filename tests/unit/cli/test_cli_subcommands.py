@@ -1,0 +1,33 @@
+"""Tests that a node's commands run as subcommands of ``kvorum``."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+
+from kvorum.cli import subcommands
+from kvorum.lab.main import main
+
+
+@pytest.mark.parametrize("program", subcommands.programs())
+def test_each_command_is_listed_and_its_usage_names_kvorum(program: str) -> None:
+    runner = CliRunner(env={"KVORUM_ROOT": None})
+    assert f"\n  {program} " in runner.invoke(main, ["--help"]).output
+    result = runner.invoke(main, [program, "--help"])
+    assert result.exit_code == 0 and result.output.startswith(f"USAGE: kvorum {program}")
+
+
+def test_the_usage_after_a_mistake_names_kvorum() -> None:
+    result = CliRunner(env={"KVORUM_ROOT": None}).invoke(main, ["qm", "start"])
+    assert result.exit_code == 255 and "\nkvorum qm start <vmid>" in result.output
+
+
+def test_a_user_is_told_to_start_the_node_in_the_default_directory(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("os.geteuid", lambda: 1000)
+    result = CliRunner(env={"KVORUM_ROOT": None, "XDG_DATA_HOME": str(tmp_path)}).invoke(main, ["qm", "list"])
+    assert result.exit_code == 255
+    assert f"{tmp_path}/kvorum/run/pvedaemon.sock; start 'kvorum serve'" in result.output
