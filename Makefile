@@ -43,7 +43,17 @@ lab:
 	@if $(LAB_CAN_RUN); then $(MAKE) --no-print-directory cluster; else \
 	  echo "Starting one node instead, without root. It ends with Ctrl-C."; $(MAKE) --no-print-directory one-node; fi
 
-cluster: build/packages build/venv $(DEB)
+# Prints one line for a step, and logs its output: $(call STEP,line,targets)
+LAB_LOG := build/lab.log
+STEP = echo "$(1)"; $(MAKE) --no-print-directory $(2) >>$(LAB_LOG) 2>&1 || \
+  { tail -n 25 $(LAB_LOG); echo "This step failed. The whole log is in $(CURDIR)/$(LAB_LOG)."; exit 1; } >&2
+
+cluster:
+	@mkdir -p build && : >$(LAB_LOG)
+	@$(call STEP,[1/4] Installing Debian's and Python's packages (log: $(LAB_LOG)),build/packages build/venv)
+	@$(call STEP,[2/4] Building the web page,page)
+	@$(call STEP,[3/4] Building Kvorum's package; the first build takes a few minutes,deb)
+	@echo "[4/4] Starting the nodes"
 	@if $(LAB) status 2>/dev/null; then exit 0; fi; $(LAB) up --page-port $(PAGE_PORT) && $(LAB) demo --start-only
 	@echo "Watch it move round the cluster, with every lost echo counted:  $(LAB) demo"
 
