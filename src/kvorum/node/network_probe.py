@@ -12,7 +12,7 @@ import socket
 import struct
 from collections.abc import Iterable
 
-from kvorum.node.network import Link, read
+from kvorum.node.network import DEADLINE_S, Link, read
 from kvorum.node.network_rollback import Reachability
 from kvorum.store import Store
 
@@ -33,8 +33,8 @@ async def probe_reachability(store: Store, port: int = PORT) -> Reachability:
     membership = store.membership
     other_nodes = {member.name: member.address for member in membership.members if member.name != store.node}
     try:
-        links = await asyncio.to_thread(read)
-    except OSError:
+        links = await asyncio.wait_for(asyncio.to_thread(read), DEADLINE_S)
+    except OSError:  # includes the timeout
         links = []
     gateways = gateways_of(links)
     nodes, pings, arps, pings6 = await asyncio.gather(

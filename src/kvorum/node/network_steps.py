@@ -101,7 +101,7 @@ def plan(old: Interfaces, new: Interfaces, tools: Tools, now: Running, before: R
         steps += _stop_steps(old, new, affected, now)
     steps += _clear_steps(old, new, affected, now)
     steps += _start_steps(new, affected, tools, now, before)
-    return steps + list(_reattach_steps(new, now, before))
+    return steps + list(_reattach_steps(new, tools, now, before))
 
 
 def interrupted(old: Interfaces, new: Interfaces, tools: Tools, now: Running) -> list[str]:
@@ -195,11 +195,15 @@ def _start_steps(
             yield Start((DHCPCD, name), (name,))
 
 
-def _reattach_steps(new: Interfaces, now: Running, before: Running) -> Iterator[Step]:
-    """Yields the steps that put the guests' taps back into a bridge that a rollback creates again."""
+def _reattach_steps(new: Interfaces, tools: Tools, now: Running, before: Running) -> Iterator[Step]:
+    """Yields the steps that put the guests' taps back into their bridges.
+
+    ifreload removes every port that the file does not name, and a rollback may create a bridge again.
+    """
     for name in now.links:
         bridge = before.master(name)
-        fell_off = is_guest_interface(name) and new.stanzas(bridge) and not now.master(name)
+        is_loose = tools.program == IFUPDOWN2 or not now.master(name)
+        fell_off = is_guest_interface(name) and new.stanzas(bridge) and is_loose
         # The kernel has forgotten the tap's VLANs, and the guest must not end up in another VLAN.
         if fell_off and not before.links[bridge].vlan_aware:
             yield Ip(("link", "set", "dev", name, "master", bridge))
