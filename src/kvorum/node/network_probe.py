@@ -33,7 +33,8 @@ async def probe_reachability(store: Store, port: int = PORT) -> Reachability:
     membership = store.membership
     other_nodes = {member.name: member.address for member in membership.members if member.name != store.node}
     try:
-        links = await asyncio.wait_for(asyncio.to_thread(read), DEADLINE_S)
+        async with asyncio.timeout(DEADLINE_S):
+            links = await asyncio.to_thread(read)
     except OSError:  # includes the timeout
         links = []
     gateways = gateways_of(links)
