@@ -20,7 +20,7 @@ def codes_in_the_source() -> set[str]:
     return codes
 
 
-def test_the_manual_explains_every_code() -> None:
+def test_the_manual_explains_every_code_once() -> None:
     table = (ROOT / "docs/troubleshooting.md").read_text().partition("| code | meaning |")[2].split("\n\n")[0]
     cells = " ".join(re.findall(r"^\|([^|]*)\|", table, re.M))
-    assert set(re.findall(r"`([^`]+)`", cells)) == codes_in_the_source()
+    assert sorted(re.findall(r"`([^`]+)`", cells)) == sorted(codes_in_the_source())
