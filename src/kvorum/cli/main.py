@@ -24,13 +24,7 @@ from kvorum.cli.failures import CommandFailure, UsageFailure, did_you_mean
 from kvorum.cli.file_parameters import resolve_files
 from kvorum.cli.table import Entry, MethodEntry, Table
 from kvorum.core.errors import KvorumError
-from kvorum.core.paths import Paths
-
-ROOT_VARIABLE = "KVORUM_ROOT"
-"""The environment variable that holds the directory of a ``kvorum serve`` instance.
-
-If the variable is set, commands connect to that instance.
-"""
+from kvorum.core.paths import node_paths
 
 
 def main(prog: str | None = None, argv: Sequence[str] | None = None, parent: str = "") -> int:
@@ -71,12 +65,6 @@ def main(prog: str | None = None, argv: Sequence[str] | None = None, parent: str
         print(f"can't write the output: {error.strerror}", file=sys.stderr)
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())  # discards the buffered output
         return CommandFailure.exit_status
-
-
-def node_paths() -> Paths:
-    """Returns the node's file paths. They are below ``KVORUM_ROOT`` if that variable is set."""
-    root = os.environ.get(ROOT_VARIABLE)
-    return Paths.under(Path(root)) if root else Paths.system()
 
 
 def local_node() -> str:

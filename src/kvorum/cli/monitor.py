@@ -6,7 +6,8 @@ import sys
 
 from kvorum.cli.client import Client, quote
 from kvorum.cli.failures import CallRefused, UsageFailure
-from kvorum.cli.main import local_node, node_paths
+from kvorum.cli.main import local_node
+from kvorum.core.paths import node_paths
 
 _LEAVE = frozenset(("quit", "q", "exit"))
 """The commands that end ``qm monitor``. They are not sent to QEMU, where ``quit`` would stop the guest."""

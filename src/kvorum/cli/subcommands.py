@@ -8,8 +8,8 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from kvorum.cli import small_programs
-from kvorum.cli.main import ROOT_VARIABLE, main
-from kvorum.core.paths import Paths, default_directory
+from kvorum.cli.main import main
+from kvorum.core.paths import ROOT_VARIABLE, Paths, default_directory
 
 
 def programs() -> list[str]:

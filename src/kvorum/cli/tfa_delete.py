@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from kvorum.cli.client import Client, quote
 from kvorum.cli.failures import CommandFailure
-from kvorum.cli.main import node_paths
+from kvorum.core.paths import node_paths
 
 
 def delete(userid: str, id: str | None = None) -> str:

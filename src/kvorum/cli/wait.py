@@ -7,7 +7,8 @@ import select
 
 from kvorum.cli.client import Client, quote
 from kvorum.cli.failures import CommandFailure, UsageFailure
-from kvorum.cli.main import local_node, node_paths
+from kvorum.cli.main import local_node
+from kvorum.core.paths import node_paths
 
 
 def until_stopped(vmid: str, timeout: str = "") -> str:

@@ -20,7 +20,7 @@ from kvorum.cluster.quorum.explanation import no_quorum
 from kvorum.cluster.watch.counted import link_lines
 from kvorum.core.errors import KvorumError
 from kvorum.core.features import NodeVersion, NodeVersions, parse_version_file, version_file_path
-from kvorum.core.paths import Paths
+from kvorum.core.paths import Paths, node_paths
 from kvorum.corosync import (
     QDEVICE_NODEID,
     Cfg,
@@ -403,7 +403,7 @@ def _row(label: str, value: str) -> str:
 
 
 def _require_cluster() -> None:
-    if not Path(Paths.system().corosync / "corosync.conf").exists():
+    if not (node_paths().corosync / "corosync.conf").exists():
         raise KvorumError(
             "Error: Corosync config '/etc/pve/corosync.conf' does not exist - is this node part of a cluster?"
         )

@@ -10,6 +10,12 @@ import os
 from pathlib import Path
 from typing import NamedTuple
 
+ROOT_VARIABLE = "KVORUM_ROOT"
+"""The environment variable that holds the directory of a ``kvorum serve`` instance.
+
+If the variable is set, commands connect to that instance.
+"""
+
 
 def default_directory() -> Path:
     """Returns the default data directory of ``kvorum serve`` (XDG Base Directory Specification)."""
@@ -81,3 +87,9 @@ class Paths(NamedTuple):
     def audit_log(self) -> Path:
         """The log of changes and who made them, with one JSON object per line (root, 0640)."""
         return self.log / "audit.log"
+
+
+def node_paths() -> Paths:
+    """Returns the node's file paths. They are below ``KVORUM_ROOT`` if that variable is set."""
+    root = os.environ.get(ROOT_VARIABLE)
+    return Paths.under(Path(root)) if root else Paths.system()

@@ -8,6 +8,7 @@ import pytest
 from click.testing import CliRunner
 
 from kvorum.cli import subcommands
+from kvorum.core.paths import Paths
 from kvorum.lab.main import main
 
 
@@ -31,3 +32,15 @@ def test_a_user_is_told_to_start_the_node_in_the_default_directory(
     result = CliRunner(env={"KVORUM_ROOT": None, "XDG_DATA_HOME": str(tmp_path)}).invoke(main, ["qm", "list"])
     assert result.exit_code == 255
     assert f"{tmp_path}/kvorum/run/pvedaemon.sock; start 'kvorum serve'" in result.output
+
+
+@pytest.mark.parametrize("command", ["status", "nodes"])
+def test_pvecm_does_not_take_the_machines_cluster_for_that_of_kvorum_serve(
+    command: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    installed = Paths.under(tmp_path / "installed")
+    installed.corosync.mkdir(parents=True)
+    (installed.corosync / "corosync.conf").touch()
+    monkeypatch.setattr(Paths, "system", lambda: installed)
+    result = CliRunner(env={"KVORUM_ROOT": str(tmp_path / "served")}).invoke(main, ["pvecm", command])
+    assert result.exit_code != 0 and "is this node part of a cluster?" in result.output
