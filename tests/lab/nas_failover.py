@@ -28,6 +28,7 @@ from kvorum.guests.change import Changes, ConfigChange
 from kvorum.guests.clone.plan import CloneOptions
 from kvorum.guests.disk_move.move import Mover
 from kvorum.guests.disk_move.options import DiskMoveOptions
+from kvorum.guests.disk_move.reconcile import DiskReconciler
 from kvorum.guests.lifecycle.recalls import Recalls
 from kvorum.guests.migration.departure import until_gone
 from kvorum.guests.migration.options import MigrationOptions
@@ -298,12 +299,20 @@ async def life_goes_on(cluster: Cluster, n2: Client, n3: Client) -> None:
     passed("the guest survives a second failure")
 
     mover = Mover(n2.manager, n2.storages, n2.unfinished)
-    if IS_SMB:
-        move = DiskMoveOptions(vmid=100, key="scsi0", storage="nas", format="raw", delete=True)
-        await refused(mover.move(move, LOG), "shut the VM down first")
+    n2.unfinished.before_removing(DiskReconciler(n2.manager, n2.storages).restore)
+    for key in ("scsi0", "efidisk0"):
+        old = n2.volume(100, key)
+        format = "qcow2" if old.name.endswith(".raw") else "raw"
+        await mover.move(DiskMoveOptions(vmid=100, key=key, storage="nas", format=format, delete=True), LOG)
+        assert await is_held(n2, n2.volume(100, key))
+        assert not list((ON_SERVER / "100").glob(f".{Path(old.name).name}*")), LOG.text
+    assert (ON_SERVER / n2.volume(100, "scsi0").name).read_bytes()[:4096] == bytes([4]) * 4096
+    await n2.write(100, 5)
+    passed("disks move onto the NAS, and are locked there")
+
     old = n2.volume(100, "scsi0")
     await mover.move(DiskMoveOptions(vmid=100, key="scsi0", storage="local", delete=True), LOG)
-    assert not list((ON_SERVER / "100").glob(f".{Path(old.name).name}*")), LOG.text
+    assert not (ON_SERVER / old.name).exists(), LOG.text
     passed("a disk moves away and is removed")
 
 

@@ -225,6 +225,9 @@ class QmpServer:
         self.fd_sets.add(fdset_id)
         return {"fdset-id": fdset_id, "fd": 50}
 
+    def do_query_fdsets(self) -> list[dict[str, Any]]:
+        return [{"fdset-id": number, "fds": [{"fd": 50}]} for number in self.fd_sets]
+
     def do_remove_fd(self, fdset_id: int) -> None:
         if fdset_id not in self.fd_sets:
             raise Refused(f"File descriptor named 'fdset-id:{fdset_id}' not found")

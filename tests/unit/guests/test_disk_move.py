@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import dataclasses
+import os
 import shutil
 import subprocess
 from collections.abc import AsyncIterator
@@ -21,7 +23,9 @@ from kvorum.guests.disk_move.move import DiskMoveOptions, Mover
 from kvorum.guests.disk_move.options import check, moved, snapshots_with
 from kvorum.guests.disk_move.reconcile import DiskReconciler
 from kvorum.guests.errors import GuestError
-from kvorum.guests.qemu import block_nodes
+from kvorum.guests.qemu import block_nodes, descriptors
+from kvorum.guests.qemu.disks import fd_set
+from kvorum.storage.directory import DirectoryStorage
 
 MIB = 1 << 20
 CONF = "nodes/n1/qemu-server/100.conf"
@@ -86,7 +90,12 @@ class Moves:
         return "verification failed" not in done.stdout
 
     async def file(self, key: str = "scsi0") -> str:
-        return await block_nodes.current_file(self.node.manager.require_running(100).monitor, key)
+        guest = self.node.manager.require_running(100)
+        file = await block_nodes.current_file(guest.monitor, key)
+        if not file.startswith("/dev/fdset/"):
+            return file
+        descriptor = (await descriptors.fd_sets(guest.monitor))[int(Path(file).name)]
+        return os.path.realpath(f"/proc/{guest.record.pid}/fd/{descriptor}")
 
     async def assert_one_node(self, key: str = "scsi0") -> None:
         """Check that QEMU has no block job, and exactly one block node for the disk.
@@ -108,6 +117,31 @@ async def moves(tmp_path: Path) -> AsyncIterator[Moves]:
     await world.setup()
     yield Moves(world)
     await world.close()
+
+
+@pytest.fixture(params=["by path", "by descriptor"])
+def opened(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Lets QEMU open the volumes itself, or get them from the daemon, as on an SMB share."""
+    if request.param == "by descriptor":
+        real = DirectoryStorage.capabilities.fget
+        patched = property(lambda self: dataclasses.replace(real(self), owners=False))
+        monkeypatch.setattr(DirectoryStorage, "capabilities", patched)
+
+
+@pytest.mark.usefixtures("opened")
+async def test_a_move_fills_the_new_volume_and_releases_the_old_one(moves: Moves) -> None:
+    key = "scsi0"
+    await moves.setup()
+    await moves.start()
+    monitor = moves.node.manager.require_running(100).monitor
+    count = len(moves.images())
+    for storage, format in (("shared", "raw"), ("local", "qcow2"), ("shared", "raw")):
+        await moves.move(storage, key, format=format, delete=True)
+        await moves.assert_one_node(key)
+        assert len(moves.images()) == count, moves.log.text
+        assert len({fd_set(key), fd_set(key, moved=True)} & (await descriptors.fd_sets(monitor)).keys()) < 2
+    await moves.node.manager.stop(100)
+    assert moves.holds()
 
 
 @pytest.mark.parametrize("format", [None, "raw"])
@@ -175,6 +209,7 @@ async def test_the_guest_is_trimmed_after_a_move_if_it_asks_for_that(
     assert commands == ["guest-fstrim"]
 
 
+@pytest.mark.usefixtures("opened")
 async def test_the_copy_obeys_the_rate_and_a_cancellation_leaves_nothing(moves: Moves) -> None:
     await moves.setup(format="raw", size_mib=64)
     kind = moves.node.storages.of(moves.volume())
@@ -217,7 +252,8 @@ async def test_a_guest_that_dies_in_the_middle_keeps_its_disk(moves: Moves) -> N
     assert moves.volume().storage == "local"
 
 
-@pytest.mark.parametrize("step", ["in step", "committed", "over"])
+@pytest.mark.usefixtures("opened")
+@pytest.mark.parametrize("step", ["opened", "in step", "committed", "over"])
 async def test_after_a_daemon_crash_the_configuration_decides_which_volume_stays(
     moves: Moves, step: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -239,7 +275,9 @@ async def test_after_a_daemon_crash_the_configuration_decides_which_volume_stays
     await moves.start()
     with monkeypatch.context() as patch:
         patch.setattr(type(moves.node.unfinished), "_clean_up", no_settling)
-        if step == "in step":
+        if step == "opened":
+            patch.setattr(mirror, "mirror_until_synced", dies)
+        elif step == "in step":
             patch.setattr(Mover, "_commit", dies)
         elif step == "committed":
             patch.setattr(mirror, "complete", dies)
@@ -247,7 +285,7 @@ async def test_after_a_daemon_crash_the_configuration_decides_which_volume_stays
             patch.setattr(mirror, "close_others", dies)
         with pytest.raises(Died):
             await moves.move(delete=True)
-    committed = step != "in step"
+    committed = step in ("committed", "over")
     assert moves.volume().storage == ("shared" if committed else "local")
     assert len(moves.images()) == 2
     await moves.node.unfinished.recover_interrupted()
@@ -257,6 +295,7 @@ async def test_after_a_daemon_crash_the_configuration_decides_which_volume_stays
     assert moves.holds()
 
 
+@pytest.mark.usefixtures("opened")
 async def test_a_copy_that_qemu_cannot_switch_to_is_not_referenced(
     moves: Moves, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -292,6 +331,26 @@ async def test_a_copy_that_qemu_cannot_switch_to_is_not_referenced(
     await moves.assert_one_node()
     assert moves.volume().storage == "local"
     assert moves.images() == {"local/images/100/vm-100-disk-0.qcow2"}
+
+
+@pytest.mark.parametrize("commits", [False, True])
+async def test_a_disk_with_a_size_limit_is_recognised_after_a_failure(
+    moves: Moves, commits: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """QEMU reports such a disk's options in place of its path."""
+
+    async def fails(*_: object) -> None:
+        monkeypatch.undo()
+        raise GuestError("a test")
+
+    await moves.setup(format="raw")
+    manager = moves.node.manager
+    manager.adopt(await manager.starter.start(moves.config, sizes={"scsi0": 4 * MIB}))
+    monkeypatch.setattr(*((mirror, "complete") if commits else (Mover, "_commit")), fails)
+    with pytest.raises(GuestError, match="a test"):
+        await moves.move(delete=True)
+    assert moves.volume().storage == ("shared" if commits else "local")
+    await moves.assert_one_node()
 
 
 async def test_wrong_options_are_refused_before_anything_is_created(moves: Moves) -> None:

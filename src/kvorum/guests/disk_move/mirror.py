@@ -16,6 +16,7 @@ from typing import Any
 
 from kvorum.guests.errors import GuestError, QmpRefused
 from kvorum.guests.qemu import block_nodes, descriptors, yank
+from kvorum.guests.qemu.disks import node_name
 from kvorum.guests.qemu.qmp import Monitor, Subscription
 from kvorum.interface import TaskLog
 
@@ -90,7 +91,6 @@ async def complete(monitor: Monitor, key: str) -> None:
         if event.name == "BLOCK_JOB_ERROR" or "error" in event.data:
             raise GuestError(f"{key}: the copy failed: {event.data.get('error', 'I/O error')}")
     await close_others(monitor, key)
-    await descriptors.remove_fd_set(monitor, key)  # the old volume would stay open and locked
 
 
 async def cancel_move(monitor: Monitor, key: str) -> None:
@@ -109,7 +109,8 @@ async def cancel_job(monitor: Monitor, key: str) -> None:
     """
     async with monitor.listen("BLOCK_JOB_COMPLETED", "BLOCK_JOB_CANCELLED") as events:
         file, nodes = await block_nodes.current_file(monitor, key), await block_nodes.query_nodes(monitor)
-        copies = {name for name in block_nodes.names(key) if name in nodes and nodes[name]["file"] != file}
+        present = nodes.keys() & block_nodes.names(key)
+        copies = {name for name in present if block_nodes.path_in(nodes[name]["file"]) != file}
         await yank.yank_connections(monitor, copies)
         try:
             await monitor.execute("block-job-cancel", {"device": job_of(key), "force": True})
@@ -119,11 +120,13 @@ async def cancel_job(monitor: Monitor, key: str) -> None:
 
 
 async def close_others(monitor: Monitor, key: str) -> None:
-    """Close all block nodes of a disk except the one that the guest's device uses."""
+    """Close all block nodes of a disk but the one that the guest's device uses, and release their files."""
     current = await block_nodes.current(monitor, key)
     for name in block_nodes.names(key):
-        if name != current and name in await block_nodes.query_nodes(monitor):
-            await monitor.execute("blockdev-del", {"node-name": name})
+        if name != current:
+            if name in await block_nodes.query_nodes(monitor):
+                await monitor.execute("blockdev-del", {"node-name": name})
+            await descriptors.remove_fd_set(monitor, key, moved=name != node_name(key))
 
 
 def free_name(current: str, candidates: Sequence[str]) -> str:

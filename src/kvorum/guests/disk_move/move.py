@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Coroutine
+from dataclasses import replace
 from pathlib import Path
 
 from kvorum.core.ids import VolumeId
@@ -24,8 +25,8 @@ from kvorum.guests.disk_move import mirror
 from kvorum.guests.disk_move.options import DiskMoveOptions, check, disk_of, moved, volume_of
 from kvorum.guests.errors import GuestError
 from kvorum.guests.lifecycle.manager import GuestManager
-from kvorum.guests.qemu import block_nodes
-from kvorum.guests.qemu.disks import blockdev
+from kvorum.guests.qemu import block_nodes, descriptors
+from kvorum.guests.qemu.disks import blockdev, fd_set, node_name
 from kvorum.guests.qemu.firmware import guest_visible_bytes
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.qemu.starter import QemuStarter
@@ -177,21 +178,21 @@ async def mirror_to(
     # Both volumes must have the size that the guest sees.
     drive = await starter.drive(guest.vmid, key, disk, await block_nodes.size(monitor, key))
     assert drive is not None
-    if drive.pass_fd:  # the drive's fd set holds the old volume, so QEMU would mirror that onto itself
-        raise GuestError(
-            f"{key}: QEMU can't switch to '{disk.file}' while VM {guest.vmid} runs; shut the VM down first, "
-            "or choose another type of storage"
-        )
+    if key == "efidisk0":
+        drive = replace(drive, direct_io=False)  # EFI variables always use the host's cache
     name = mirror.free_name(await block_nodes.current(monitor, key), block_nodes.names(key))
-    target = with_node_name(blockdev(key, disk, drive), name)
+    is_second = name != node_name(key)
+    await descriptors.hand_over(monitor, guest.vmid, key, disk, drive, moved=is_second)
+    filename = f"/dev/fdset/{fd_set(key, moved=is_second)}" if drive.pass_fd else drive.path
+    target = with_node_name(blockdev(key, disk, drive), name, filename)
     await mirror.mirror_until_synced(monitor, key, target, log, rate_kib_s)
     await asyncio.to_thread(make_durable, Path(drive.path))
 
 
-def with_node_name(node: dict[str, object], name: str) -> dict[str, object]:
-    """Returns a copy of a block node's options, with a new node name. The file node gets a matching name."""
-    file = node["file"]
-    assert isinstance(file, dict)
+def with_node_name(node: dict[str, object], name: str, filename: str) -> dict[str, object]:
+    """Returns a block node's options with a new node name and file. The file node gets a matching name."""
+    assert isinstance(node["file"], dict)
+    file = {**node["file"], "filename": filename}
     # Enable discard on both nodes, so that zeroes become holes.
     file_node = {**file, "node-name": name.replace("drive-", "file-", 1), "discard": "unmap"}
     return {**node, "node-name": name, "file": file_node, "discard": "unmap"}

@@ -7,15 +7,19 @@ the old volume.
 
 from __future__ import annotations
 
+import asyncio
 import logging
+import os
 from collections.abc import Sequence
+from pathlib import Path
 
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.disk_move import mirror
 from kvorum.guests.errors import GuestError, QmpLost
 from kvorum.guests.lifecycle.manager import GuestManager
-from kvorum.guests.qemu import block_nodes
+from kvorum.guests.qemu import block_nodes, descriptors
+from kvorum.guests.qemu.disks import fd_set, lock_fd_set
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.volumes.references import replaced
 from kvorum.storage import Storages
@@ -23,6 +27,8 @@ from kvorum.storage import Storages
 log = logging.getLogger(__name__)
 
 ENDING_S = 5.0
+STAT_DEADLINE_S = 30.0
+_FD_SETS = "/dev/fdset/"
 
 
 class DiskReconciler:
@@ -53,50 +59,68 @@ class DiskReconciler:
     async def _restore(self, guest: RunningGuest, recorded: Sequence[VolumeId]) -> None:
         jobs = await mirror.jobs(guest.monitor)
         nodes = await block_nodes.query_nodes(guest.monitor)
+        sets = await descriptors.fd_sets(guest.monitor)
         for key, disk in self._manager.registry.config(guest.vmid).disks.items():
             _, second_node = block_nodes.names(key)
-            if disk.volume is not None and (key in jobs or second_node in nodes):
+            has_second_set = fd_set(key, moved=True) in sets or lock_fd_set(key, moved=True) in sets
+            if disk.volume is not None and (key in jobs or second_node in nodes or has_second_set):
                 await self._reconcile_disk(guest, key, disk.volume, key in jobs, recorded)
 
     async def _reconcile_disk(
         self, guest: RunningGuest, key: str, volume: VolumeId, has_job: bool, recorded: Sequence[VolumeId]
     ) -> None:
         monitor = guest.monitor
-        configured_path = self._path(volume)
-        if has_job and await block_nodes.current_file(monitor, key) != configured_path:
+        if has_job and not await self._uses(guest, key, volume):
             log.info("VM %d: completing the move of %s to '%s'", guest.vmid, key, volume)
             await mirror.complete(monitor, key)
         else:
             await mirror.cancel_move(monitor, key)
-        qemu_path = await block_nodes.current_file(monitor, key)
-        if qemu_path != configured_path:
-            await self._match_config_to_qemu(guest, key, qemu_path, recorded)
+        if not await self._uses(guest, key, volume):
+            await self._match_config_to_qemu(guest, key, recorded)
         guest.config = self._manager.registry.config(guest.vmid)
 
     async def _match_config_to_qemu(
-        self, guest: RunningGuest, key: str, qemu_path: str, recorded: Sequence[VolumeId]
+        self, guest: RunningGuest, key: str, recorded: Sequence[VolumeId]
     ) -> None:
         """Change the configuration so that the drive ``key`` names the volume that QEMU really uses.
 
-        ``qemu_path`` is the path of that volume. The volume must be among the guest's unused volumes or in
-        ``recorded``, which lists the volumes of the interrupted move. Otherwise raises ``GuestError``.
+        The volume must be among the guest's unused volumes or in ``recorded``, which lists the volumes of the
+        interrupted move. Otherwise raises ``GuestError``.
         """
         config = self._manager.registry.config(guest.vmid)
         unused = [disk.volume for disk in config.unused.values()]
         for volume in (*recorded, *unused):
-            if volume is not None and self._path(volume) == qemu_path:
+            if volume is not None and await self._uses(guest, key, volume):
                 await self._manager.registry.replace(
                     config, with_drive_volume(config, key, volume), who="root@pam"
                 )
                 log.warning("VM %d: %s stays on '%s', because QEMU still uses it", guest.vmid, key, volume)
                 return
-        configured = config.disks[key].file
+        configured, qemu_path = config.disks[key].file, await block_nodes.current_file(guest.monitor, key)
         raise GuestError(
             f"VM {guest.vmid}: {key} uses '{qemu_path}', but the configuration names '{configured}'"
         )
 
-    def _path(self, volume: VolumeId) -> str:
-        return str(self._storages.of(volume).path(volume))
+    async def _uses(self, guest: RunningGuest, key: str, volume: VolumeId) -> bool:
+        """Returns whether the guest's drive uses a volume. Raises ``GuestError`` if that is unknown."""
+        file = await block_nodes.current_file(guest.monitor, key)
+        path = self._storages.of(volume).path(volume)
+        if not file.startswith(_FD_SETS):
+            return file == str(path)
+        unknown = f"VM {guest.vmid}: can't find out whether {key} uses '{volume}'"
+        descriptor = (await descriptors.fd_sets(guest.monitor)).get(int(file.removeprefix(_FD_SETS)))
+        if descriptor is None:
+            raise GuestError(f"{unknown}: QEMU no longer has '{file}'; stop and start the VM")
+        try:
+            async with asyncio.timeout(STAT_DEADLINE_S):
+                return await asyncio.to_thread(_has_open, guest.record.pid, descriptor, path)
+        except OSError as error:
+            raise GuestError(f"{unknown}: {error.strerror or 'a storage does not answer'}") from error
+
+
+def _has_open(pid: int, descriptor: int, path: Path) -> bool:
+    """Returns whether a process's descriptor refers to ``path``. This call blocks."""
+    return os.path.realpath(path) == str(Path(f"/proc/{pid}/fd/{descriptor}").readlink())
 
 
 def with_drive_volume(config: GuestConfig, key: str, volume: VolumeId) -> GuestConfig:

@@ -10,6 +10,7 @@ back end, and any other disk by its device id.
 
 from __future__ import annotations
 
+import json
 from collections.abc import Collection, Iterable, Mapping
 from typing import Any
 
@@ -64,9 +65,23 @@ async def remove_size_limit(monitor: Monitor, name: str, node: Mapping[str, obje
 async def current_file(monitor: Monitor, key: str) -> str:
     """Returns the path of the file that a disk currently uses. This also works during a block job.
 
-    Raises ``GuestError`` if QEMU has no such disk.
+    For a file that QEMU got as a descriptor, the path is ``/dev/fdset/NUMBER``. Raises ``GuestError`` if QEMU
+    has no such disk.
     """
-    return str((await _inserted(monitor, key))["file"])
+    return path_in(str((await _inserted(monitor, key))["file"]))
+
+
+def path_in(file: str) -> str:
+    """Returns the path in a block node's ``file``.
+
+    If a path alone does not describe the node, as with a size limit, ``file`` holds all the node's options.
+    """
+    if not file.startswith("json:"):
+        return file
+    node = json.loads(file.removeprefix("json:"))
+    while isinstance(child := node.get("file") or node.get("backing"), dict):  # a filter has only ``backing``
+        node = child
+    return str(node.get("filename", file))
 
 
 async def _inserted(monitor: Monitor, key: str) -> Mapping[str, Any]:

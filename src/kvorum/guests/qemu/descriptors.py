@@ -77,30 +77,45 @@ async def add_node(monitor: Monitor, vmid: int, key: str, disk: Disk, drive: Dri
     If ``drive.pass_fd`` is set, this function first opens the drive's file and passes the descriptor to QEMU.
     On failure, it raises ``GuestError``, and QEMU keeps neither the block node nor a descriptor.
     """
-    has_fds = drive.pass_fd or drive.lock is not None
-    if has_fds:
-        await remove_fd_set(monitor, key)  # a killed daemon may have left a descriptor in the fd sets
     try:
-        async with locks.taken(vmid, {key: disk}, {key: drive}) as lock_fds:
-            await locks.hand_to_qemu(monitor, lock_fds)
-        if drive.pass_fd:
-            descriptor = await asyncio.to_thread(open_one, vmid, key, disk, drive)
-            try:
-                await monitor.send_fd(descriptor, "add-fd", {"fdset-id": fd_set(key), "opaque": key})
-            finally:
-                os.close(descriptor)
+        await hand_over(monitor, vmid, key, disk, drive)
         await monitor.execute("blockdev-add", blockdev(key, disk, drive))
     except BaseException:
-        if has_fds:
+        if drive.pass_fd or drive.lock is not None:
             await remove_fd_set(monitor, key)
         raise
 
 
-async def remove_fd_set(monitor: Monitor, key: str) -> None:
+async def hand_over(
+    monitor: Monitor, vmid: int, key: str, disk: Disk, drive: Drive, *, moved: bool = False
+) -> None:
+    """Give a running QEMU the descriptors that a drive needs: its lock, and its file.
+
+    Raises ``GuestError``. The caller must then call ``remove_fd_set``. For ``moved``, see ``disks.fd_set``.
+    """
+    if drive.pass_fd or drive.lock is not None:
+        await remove_fd_set(monitor, key, moved=moved)  # a killed daemon may have left a descriptor there
+    async with locks.taken(vmid, {key: disk}, {key: drive}) as lock_fds:
+        await locks.hand_to_qemu(monitor, lock_fds, moved=moved)
+    if drive.pass_fd:
+        descriptor = await asyncio.to_thread(open_one, vmid, key, disk, drive)
+        try:
+            await monitor.send_fd(descriptor, "add-fd", {"fdset-id": fd_set(key, moved=moved), "opaque": key})
+        finally:
+            os.close(descriptor)
+
+
+async def remove_fd_set(monitor: Monitor, key: str, *, moved: bool = False) -> None:
     """Have QEMU close the descriptors of a removed drive and of its lock, if QEMU has any."""
-    for number in (fd_set(key), lock_fd_set(key)):
+    for number in (fd_set(key, moved=moved), lock_fd_set(key, moved=moved)):
         with contextlib.suppress(QmpError):
             await monitor.execute("remove-fd", {"fdset-id": number})
+
+
+async def fd_sets(monitor: Monitor) -> dict[int, int]:
+    """Returns QEMU's own number for the descriptor in each fd set, by the id of the set."""
+    sets = await monitor.execute("query-fdsets")
+    return {each["fdset-id"]: each["fds"][0]["fd"] for each in sets if each["fds"]}
 
 
 def with_permission_hint(message: str, identity: Identity | None) -> str:

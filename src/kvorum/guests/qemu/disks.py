@@ -80,15 +80,18 @@ def node_name(disk: str) -> str:
     return f"drive-{disk}"
 
 
-def fd_set(key: str) -> int:
-    """Returns the id of the fd set (``-add-fd``) for a drive's file. Ids below 1000 are for USB devices."""
+def fd_set(key: str, *, moved: bool = False) -> int:
+    """Returns the id of the fd set (``-add-fd``) for a drive's file. Ids below 1000 are for USB devices.
+
+    During a move, a drive has two files. ``moved`` selects the set of its second block node.
+    """
     family = key.rstrip("0123456789")
-    return 1000 * (1 + _FAMILIES.index(family)) + int(key[len(family) :])
+    return 1000 * (1 + _FAMILIES.index(family)) + int(key[len(family) :]) + (250 if moved else 0)
 
 
-def lock_fd_set(key: str) -> int:
+def lock_fd_set(key: str, *, moved: bool = False) -> int:
     """Returns the id of the fd set that holds a drive's lock on a file server."""
-    return fd_set(key) + 500
+    return fd_set(key, moved=moved) + 500
 
 
 def is_read_only(disk: Disk) -> bool:

@@ -324,7 +324,7 @@ class Hotplug:
         for name in block_nodes.names(key):
             if name in nodes:
                 await remove(self._monitor, "blockdev-del", {"node-name": name})
-                await remove_fd_set(self._monitor, key)
+                await remove_fd_set(self._monitor, key, moved=name != node_name(key))
 
     # Network cards
 

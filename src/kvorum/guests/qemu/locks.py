@@ -68,10 +68,11 @@ async def taken(
             await asyncio.to_thread(os.close, descriptor)
 
 
-async def hand_to_qemu(monitor: Monitor, descriptors: Mapping[str, int]) -> None:
+async def hand_to_qemu(monitor: Monitor, descriptors: Mapping[str, int], *, moved: bool = False) -> None:
     """Pass the descriptors from ``taken`` to QEMU. ``descriptors.remove_fd_set`` releases a drive's lock."""
     for key, descriptor in descriptors.items():
-        await monitor.send_fd(descriptor, "add-fd", {"fdset-id": lock_fd_set(key), "opaque": _LABEL + key})
+        arguments = {"fdset-id": lock_fd_set(key, moved=moved), "opaque": _LABEL + key}
+        await monitor.send_fd(descriptor, "add-fd", arguments)
 
 
 async def held_by(monitor: Monitor) -> list[str]:
