@@ -16,7 +16,7 @@ SOURCES = [
     if file.suffix in (".py", ".ts", ".tsx")
 ]
 DEVELOPER_PAGES = [page for page in PAGES if page.name == "CONTRIBUTING.md" or page.parent.name == "design"]
-FOREIGN_NAMES = {"client_migrate_info", "MemoryDenyWriteExecute"}
+FOREIGN_NAMES = {"client_migrate_info", "max_unmap_size", "MemoryDenyWriteExecute"}
 """Names from other programs that the pages mention, but that occur in no source file."""
 _LINK = re.compile(r"\]\((?!\w+:)([^)#\s]*)(?:#([^)\s]+))?\)")
 _CODE = re.compile(r"^( *)```.*?^\1```$|`[^`\n]+`", re.M | re.S)
