@@ -6,6 +6,7 @@ In the end, the VM either has all its disks or is removed.
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 import shutil
 from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
@@ -25,6 +26,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.guests.errors import GuestError
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.restoring import RestoreOptions
+from kvorum.storage.directory import DirectoryStorage
 
 pytestmark = needs_qemu
 MIB = 1 << 20
@@ -110,9 +112,14 @@ async def io(guest: RunningGuest, disk: str, command: str) -> None:
     assert not output.strip(), output
 
 
+@pytest.mark.parametrize("owners", [True, False], ids=["by path", "by descriptor"])
 async def test_a_vm_reads_and_writes_while_its_disks_are_restored(
-    restored: Restored, monkeypatch: pytest.MonkeyPatch
+    restored: Restored, owners: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    real = DirectoryStorage.capabilities.fget  # an SMB share has no owners, so QEMU gets descriptors
+    capabilities = property(lambda self: dataclasses.replace(real(self), owners=owners))
+    monkeypatch.setattr(DirectoryStorage, "capabilities", capabilities)
+
     async def use(guest: RunningGuest) -> None:
         await io(guest, "scsi0", "read -P 1 1M 2M")
         await io(guest, "scsi0", "write -P 9 2M 64k")
