@@ -6,9 +6,11 @@ This module uses netlink (rtnetlink(7)) and never changes an interface.
 from __future__ import annotations
 
 import ipaddress
+import os
 import re
+import socket
 from collections.abc import Iterable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 Row = dict[str, object]
 
@@ -20,6 +22,9 @@ ALL_BRIDGES = LOCAL_BRIDGES | {"vnet"}
 _GUEST_INTERFACE = re.compile(r"(tap|veth|fwbr|fwpr|fwln)\d+[ip]?\d*o?\d*")
 _LOOPBACK, _UP = 0x8, 0x1  # IFF_LOOPBACK, IFF_UP: netdevice(7)
 _ETHERNET = 1  # ARPHRD_ETHER: linux/if_arp.h
+_MAIN_TABLE = 254  # RT_TABLE_MAIN: rtnetlink(7)
+_VLAN_RANGES = 0x4  # RTEXT_FILTER_BRVLAN_COMPRESSED: linux/rtnetlink.h
+_PVID, _RANGE_END = 0x2, 0x10  # BRIDGE_VLAN_INFO_PVID, BRIDGE_VLAN_INFO_RANGE_END: linux/if_bridge.h
 _FOREVER_S = 0xFFFFFFFF
 _TYPES = {"bridge": "bridge", "bond": "bond", "vlan": "vlan"}
 _BOND_MODES = (
@@ -64,25 +69,42 @@ class Link:
     gateways: tuple[str, ...] = field(default=())
     mac: str = ""
     """The MAC address. Empty if the interface is not of the type Ethernet."""
+    untagged: int | None = None
+    """The untagged VLAN of a guest's tap on a VLAN-aware bridge. ``None`` for any other interface."""
+    tagged: tuple[tuple[int, int], ...] = ()
+    """The tagged VLANs of such a tap, as ranges of the form ``(first, last)``."""
 
 
 def read() -> list[Link]:
     """Returns the interfaces of this network namespace. Blocks for a few milliseconds. Raises ``OSError``."""
     from pyroute2 import IPRoute  # type: ignore[import-untyped]  # no types; pveproxy does not need it
+    from pyroute2.netlink.exceptions import NetlinkError  # type: ignore[import-untyped]
 
-    with IPRoute() as route:
-        addresses: dict[int, list[Address]] = {}
-        for message in route.get_addr():
-            addresses.setdefault(message["index"], []).append(_address(message))
-        gateways: dict[int, list[str]] = {}
-        for message in route.get_default_routes():
-            gateway, link_index = message.get_attr("RTA_GATEWAY"), message.get_attr("RTA_OIF")
-            if gateway and link_index:
-                gateways.setdefault(link_index, []).append(gateway)
-        return [
-            _link(m, tuple(addresses.get(m["index"], ())), tuple(gateways.get(m["index"], ())))
-            for m in route.get_links()
-        ]
+    try:
+        with IPRoute() as route:
+            addresses: dict[int, list[Address]] = {}
+            for message in route.get_addr():
+                addresses.setdefault(message["index"], []).append(_address(message))
+            gateways: dict[int, list[str]] = {}
+            # pyroute2's get_default_routes mixes all tables, and ends early on a node with many routes.
+            for message in route.route("dump", table=_MAIN_TABLE, dst_len=0):
+                gateway, link_index = message.get_attr("RTA_GATEWAY"), message.get_attr("RTA_OIF")
+                if gateway and link_index:
+                    gateways.setdefault(link_index, []).append(gateway)
+            links = {
+                m["index"]: _link(
+                    m, tuple(addresses.get(m["index"], ())), tuple(gateways.get(m["index"], ()))
+                )
+                for m in route.get_links()
+            }
+            if aware := {link.index for link in links.values() if link.vlan_aware}:
+                for message in route.link("dump", family=socket.AF_BRIDGE, ext_mask=_VLAN_RANGES):
+                    port = links.get(message["index"])
+                    if port and port.master in aware and is_guest_interface(port.name):
+                        links[port.index] = _with_vlans(port, message)
+            return list(links.values())
+    except NetlinkError as error:
+        raise OSError(error.code, os.strerror(error.code)) from error
 
 
 def is_guest_interface(name: str) -> bool:
@@ -203,3 +225,15 @@ def _link(message: object, addresses: tuple[Address, ...], gateways: tuple[str, 
         gateways=gateways,
         mac=(get("IFLA_ADDRESS") or "") if header["ifi_type"] == _ETHERNET else "",
     )
+
+
+def _with_vlans(port: Link, message: object) -> Link:
+    details = message.get_attr("IFLA_AF_SPEC")  # type: ignore[attr-defined]  # as above
+    untagged = None
+    tagged: list[tuple[int, int]] = []
+    for vlan in details.get_attrs("IFLA_BRIDGE_VLAN_INFO") if details else ():
+        if vlan["flags"] & _PVID:
+            untagged = vlan["vid"]
+        else:
+            tagged.append((tagged.pop()[0] if vlan["flags"] & _RANGE_END else vlan["vid"], vlan["vid"]))
+    return replace(port, untagged=untagged, tagged=tuple(tagged))

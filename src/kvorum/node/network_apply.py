@@ -23,7 +23,7 @@ from pydantic import TypeAdapter
 from kvorum.core import durable
 from kvorum.core.errors import Conflict, KvorumError
 from kvorum.interface import TaskLog
-from kvorum.node import network_steps
+from kvorum.node import network_steps, network_taps
 from kvorum.node.host_files import HostFiles
 from kvorum.node.network_host import NetworkHost
 from kvorum.node.network_rollback import CONFIRM_S, Reachability, Trial, Verdict
@@ -90,15 +90,17 @@ class NetworkChange:
             raise Conflict("another change of the network is being applied; wait until that task has ended")
 
     async def check(self, text: str) -> None:
-        """Raise ``KvorumError`` if the installed programs can't bring up an interfaces file."""
+        """Raise ``KvorumError`` if the installed programs can't bring up a file, or it would harm a guest."""
         tools = await asyncio.to_thread(self._host.tools)
         if not tools.program:
             raise KvorumError(
                 "neither ifupdown2 nor ifupdown is installed on this node, so another program "
                 "manages its network and ignores /etc/network/interfaces"
             )
-        for lack in lacks(await asyncio.to_thread(with_sourced, self._files, text), tools):
+        file = await asyncio.to_thread(with_sourced, self._files, text)
+        for lack in lacks(file, tools):
             raise KvorumError(lack.sentence(tools))
+        network_taps.check(file, await self._host.running())
 
     async def apply(
         self,
@@ -155,7 +157,21 @@ class NetworkChange:
         old_file = await asyncio.to_thread(with_sourced, self._files, old)
         new_file = await asyncio.to_thread(with_sourced, self._files, new)
         tools, now = await asyncio.to_thread(self._host.tools), await self._host.running()
-        await self._host.run(network_steps.plan(old_file, new_file, tools, now, before), log, keep_going=back)
+        steps = network_steps.plan(old_file, new_file, tools, now, before)
+        try:
+            await self._host.run(steps, log, keep_going=back)
+        except KvorumError:
+            if back:  # nothing follows a rollback that has failed
+                await self._reconnect_guests((now, before), log)
+            raise
+        await self._reconnect_guests((now, before), log)
+
+    async def _reconnect_guests(self, history: tuple[Running, ...], log: TaskLog) -> None:
+        steps, cut_off = network_taps.reconnect(history, await self._host.running())
+        if steps:
+            await self._host.run(steps, log, keep_going=True)
+        for tap, bridge in cut_off.items():
+            log.warn(f"the guest of {tap} has lost its bridge '{bridge}'; give the guest another bridge")
 
     async def _wait_until_reachable(self, trial: Trial, log: TaskLog, outlook: str) -> None:
         """Wait until the node is known to be reachable. Raises ``KvorumError`` if that takes too long.

@@ -14,7 +14,7 @@ from kvorum.core.errors import Conflict, ParameterError
 from kvorum.core.plain_text import line_ending
 from kvorum.node.interfaces import Block, Interfaces, key_of
 from kvorum.node.network import Link
-from kvorum.node.network_config import bridge_identity
+from kvorum.node.network_config import KEEP_TAPS, bridge_identity
 from kvorum.node.network_rules import member_devices, options_of
 from kvorum.node.network_sources import Sourced
 from kvorum.node.network_steps import Running
@@ -158,6 +158,7 @@ def _with_bridge(file: Interfaces, bridge: str, link: Link) -> Interfaces:
         "bridge-ports": card,
         "bridge-stp": "off",
         "bridge-fd": "0",
+        **KEEP_TAPS,
         **bridge_identity(link.mac, [] if is_virtual else [card]),
     }
     # ifupdown creates the bridge with the stanza that has the ports, so that stanza comes first.

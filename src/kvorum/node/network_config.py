@@ -17,6 +17,8 @@ Row = dict[str, object]
 
 CARD_WAIT_S = 60
 """For how many seconds the boot waits for a bridge's card, such as a USB card that appears late."""
+KEEP_TAPS = {"bridge-ports-condone-regex": "^tap[0-9]+i[0-9]+"}
+"""The option that makes ifupdown2 leave the guests' taps in a bridge. ifupdown ignores it."""
 _OPTIONS = {
     "bridge_ports": "bridge-ports",
     "bridge_vlan_aware": "bridge-vlan-aware",
@@ -38,7 +40,7 @@ _OPTIONS = {
 """Maps each API parameter to its option in the ``inet`` stanza."""
 _API_NAMES = {key_of(option): name for name, option in _OPTIONS.items()} | {"bond-slaves": "slaves"}
 _DEFAULTS_BY_TYPE = {
-    "bridge": {"bridge-ports": "none", "bridge-stp": "off", "bridge-fd": "0"},
+    "bridge": {"bridge-ports": "none", "bridge-stp": "off", "bridge-fd": "0", **KEEP_TAPS},
     "bond": {"bond-miimon": "100"},
 }
 _INTEGERS = frozenset({"mtu", "vlan-id", "ovs_tag"})

@@ -17,7 +17,7 @@ from kvorum.interface import TaskLog
 from kvorum.node import network
 from kvorum.node.network import Link
 from kvorum.node.network_bridge import WIRELESS
-from kvorum.node.network_steps import Ip, MoveLease, Running, Start, Step, Stop, StopDhcp
+from kvorum.node.network_steps import Attach, Ip, MoveLease, Running, Start, Step, Stop, StopDhcp
 from kvorum.node.network_tools import DHCLIENT, DHCPCD, IFUPDOWN, IFUPDOWN2, UDHCPC, Tools
 
 DEADLINE_S = 120.0
@@ -118,6 +118,12 @@ class NetworkHost:
                 await self._command(("ip", *arguments), log)
             case Start():
                 await self._start(step, log)
+            case Attach(iface, commands):
+                log.line(f"reconnecting {iface}")
+                for argv in commands:
+                    if (await self._command(argv, log))[0]:
+                        log.warn(f"{iface} could not be reconnected; stop and start its guest")
+                        break
 
     async def _start(self, step: Start, log: TaskLog) -> None:
         """Bring up interfaces. Waits up to about a minute if ifupdown2 is busy."""

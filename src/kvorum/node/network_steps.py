@@ -16,7 +16,7 @@ from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field
 
 from kvorum.node.interfaces import Interfaces, key_of
-from kvorum.node.network import Link, is_guest_interface
+from kvorum.node.network import Link
 from kvorum.node.network_rules import in_start_order, lower_devices, member_devices, options_of, vlan_of
 from kvorum.node.network_tools import DHCPCD, IFUPDOWN2, Tools
 
@@ -81,7 +81,16 @@ class Start:
     ifaces: tuple[str, ...]
 
 
-Step = StopDhcp | MoveLease | Stop | Ip | Start
+@dataclass(frozen=True, slots=True)
+class Attach:
+    """Connect a guest's interface to its bridge. A failed command ends the step, with a warning."""
+
+    iface: str
+    commands: tuple[tuple[str, ...], ...]
+
+
+Step = StopDhcp | MoveLease | Stop | Ip | Start | Attach
+_ETHERNET_MTU = "1500"
 
 
 def plan(old: Interfaces, new: Interfaces, tools: Tools, now: Running, before: Running) -> list[Step]:
@@ -100,8 +109,10 @@ def plan(old: Interfaces, new: Interfaces, tools: Tools, now: Running, before: R
     if tools.program != IFUPDOWN2:
         steps += _stop_steps(old, new, affected, now)
     steps += _clear_steps(old, new, affected, now)
-    steps += _start_steps(new, affected, tools, now, before)
-    return steps + list(_reattach_steps(new, tools, now, before))
+    if tools.program != IFUPDOWN2:
+        steps += _mtu_steps(old, new, now, before)
+    steps += _mac_steps(old, new, now, before)
+    return steps + list(_start_steps(new, affected, tools, now, before))
 
 
 def interrupted(old: Interfaces, new: Interfaces, tools: Tools, now: Running) -> list[str]:
@@ -163,6 +174,28 @@ def _clear_steps(old: Interfaces, new: Interfaces, affected: list[str], now: Run
             yield Ip(("link", "set", "dev", name, "addrgenmode", "eui64"))
 
 
+def _mtu_steps(old: Interfaces, new: Interfaces, now: Running, before: Running) -> Iterator[Step]:
+    """Yields the steps that give the devices the MTU that they would have after a boot.
+
+    ifupdown never takes an MTU back, and passes a bridge's MTU only to the ports that it adds.
+    """
+    old_mtus, new_mtus = _mtus(old), _mtus(new)
+    for name in in_start_order(new, (*new.names(), *old_mtus)):
+        if name in now.links and old_mtus.get(name) != new_mtus.get(name):
+            former = str(before.links[name].mtu) if name in before.links else _ETHERNET_MTU
+            mtu = new_mtus.get(name) or (former if former != old_mtus[name] else _ETHERNET_MTU)
+            yield Ip(("link", "set", "dev", name, "mtu", mtu))
+
+
+def _mac_steps(old: Interfaces, new: Interfaces, now: Running, before: Running) -> Iterator[Step]:
+    """Yields the steps by which a rollback takes back a MAC address. Neither program does so."""
+    for name in new.names():
+        was_set = "hwaddress" in options_of(old, name) and "hwaddress" not in options_of(new, name)
+        link, former = now.links.get(name), before.links.get(name)
+        if was_set and link and former and link.mac != former.mac:
+            yield Ip(("link", "set", "dev", name, "address", former.mac))
+
+
 def _start_steps(
     new: Interfaces, affected: list[str], tools: Tools, now: Running, before: Running
 ) -> Iterator[Step]:
@@ -195,20 +228,6 @@ def _start_steps(
             yield Start((DHCPCD, name), (name,))
 
 
-def _reattach_steps(new: Interfaces, tools: Tools, now: Running, before: Running) -> Iterator[Step]:
-    """Yields the steps that put the guests' taps back into their bridges.
-
-    ifreload removes every port that the file does not name, and a rollback may create a bridge again.
-    """
-    for name in now.links:
-        bridge = before.master(name)
-        is_loose = tools.program == IFUPDOWN2 or not now.master(name)
-        fell_off = is_guest_interface(name) and new.stanzas(bridge) and is_loose
-        # The kernel has forgotten the tap's VLANs, and the guest must not end up in another VLAN.
-        if fell_off and not before.links[bridge].vlan_aware:
-            yield Ip(("link", "set", "dev", name, "master", bridge))
-
-
 def _lease_heir(old: Interfaces, new: Interfaces, name: str) -> str:
     """Returns the bridge above or the port below an interface that takes over its DHCP, or ""."""
     if _has_dhcp(new, name):
@@ -235,6 +254,15 @@ def _is_virtual(file: Interfaces, name: str) -> bool:
 
 def _ports(file: Interfaces) -> set[str]:
     return {port for name in file.names() for port in member_devices(options_of(file, name))}
+
+
+def _mtus(file: Interfaces) -> dict[str, str]:
+    """Maps the interfaces to their configured MTU. With ifupdown, a bridge's MTU overrides its ports'."""
+    mtus = {name: mtu for name in file.names() if (mtu := options_of(file, name).get("mtu"))}
+    for name, mtu in list(mtus.items()):
+        if "bridge-ports" in (options := options_of(file, name)):
+            mtus |= dict.fromkeys(member_devices(options), mtu)
+    return mtus
 
 
 def _has_dhcp(file: Interfaces, name: str) -> bool:

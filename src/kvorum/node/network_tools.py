@@ -64,14 +64,15 @@ def lacks(file: Interfaces, tools: Tools) -> list[Lack]:
 
 def _lacks_of(file: Interfaces, name: str, tools: Tools) -> Iterator[Lack]:
     options = options_of(file, name)
+    has_dhcp = any((block.family, block.method) == ("inet", "dhcp") for block in file.stanzas(name))
     for block in file.stanzas(name):
         if block.method == "dhcp" and block.family == "inet" and not tools.dhcp_client:
             yield Lack(name, "DHCP", "isc-dhcp-client" if tools.program == IFUPDOWN2 else "dhcpcd-base")
         if block.method == "dhcp" and block.family == "inet6" and DHCLIENT not in tools.dhcp_clients:
             yield Lack(name, "DHCPv6", "isc-dhcp-client")
-        # Debian's ifupdown2 takes this for an error, and beside 'inet dhcp' waits for a DHCPv6 server.
-        if block.method == "auto" and tools.program == IFUPDOWN2:
-            yield Lack(name, "the method 'auto'", IFUPDOWN, "inet6 auto")
+        # Debian's ifupdown2 uses one method for both families, so it would wait for a DHCPv6 server for ever.
+        if has_dhcp and block.family == "inet6" and block.method != "dhcp" and tools.program == IFUPDOWN2:
+            yield Lack(name, f"'inet6 {block.method}' beside DHCP", IFUPDOWN, f"inet6 {block.method}")
     if "ovs-type" in options and "openvswitch-switch" not in tools.packages:
         yield Lack(name, "Open vSwitch", "openvswitch-switch")
     if tools.program == IFUPDOWN:

@@ -265,7 +265,7 @@ async def test_a_bridge_that_gets_another_address_is_rolled_back(world: World) -
         ("ifupdown", "inet manual\n bridge-ports eno1", "apt install bridge-utils"),
         ("ifupdown", "inet manual\n bond-slaves eno1", "apt install ifenslave"),
         ("ifupdown2", "inet dhcp", "apt install isc-dhcp-client"),
-        ("ifupdown2", "inet6 auto", "remove the stanza 'inet6 auto'"),
+        ("ifupdown", "inet manual\n bridge-vids 2-9", "apt install ifupdown2"),
     ],
 )
 async def test_a_file_that_the_installed_programs_can_not_bring_up_is_refused(

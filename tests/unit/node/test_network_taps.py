@@ -1,0 +1,77 @@
+"""Tests that running guests keep their bridges and VLANs when the node's network changes."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+from network_world import BRIDGE, BRIDGED, PORT, TAP, running
+
+from kvorum.core.errors import Conflict
+from kvorum.node.interfaces import Interfaces
+from kvorum.node.network import Link
+from kvorum.node.network_steps import Running
+from kvorum.node.network_taps import check, reconnect
+
+AWARE = replace(BRIDGE, vlan_aware=True)
+TAGGED = replace(TAP, untagged=20, tagged=((30, 30), (40, 42)))
+LOOSE = replace(TAP, master=None, up=False)
+
+
+def commands(now: Running, *history: Running) -> list[str]:
+    steps, cut_off = reconnect(history, now)
+    assert cut_off == {}
+    return [" ".join(argv) for step in steps for argv in step.commands]
+
+
+def test_a_tap_that_is_still_on_a_bridge_is_left_alone() -> None:
+    assert commands(running(BRIDGE, TAP), running(AWARE, TAGGED)) == []
+
+
+def test_a_tap_returns_to_a_bridge_that_was_created_again_and_is_brought_up() -> None:
+    assert commands(running(replace(BRIDGE, index=7), LOOSE), running(LOOSE), running(BRIDGE, TAP)) == [
+        "ip link set dev tap100i0 down master vmbr0",
+        "ip link set dev tap100i0 up",
+    ]
+
+
+def test_a_tap_gets_its_vlans_before_it_is_brought_up() -> None:
+    assert commands(running(AWARE, LOOSE), running(AWARE, TAGGED)) == [
+        "ip link set dev tap100i0 down master vmbr0",
+        "bridge vlan del dev tap100i0 vid 1",
+        "bridge vlan add dev tap100i0 vid 20 pvid untagged",
+        "bridge vlan add dev tap100i0 vid 30",
+        "bridge vlan add dev tap100i0 vid 40-42",
+        "ip link set dev tap100i0 up",
+    ]
+
+
+def test_a_guest_that_changed_its_bridge_meanwhile_stays_on_the_newer_one() -> None:
+    other = Link(5, "vmbr1", "bridge")
+    history = (running(BRIDGE, other, replace(TAP, master=5)), running(BRIDGE, other, TAP))
+    assert commands(running(BRIDGE, other, LOOSE), *history)[0].endswith("master vmbr1")
+
+
+def test_the_new_tap_of_a_guest_that_is_starting_is_left_alone() -> None:
+    assert commands(running(BRIDGE, replace(LOOSE, index=10)), running(BRIDGE, TAP)) == []
+
+
+@pytest.mark.parametrize("now", [running(LOOSE), running(BRIDGE, LOOSE)], ids=["no bridge", "no VLANs"])
+def test_a_tap_whose_network_is_gone_is_reported_and_joins_no_other(now: Running) -> None:
+    assert reconnect([running(AWARE, TAGGED)], now) == ([], {"tap100i0": "vmbr0"})
+
+
+def test_the_bridge_of_a_vlan_gets_its_device_back_after_a_bond_was_created_again() -> None:
+    rest = (BRIDGE, Link(5, "bond0", "bond", master=4), Link(6, "vmbr0v5", "bridge"))
+    devices = (Link(7, "bond0.5", "vlan", master=6, vlan=5), Link(8, "bond0.9", "vlan", vlan=9))
+    assert commands(running(*rest), running(*rest, *devices)) == [
+        "ip link add link bond0 name bond0.5 type vlan id 5",
+        "ip link set dev bond0.5 master vmbr0v5 up",
+    ]
+
+
+def test_a_bridge_must_stay_vlan_aware_while_a_guest_has_a_tag_on_it() -> None:
+    check(Interfaces.parse(BRIDGED + "\tbridge-vlan-aware yes\n"), running(PORT, AWARE, TAGGED))
+    check(Interfaces.parse(BRIDGED), running(PORT, AWARE, replace(TAP, untagged=1)))
+    with pytest.raises(Conflict, match=r"'vmbr0' must stay VLAN aware, .* VLAN 20 on it \(tap100i0\)"):
+        check(Interfaces.parse(BRIDGED), running(PORT, AWARE, TAGGED))
