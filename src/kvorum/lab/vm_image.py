@@ -44,7 +44,8 @@ UNUSED = ("systemd", "udev", "initramfs-tools", KERNEL, FULL_KERNEL, "dracut", "
 
 The lab's nodes already have some of the skipped packages. The others are needed only during an installation.
 """
-EARLY_MODULES = ("virtio_blk", "ext4", "overlay")
+EARLY_MODULES = ("crc32c_generic", "virtio_blk", "ext4", "overlay")
+"""The modules of the initramfs. ext4 needs crc32c, but does not list it as a dependency."""
 OVERRIDES_DIR = "instead"
 INIT = Path(__file__).with_name("vm_init")
 _TIMEOUT_S = 120.0
