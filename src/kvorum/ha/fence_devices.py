@@ -23,11 +23,11 @@ _PASSWORD = re.compile(r"pass(wd|word)?$")
 _SECRET = re.compile(
     r"(pass(wd|word|phrase)?|secret|token|community|hexadecimal_kg|(secret|access|api)_?key)$"
 )
-_PRETENDERS = frozenset({"fence_dummy"})
+_PRETENDERS = frozenset({"fence_crosslink", "fence_dummy", "fence_evacuate"})
 """The agents whose metadata describes a power switch, although they switch nothing."""
 
 TIMEOUT_S = 180
-"""The default time limit for a fence agent. Debian's slowest agent, the one for Azure, waits 150 s itself."""
+"""The default time limit for a fence agent. The slowest agent for x86 nodes, Azure's, waits 150 s itself."""
 MAX_TIMEOUT_S = 3600
 
 
@@ -115,6 +115,14 @@ def power_switch_obstacle(agent: str, metadata: str) -> str:
     else:
         return ""
     return f"{agent} {fault}. Use the agent of a BMC, a power strip or a hypervisor."
+
+
+def options_obstacle(options: Iterable[str]) -> str:
+    """Returns why an agent is no power switch if it gets options with these names, or "" if it is one."""
+    for name in options:
+        if name.replace("-", "_") == "network_fencing":  # Azure's agent obeys it whatever its value is
+            return f"With the option {name}, the agent reports success while the node still runs. Remove it."
+    return ""
 
 
 def levels(devices: Iterable[FenceDevice], node: str) -> list[list[FenceDevice]]:

@@ -70,7 +70,7 @@ async def fence_problems(store: Store) -> list[Problem]:
 async def _agent_problems(node: str, device: FenceDevice) -> list[Problem]:
     values: dict[str, str | int] = {"node": node, "agent": device.agent, "fenced": device.node}
     try:
-        await fence_agents.check_power_switch(device.agent)
+        await fence_agents.check_power_switch(device.agent, device.options)
     except fence_agents.MissingAgent:
         return [
             Problem(

@@ -207,3 +207,19 @@ def test_a_value_may_have_commas_and_a_mistake_does_not_lift_required() -> None:
     assert parse_options("plug=1,2,ip=a, ssl=1,") == {"plug": "1,2", "ip": "a", "ssl": "1"}
     text = "device: a\n\tnode n2\n\trequired maybe\ndevice: b\n\tnode n3\n\trequired 0\n"
     assert nodes_requiring_agent(HaFile.parse(FENCING, text)) == {"n2"}
+
+
+@pytest.mark.parametrize("agent", ["fence_dummy", "fence_crosslink", "fence_evacuate"])
+def test_an_agent_that_only_pretends_to_switch_power_is_refused(agent: str) -> None:
+    metadata = '<agent><action name="off"/><action name="on" automatic="0"/><action name="status"/></agent>'
+    assert "can't switch a machine" in power_switch_obstacle(agent, metadata)
+
+
+@pytest.mark.parametrize("option", ["network-fencing=1", "network_fencing=0"])
+async def test_an_option_that_cuts_the_network_instead_of_the_power_is_refused(
+    tmp_path: Path, strip: Strip, option: str
+) -> None:
+    store = await configured(tmp_path, ("cloud", f"n3,{option}", 1))
+    with pytest.raises(KvorumError, match=r"cloud: With the option network.fencing"):
+        await fence_agents.switch(store, "n3", "off")
+    assert strip.requests == []

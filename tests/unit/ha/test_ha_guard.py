@@ -19,7 +19,7 @@ from unittest.mock import Mock
 import pytest
 
 from kvorum.core.errors import KvorumError
-from kvorum.ha.daemons import measurements, watchdog, watchdog_devices
+from kvorum.ha.daemons import measurements, module_options, watchdog, watchdog_devices
 from kvorum.ha.daemons.guard import Guard
 from kvorum.ha.daemons.measurements import Measurements
 from kvorum.ha.daemons.watchdog_devices import Devices
@@ -118,7 +118,8 @@ class Machine(DescriptorStore):
     def close(self, descriptor: int) -> None:
         chip = self.chips[descriptor]
         chip.copies -= 1
-        if not chip.copies and not chip.nowayout and (chip.may_release or not chip.options & 0x100):
+        needs_magic = chip.options & watchdog.MAGIC_CLOSE or chip.identity == "IPMI"
+        if not chip.copies and not chip.nowayout and (chip.may_release or not needs_magic):
             self._set(chip, None)
         elif not chip.copies:
             self._ping(chip)
@@ -167,6 +168,7 @@ def machine(tmp_path: Path, monkeypatch: Patch) -> Machine:
     monkeypatch.setattr(watchdog, "SYSRQ", machine.sysrq)
     monkeypatch.setattr(watchdog_devices, "SYS", tmp_path)
     monkeypatch.setattr(watchdog_devices, "DEV", tmp_path)
+    monkeypatch.setattr(module_options, "ROOT", tmp_path)
     monkeypatch.setattr(os, "sync", lambda: None)
     return machine
 
@@ -188,6 +190,7 @@ def test_softdog_beside_an_intel_watchdog_keeps_the_usual_wait(machine: Machine)
         (itco(), True, 10),
         (Chip("something new"), True, 10),
         (Chip("wdat_wdt", minimum=30), True, 60),
+        (Chip("IPMI", options=0), True, 10),
         (softdog(), False, 10),
         (itco(), False, 20),
     ],
@@ -282,6 +285,37 @@ def test_an_unusable_watchdog_is_named_and_left_alone(machine: Machine, chip: Ch
     guard.protect(machine.lease(), needed=True, stored_s=0)
     assert (guard.report().problem, guard.report().used) == ("", (str(machine.root / "watchdog1"),))
     assert chip.fed_at == before
+
+
+@pytest.mark.parametrize(
+    ("file", "text", "option"),
+    [
+        ("etc/modprobe.d/a.conf", "options softdog soft_margin=9 soft_noboot=1\n", "soft_noboot=1"),
+        ("run/modprobe.d/a.conf", "options\tsoftdog \\\n soft-noboot=0x1\n", "soft_noboot=0x1"),
+        ("usr/lib/modprobe.d/a.conf", "options softdog soft_reboot_cmd=warm", "soft_reboot_cmd=warm"),
+        ("proc/cmdline", "quiet softdog.soft_noboot=1 ro\n", "soft_noboot=1"),
+        ("etc/modprobe.d/a.conf", "options softdog soft_noboot=0 soft_panic=1\n", ""),
+        ("etc/modprobe.d/a.conf", "# options softdog soft_noboot=1\noptions other soft_noboot=1\n", ""),
+        ("etc/modprobe.d/a.conf.old", "options softdog soft_noboot=1\n", ""),
+    ],
+)
+def test_a_softdog_that_is_told_not_to_reset_at_once_does_not_shorten_the_wait(
+    machine: Machine, file: str, text: str, option: str
+) -> None:
+    (machine.root / file).parent.mkdir(parents=True)
+    (machine.root / file).write_text(text)
+    machine.add(itco(), softdog())
+    guard = machine.start()
+    assert guard.reset_s == (10 if option else 5)
+    assert option in guard.report().drivers[1].obstacle
+
+
+@pytest.mark.parametrize(("action", "usable"), [("reset", True), ("power_cycle", True), ("none", False)])
+def test_a_bmc_must_be_told_to_stop_the_node(machine: Machine, action: str, usable: bool) -> None:
+    (folder := machine.root / "module/ipmi_watchdog/parameters").mkdir(parents=True)
+    (folder / "action").write_text(f"{action}\n")
+    machine.add(Chip("IPMI", options=0))
+    assert bool(machine.start().report().used) == usable
 
 
 @pytest.mark.parametrize(

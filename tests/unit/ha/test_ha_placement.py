@@ -17,9 +17,13 @@ def board(
     rules: tuple[Rule, ...] = (),
     sizes: Mapping[str, float] | None = None,
     scheduler: Scheduler | None = None,
+    no_watchdog: tuple[str, ...] = (),
 ) -> Board:
     """Returns a board of three nodes with 16 GiB each. A resource has 4 GiB unless ``sizes`` lists it."""
-    nodes = [Node(name, capacity=Usage(8, 16 * GIB)) for name in ("n1", "n2", "n3")]
+    nodes = [
+        Node(name, capacity=Usage(8, 16 * GIB), has_watchdog=name not in no_watchdog)
+        for name in ("n1", "n2", "n3")
+    ]
     size = dict.fromkeys((*where, "new"), 4.0) | dict(sizes or {})
     resources = {sid: Resource(sid, size=Usage(2, gib * GIB)) for sid, gib in size.items()}
     constraints = compile_rules(rules, ["n1", "n2", "n3"]) if rules else Constraints()
@@ -90,3 +94,21 @@ def test_the_options_of_the_scheduler_are_read_whatever_people_write() -> None:
     assert Scheduler.read(written) == Scheduler(True, True, auto_rebalance=True, threshold=0.25)
     invalid = {"ha": "clever", "ha-auto-rebalance-margin": "much", "ha-rebalance-on-start": "maybe"}
     assert Scheduler.read(invalid) == Scheduler()
+
+
+def test_a_node_without_a_watchdog_gets_no_resource_even_if_it_is_empty_or_preferred() -> None:
+    where, rule = {"a": "n1", "b": "n1", "c": "n2"}, NodeAffinity("r", frozenset({"new", "a"}), {"n3": 0})
+    assert board(where, no_watchdog=("n3",)).choose("new", LOST, Prefer.BEST) == "n2"
+    preferring = board(where, rules=(rule,), no_watchdog=("n3",))
+    assert preferring.choose("new", LOST, Prefer.BEST) == "n2"
+    assert preferring.choose("a", Status(State.STARTED, "n1"), Prefer.CURRENT) == "n1"
+
+
+def test_a_resource_waits_if_no_allowed_node_has_a_watchdog() -> None:
+    rule = NodeAffinity("r", frozenset({"new"}), {"n3": 0}, strict=True)
+    assert board({}, rules=(rule,), no_watchdog=("n3",)).choose("new", LOST, Prefer.BEST) is None
+
+
+def test_a_resource_is_not_driven_off_a_node_without_a_watchdog() -> None:
+    placement = board({"a": "n3"}, no_watchdog=("n3",))
+    assert placement.choose("a", Status(State.STARTED, "n3"), Prefer.CURRENT) == "n3"

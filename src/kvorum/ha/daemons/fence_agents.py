@@ -12,13 +12,20 @@ import os
 import re
 import signal
 from asyncio.subprocess import PIPE, STDOUT
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from pathlib import Path
 
 from kvorum.core.errors import KvorumError
 from kvorum.ha.changes import read_file
 from kvorum.ha.config import FENCING, broken_fence_levels, fence_devices
-from kvorum.ha.fence_devices import FenceDevice, agent_input, is_secret, levels, power_switch_obstacle
+from kvorum.ha.fence_devices import (
+    FenceDevice,
+    agent_input,
+    is_secret,
+    levels,
+    options_obstacle,
+    power_switch_obstacle,
+)
 from kvorum.store import Store
 
 FOLDER = Path("/usr/sbin")
@@ -96,7 +103,7 @@ async def run(
     file = store.read(secret_path(device.id))
     secret = file.text if file is not None else ""
     try:
-        await check_power_switch(device.agent)
+        await check_power_switch(device.agent, device.options)
         status, output, _ = await _call(device.agent, agent_input(device, action, secret), timeout_s, STDOUT)
     except KvorumError as error:
         raise KvorumError(f"{device.id}: {error}") from None
@@ -107,8 +114,13 @@ async def run(
     return status
 
 
-async def check_power_switch(agent: str) -> None:
-    """Raise ``KvorumError`` unless ``agent`` switches a machine's power. It may be a ``MissingAgent``."""
+async def check_power_switch(agent: str, options: Iterable[str]) -> None:
+    """Raise ``KvorumError`` unless ``agent`` switches a machine's power. It may be a ``MissingAgent``.
+
+    ``options`` has the names of the options that the agent gets.
+    """
+    if obstacle := options_obstacle(options):
+        raise KvorumError(obstacle)
     file = FOLDER / agent
     try:
         key = (file, (await asyncio.to_thread(file.stat)).st_ctime_ns)

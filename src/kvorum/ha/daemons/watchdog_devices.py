@@ -12,6 +12,7 @@ from collections.abc import Collection
 from dataclasses import replace
 from pathlib import Path
 
+from kvorum.ha.daemons import module_options
 from kvorum.ha.daemons.measurements import Measurements
 from kvorum.ha.daemons.watchdog import ALARM_ONLY, MAGIC_CLOSE, is_socket, open_watchdog
 from kvorum.ha.timing import FAST
@@ -20,6 +21,8 @@ from kvorum.ha.watchdogs import SOFTDOG, Driver
 DEV, SYS = Path("/dev"), Path("/sys")
 _OLD_NAME = "watchdog"
 """Another name for watchdog0. It is the only name of drivers outside sysfs, such as ipmi_watchdog."""
+_IPMI = "IPMI"
+"""The identity of ipmi_watchdog. It stays armed when its file is closed, but does not report that ability."""
 
 
 class Devices:
@@ -29,6 +32,7 @@ class Devices:
         """``configured`` is the hardware watchdog that the administrator has chosen, or "" for any."""
         self._configured, self._measurements, self._usual_timeout = configured, measurements, usual_timeout
         self._probed: dict[tuple[str, str], Driver] = {}
+        self._softdog_option = _harmful_softdog_option()
 
     def survey(self, left_armed: Collection[str]) -> list[Driver]:
         """Returns all devices. ``left_armed`` has the paths of those that pve-ha-lrm may have left armed."""
@@ -76,6 +80,9 @@ class Devices:
         if _cannot_be_disarmed(path):
             reason = "can't be disarmed (nowayout), so it would reset the node when the last HA guest leaves."
             return replace(driver, obstacle=f"{_name(driver)} {reason}")
+        if driver.identity == SOFTDOG and self._softdog_option and not left_armed:
+            reason = f"does not reset the node at once, because of its option {self._softdog_option}."
+            return replace(driver, obstacle=f"{_name(driver)} {reason} Remove the option, and reboot.")
         if left_armed:
             timeout = max(self._usual_timeout, int(_value(path, "timeout") or 0))
             return replace(driver, timeout=timeout, short_timeout=round(FAST.watchdog), armed=True)
@@ -103,9 +110,10 @@ class Devices:
         finally:
             watchdog.close()
         driver = Driver(path, watchdog.identity)
-        if watchdog.options & ALARM_ONLY:
+        is_ipmi = watchdog.identity == _IPMI
+        if watchdog.options & ALARM_ONLY or (is_ipmi and _ipmi_option("action") == "none"):
             return replace(driver, obstacle=f"{_name(driver)} only raises an alarm, and resets nothing.")
-        if not watchdog.options & MAGIC_CLOSE:
+        if not (watchdog.options & MAGIC_CLOSE or is_ipmi):
             return replace(driver, obstacle=f"{_name(driver)} would stop if pve-ha-lrm were killed.")
         return replace(driver, timeout=watchdog.timeout, short_timeout=short)
 
@@ -130,8 +138,20 @@ def _name(driver: Driver) -> str:
 
 def _cannot_be_disarmed(path: str) -> bool:
     if Path(path).name == _OLD_NAME:
-        return _read(SYS / "module/ipmi_watchdog/parameters/nowayout") == "Y"
+        return _ipmi_option("nowayout") == "Y"
     return _value(path, "nowayout") == "1"
+
+
+def _ipmi_option(name: str) -> str:
+    return _read(SYS / "module/ipmi_watchdog/parameters" / name)
+
+
+def _harmful_softdog_option() -> str:
+    """Returns a configured option with which softdog resets late or never, or "" if there is none."""
+    for name, value in module_options.configured("softdog"):
+        if name == "soft_reboot_cmd" or (name == "soft_noboot" and value != "0"):
+            return f"{name}={value}"
+    return ""
 
 
 def _value(path: str, attribute: str) -> str:

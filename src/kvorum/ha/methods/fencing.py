@@ -182,15 +182,16 @@ async def set_device(ctx: Context, p: Device) -> None:
 async def _check_device(store: Store, p: Device) -> None:
     """Refuse an agent that is no power switch, and settings that a node of the cluster would not follow."""
     try:
-        has_comma = any("," in v for k, v in split_options(p.options or "").items() if not is_secret(k))
+        options = split_options(p.options or "")
     except ValueError as error:
         raise KvorumError(f"{p.device}: options: {error}") from None
+    has_comma = any("," in value for key, value in options.items() if not is_secret(key))
     if p.timeout or p.required or has_comma:
         await need_feature(store, FENCE_SETTINGS)
     if p.agent is not None and AGENT_NAME.fullmatch(p.agent):
         # An agent may be installed later. The list of problems names it until then.
         with contextlib.suppress(MissingAgent):
-            await check_power_switch(p.agent)
+            await check_power_switch(p.agent, options)
 
 
 def _given_secrets(p: Device) -> dict[str, str | None]:

@@ -1,0 +1,82 @@
+"""Tests HA's entries in the list of problems."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from kvorum.core.problems import Object, Severity
+from kvorum.ha.config import FENCING, RESOURCES
+from kvorum.ha.daemons import fence_agents, late_resets
+from kvorum.ha.model import Mode
+from kvorum.ha.problems import fence_problems, watchdog_problems
+from kvorum.ha.reports import LRM, LrmReport, WatchdogReport, encode
+from kvorum.store.memory import MemoryStore
+
+SLOW = '{"reset": 10, "reason": "It is slow."}'
+
+
+async def reporting(problem: str = "") -> MemoryStore:
+    store = MemoryStore("n1")
+    await store.publish(
+        LRM, encode(LrmReport("idle", Mode.ACTIVE, 1, watchdog=WatchdogReport(problem=problem)))
+    )
+    return store
+
+
+async def test_a_node_lists_only_its_own_watchdog_and_only_while_ha_runs() -> None:
+    without_ha, healthy = MemoryStore("n1"), await reporting()
+    await without_ha.write(late_resets.path("n1"), SLOW)
+    await healthy.write(late_resets.path("n2"), SLOW)
+    assert await watchdog_problems(without_ha) == await watchdog_problems(healthy) == []
+
+
+@pytest.mark.parametrize(("resources", "severity"), [("", Severity.WARNING), ("vm: 100\n", Severity.ERROR)])
+async def test_a_missing_watchdog_is_an_error_once_ha_has_guests(resources: str, severity: Severity) -> None:
+    store = await reporting("It has no watchdog device.")
+    await store.write(RESOURCES, resources)
+    (problem,) = await watchdog_problems(store)
+    assert (problem.code, problem.severity, problem.object) == ("no-watchdog", severity, Object.node("n1"))
+    assert problem.remedy.startswith("It has no watchdog device. Let the kernel load")
+
+
+async def test_a_slow_watchdog_is_listed_with_the_wait_and_its_reason() -> None:
+    store = await reporting()
+    await store.write(late_resets.path("n1"), SLOW)
+    (problem,) = await watchdog_problems(store)
+    assert (problem.code, problem.severity) == ("slow-watchdog", Severity.NOTICE)
+    assert problem.values == {"node": "n1", "seconds": 17, "reason": "It is slow."}
+    assert "HA waits 17 s" in problem.message
+
+
+@pytest.fixture
+def agents(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Installs two agents that only describe themselves."""
+    monkeypatch.setattr(fence_agents, "FOLDER", tmp_path)
+    for name, automatic in (("fence_power", 0), ("fence_storage", 1)):
+        actions = f'<action name="on" automatic="{automatic}"/><action name="off"/><action name="status"/>'
+        (tmp_path / name).write_text(f"#!/bin/sh\necho '<agent>{actions}</agent>'\n")
+        (tmp_path / name).chmod(0o755)
+
+
+@pytest.mark.parametrize(
+    ("node", "agent", "options", "code", "remedy"),
+    [
+        ("n2", "fence_power", "plug=1", "", ""),
+        ("n1", "fence_absent", "plug=1", "", ""),  # a node never switches itself off
+        ("n2", "fence_absent", "plug=1", "fence-agent-missing", "Run on n1: apt install fence-agents"),
+        ("n2", "fence_storage", "plug=1", "fence-agent-unusable", "only cuts a node off"),
+        ("n2", "fence_power", "network_fencing=1", "fence-agent-unusable", "option network_fencing"),
+        ("n2", "fence_power", "api_token=hush", "fence-secret-readable", "ha-manager fence-set bmc"),
+    ],
+)
+async def test_a_fence_device_is_listed_with_what_it_lacks(
+    agents: None, node: str, agent: str, options: str, code: str, remedy: str
+) -> None:
+    store = MemoryStore("n1")
+    await store.write(FENCING, f"device: bmc\n\tnode {node}\n\tagent {agent}\n\toptions {options}\n")
+    problems = await fence_problems(store)
+    assert [problem.code for problem in problems] == ([code] if code else [])
+    assert all(remedy in problem.remedy for problem in problems)
+    assert "hush" not in repr(problems)
