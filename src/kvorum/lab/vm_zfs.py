@@ -15,8 +15,14 @@ from kvorum.lab.guest.packages import Apt, run
 
 COMPONENTS = "main contrib"
 """The components of the Debian archive that contain ZFS and its dependencies."""
-PROGRAMS = ("zfsutils-linux", "libnvpair3linux", "libuutil3linux", "libzfs6linux", "libzpool6linux", "udev")
-"""The extra packages for a machine with ZFS. udev is among them because it creates the links in /dev/zvol."""
+PROGRAMS = (
+    "zfsutils-linux", "libnvpair3linux", "libuutil3linux", "libzfs6linux", "libzpool6linux", "udev",
+    "lvm2", "dmsetup", "libdevmapper1.02.1", "libdevmapper-event1.02.1", "mdadm",
+)  # fmt: skip
+"""The extra packages for a machine with ZFS.
+
+udev creates the links in /dev/zvol. LVM and mdadm bring the rules that activate what they find on a zvol.
+"""
 SOURCE = "zfs-dkms"
 HEADERS = "linux-headers-cloud-amd64"
 MODULES = ("spl", "zfs")
