@@ -79,8 +79,12 @@ async def test_an_old_managers_takeover_counts_as_fencing(world: World, by_manag
     await world.shared.write(THERE.replace("100", "101"), "")
     await world.shared.transact([Rename(HERE, THERE), Write.of(FILE, "{}")])
     await world.shared.transact([Rename(THERE, HERE), *([Write.of(FILE, "{ }")] if by_manager else [])])
-    await takeover.add_missing_permit(world.nodes["n1"].store, 100)
+    written: dict[int, int] = {}
+    await takeover.add_missing_permit(world.nodes["n1"].store, 100, written)
     assert (world.shared.read(RECORD.path) is not None) == by_manager
+    await world.nodes["n1"].manager.stale_locks.settle()
+    await takeover.add_missing_permit(world.nodes["n1"].store, 100, written)
+    assert world.shared.read(RECORD.path) is None, "one fencing excuses a second start"
 
 
 def test_a_generation_follows_its_disk_and_ends_with_it(disk: Path) -> None:

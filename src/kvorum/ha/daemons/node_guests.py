@@ -36,6 +36,7 @@ class NodeGuests:
     def __init__(self, services: Services) -> None:
         self._services = services
         self._manager = services.get(GuestManager)
+        self._permits: dict[int, int] = {}
 
     def running(self) -> frozenset[int]:
         """Returns the ids of the guests whose QEMU runs on this node, except for incoming migrations."""
@@ -57,7 +58,7 @@ class NodeGuests:
         was interrupted on the guest's former node, such as a snapshot, is first completed or undone.
         """
         with contextlib.suppress(KvorumError):  # most guests need no permit
-            await takeover.add_missing_permit(self._manager.store, vmid)
+            await takeover.add_missing_permit(self._manager.store, vmid, self._permits)
         await self._services.get(Failovers).settle(vmid, log)
         if self._manager.registry.lock(vmid) not in ("", SUSPENDED):
             await self._manager.stale_locks.pass_if_fenced(vmid, log.line)  # the repair opens the disks

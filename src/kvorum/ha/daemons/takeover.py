@@ -34,15 +34,18 @@ def permit(takeover: Takeover) -> Operation:
     return fenced_record(vmid_of(takeover.sid), takeover.source, takeover.target)
 
 
-async def add_missing_permit(store: Store, vmid: int) -> None:
+async def add_missing_permit(store: Store, vmid: int, written: dict[int, int]) -> None:
     """Write the ``permit`` for a guest of this node that an HA manager of Kvorum 0.2 has taken over.
 
     Such a manager writes no permit. But only a takeover changes a guest's configuration and the manager's
     status in one transaction, which gives both the same version. Raises ``KvorumError``.
+
+    ``written`` keeps that version for each guest, so that a takeover does not excuse a later lock.
     """
     file = store.read(config_path(store.node, vmid))
-    if file is None or node_versions(store).all_have(FILE_SERVER_LOCKS):
+    if file is None or written.get(vmid) == file.version or node_versions(store).all_have(FILE_SERVER_LOCKS):
         return
     if any(revision.version == file.version for revision in await store.history(FILE)):
         unchanged = [Expect.as_read(file.path, file)]
         await store.transact([fenced_record(vmid, "", store.node)], unchanged, who="root@pam")
+        written[vmid] = file.version
