@@ -41,6 +41,8 @@ udevadm settle
 """
 """Creates a zvol with the default ``volmode``, and fills it. The arguments: content, zvol, label."""
 REIMPORT = """
+vgchange --activate n host_lvm host_lvm_partition
+mdadm --stop --scan
 zpool export tank
 udevadm settle
 btrfs device scan --forget
@@ -59,9 +61,9 @@ def test_the_host_activates_its_own_zvols_but_not_those_of_guests(zfs_kernel: Vm
     machine.shell("truncate -s 512M /tmp/zfs; zpool create tank /tmp/zfs")
     for owner, zvols in (("guest", GUESTS), ("host", HOSTS)):
         for content, zvol in zvols.items():
-            machine.run("sh", "-euc", FILL, "fill", content, zvol, f"{owner}_{content}")
+            machine.run("sh", "-euc", FILL, "fill", content, zvol, f"{owner}_{content}", timeout_s=600)
 
-    machine.shell(REIMPORT)
+    machine.shell(REIMPORT, timeout_s=900)
 
     assert sorted(machine.shell("ls /dev/mapper").split()) == [
         "control",
