@@ -25,6 +25,7 @@ _ETHERNET = 1  # ARPHRD_ETHER: linux/if_arp.h
 _MAIN_TABLE = 254  # RT_TABLE_MAIN: rtnetlink(7)
 _VLAN_RANGES = 0x4  # RTEXT_FILTER_BRVLAN_COMPRESSED: linux/rtnetlink.h
 _PVID, _RANGE_END = 0x2, 0x10  # BRIDGE_VLAN_INFO_PVID, BRIDGE_VLAN_INFO_RANGE_END: linux/if_bridge.h
+_PERMANENT = 0x80  # IFA_F_PERMANENT: rtnetlink(7). A router's address lacks it even if it never expires.
 _FOREVER_S = 0xFFFFFFFF
 _TYPES = {"bridge": "bridge", "bond": "bond", "vlan": "vlan"}
 _BOND_MODES = (
@@ -73,6 +74,11 @@ class Link:
     """The untagged VLAN of a guest's tap on a VLAN-aware bridge. ``None`` for any other interface."""
     tagged: tuple[tuple[int, int], ...] = ()
     """The tagged VLANs of such a tap, as ranges of the form ``(first, last)``."""
+
+    @property
+    def has_dynamic_ipv6(self) -> bool:
+        """Whether the interface has an IPv6 address from a router or a DHCP server."""
+        return any(own.interface.version == 6 and not own.permanent for own in self.addresses)
 
 
 def read() -> list[Link]:
@@ -197,7 +203,7 @@ def _address(message: object) -> Address:
     interface = ipaddress.ip_interface(f"{text}/{message['prefixlen']}")  # type: ignore[index]  # as above
     return Address(
         interface,
-        permanent=lifetimes.get("ifa_valid", _FOREVER_S) == _FOREVER_S,
+        permanent=bool(message["flags"] & _PERMANENT),  # type: ignore[index]  # as above
         deprecated=lifetimes.get("ifa_preferred", _FOREVER_S) == 0,
     )
 

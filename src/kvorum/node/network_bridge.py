@@ -161,6 +161,9 @@ def _with_bridge(file: Interfaces, bridge: str, link: Link) -> Interfaces:
         **KEEP_TAPS,
         **bridge_identity(link.mac, [] if is_virtual else [card]),
     }
+    # ifupdown2 turns on forwarding for a bridge with a static address, and the kernel then ignores routers.
+    if link.has_dynamic_ipv6 and "address" in options:
+        bridge_options["up"] = f"echo 2 > /proc/sys/net/ipv6/conf/{bridge}/accept_ra || true"
     # ifupdown creates the bridge with the stanza that has the ports, so that stanza comes first.
     first, *others = sorted(stanzas, key=lambda block: block.family != "inet")
     paragraphs = [

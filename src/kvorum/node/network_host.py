@@ -7,6 +7,7 @@ import contextlib
 import os
 import re
 import signal
+import socket
 import tempfile
 from collections.abc import Iterable, Sequence
 from pathlib import Path
@@ -17,13 +18,14 @@ from kvorum.interface import TaskLog
 from kvorum.node import network
 from kvorum.node.network import Link
 from kvorum.node.network_bridge import WIRELESS
-from kvorum.node.network_steps import Attach, Ip, MoveLease, Running, Start, Step, Stop, StopDhcp
+from kvorum.node.network_steps import Attach, Ip, MoveLease, Running, Solicit, Start, Step, Stop, StopDhcp
 from kvorum.node.network_tools import DHCLIENT, DHCPCD, IFUPDOWN, IFUPDOWN2, UDHCPC, Tools
 
 DEADLINE_S = 120.0
 CLIENT_END_S = 10.0
 LOCKED_TRIES = 60
 LOCKED_PAUSE_S = 1.0
+SOLICIT_TRIES = 4
 _LOCKED_STATUS = 89
 """The exit status of ifupdown2 while another instance holds its lock."""
 _ERROR = re.compile(r"error: (?P<name>[^\s:]+(?::\d+)?): ?(?P<reason>.*)")
@@ -124,6 +126,8 @@ class NetworkHost:
                     if (await self._command(argv, log))[0]:
                         log.warn(f"{iface} could not be reconnected; stop and start its guest")
                         break
+            case Solicit(iface):
+                await _solicit_routers(iface)
 
     async def _start(self, step: Start, log: TaskLog) -> None:
         """Bring up interfaces. Waits up to about a minute if ifupdown2 is busy."""
@@ -236,6 +240,19 @@ class NetworkHost:
 
     def _find(self, program: str) -> bool:
         return any(os.access(self._root / folder / program, os.X_OK) for folder in _FOLDERS)
+
+
+async def _solicit_routers(iface: str) -> None:
+    """Send a Router Solicitation (RFC 4861), if the interface has IPv6."""
+    for _ in range(SOLICIT_TRIES):
+        try:
+            with socket.socket(socket.AF_INET6, socket.SOCK_RAW, socket.IPPROTO_ICMPV6) as sock:
+                sock.setblocking(False)
+                sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_MULTICAST_HOPS, 255)
+                sock.sendto(bytes([133]) + bytes(7), ("ff02::2", 0, 0, socket.if_nametoindex(iface)))
+            return
+        except OSError:  # a new link-local address can be used only after a second or two
+            await asyncio.sleep(1)
 
 
 async def _end_process(pid: int) -> None:

@@ -89,7 +89,14 @@ class Attach:
     commands: tuple[tuple[str, ...], ...]
 
 
-Step = StopDhcp | MoveLease | Stop | Ip | Start | Attach
+@dataclass(frozen=True, slots=True)
+class Solicit:
+    """Ask the IPv6 routers on an interface to advertise themselves now, instead of some minutes later."""
+
+    iface: str
+
+
+Step = StopDhcp | MoveLease | Stop | Ip | Start | Attach | Solicit
 _ETHERNET_MTU = "1500"
 
 
@@ -226,6 +233,11 @@ def _start_steps(
             yield Start(("ifup", "--force", name), (name,))
         elif name in by_dhcpcd and (name in affected or name not in now.dhcp_clients):
             yield Start((DHCPCD, name), (name,))
+    # From an interface with a static address, ifupdown2 removes the addresses that routers have advertised.
+    if tools.program == IFUPDOWN2 and any(link.has_dynamic_ipv6 for link in before.links.values()):
+        yield from (
+            Solicit(name) for name in wanted if "address" in options_of(new, name) and ":" not in name
+        )
 
 
 def _lease_heir(old: Interfaces, new: Interfaces, name: str) -> str:

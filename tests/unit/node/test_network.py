@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from ipaddress import ip_interface
 
-from kvorum.node.network import Address, Link, matches_type, read, rows
+from pyroute2.netlink.rtnl.ifaddrmsg import IFA_F_PERMANENT, ifaddrmsg
+
+from kvorum.node.network import Address, Link, _address, matches_type, read, rows
 from kvorum.node.network_probe import gateways_of
 
 LINKS = [
@@ -64,3 +66,11 @@ def test_the_kernels_own_list_is_read() -> None:
 def test_only_a_link_local_ipv6_gateway_is_named_with_its_interface() -> None:
     link = Link(2, "eth0", gateways=("169.254.0.1", "192.0.2.1", "fe80::1", "2001:db8::1"))
     assert gateways_of([link]) == ["169.254.0.1", "192.0.2.1", "fe80::1%eth0", "2001:db8::1"]
+
+
+def test_an_address_from_a_router_is_dynamic_even_if_it_never_expires() -> None:
+    message, forever = ifaddrmsg(), {"ifa_valid": 0xFFFFFFFF, "ifa_preferred": 0xFFFFFFFF}
+    message.update(prefixlen=64, flags=0, attrs=[("IFA_ADDRESS", "2001:db8::5"), ("IFA_CACHEINFO", forever)])
+    assert not _address(message).permanent
+    message["flags"] = IFA_F_PERMANENT
+    assert _address(message).permanent

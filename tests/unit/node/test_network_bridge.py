@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from ipaddress import ip_interface
 
 import pytest
 from network_world import (
@@ -24,7 +25,7 @@ from network_world import (
 
 from kvorum.core.errors import Conflict, ParameterError
 from kvorum.node.interfaces import Interfaces
-from kvorum.node.network import Link
+from kvorum.node.network import Address, Link
 from kvorum.node.network_bridge import WIRELESS, Facts, FirstBridge, plan
 from kvorum.node.network_config import change, with_port_identity
 from kvorum.node.network_rules import options_of
@@ -86,6 +87,14 @@ def test_a_card_with_only_ipv6_gets_a_bridge_whose_first_stanza_has_the_port() -
     first, second = bridged(f"{HEAD}allow-hotplug eno1\n{AUTO6}", card).stanzas("vmbr0")
     assert (first.family, first.method, second.family, second.method) == ("inet", "manual", "inet6", "auto")
     assert ("bridge-ports", "eno1") in first.options
+
+
+@pytest.mark.parametrize("text", [STATIC, STATIC + AUTO6, DHCP])
+def test_a_static_bridge_keeps_listening_to_the_ipv6_routers_that_the_card_heard(text: str) -> None:
+    from_router = Address(ip_interface("2001:db8::5054:ff:fe00:2/64"), permanent=False)
+    new = bridged(text, replace(CARD, addresses=(*CARD.addresses, from_router)))
+    command = "echo 2 > /proc/sys/net/ipv6/conf/vmbr0/accept_ra || true"
+    assert options_of(new, "vmbr0").get("up") == (None if text == DHCP else command)
 
 
 def test_commands_follow_the_address_and_hardware_settings_stay_with_the_card() -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from ipaddress import ip_interface
 
 import pytest
 from network_world import (
@@ -23,8 +24,8 @@ from network_world import (
 )
 
 from kvorum.node.interfaces import Interfaces
-from kvorum.node.network import Link
-from kvorum.node.network_steps import Ip, MoveLease, Running, Start, Step, Stop, StopDhcp, plan
+from kvorum.node.network import Address, Link
+from kvorum.node.network_steps import Ip, MoveLease, Running, Solicit, Start, Step, Stop, StopDhcp, plan
 from kvorum.node.network_tools import Tools, lacks
 
 BRIDGED_DHCP = "iface eno1 inet manual\nauto vmbr0\niface vmbr0 inet dhcp\n\tbridge-ports eno1\n"
@@ -160,3 +161,12 @@ def test_ifupdown2_refuses_dhcp_beside_another_method_for_ipv6(ipv6: str, line: 
     (lack,) = lacks(file, TWO)
     assert f"remove the stanza '{line}'" in lack.sentence(TWO)
     assert lacks(file, ONE) == []
+
+
+@pytest.mark.parametrize("old", [STATIC, BRIDGED])
+def test_routers_are_asked_again_for_the_ipv6_address_that_ifupdown2_removes(old: str) -> None:
+    from_router = (Address(ip_interface("2001:db8::5054:ff:fe00:2/64"), permanent=False),)
+    links = [CARD] if old == STATIC else [BRIDGE, PORT]
+    assert Solicit("vmbr0") not in steps(old, BRIDGED, TWO, running(*links))
+    links[0] = replace(links[0], addresses=from_router)
+    assert steps(old, BRIDGED, TWO, running(*links))[-1] == Solicit("vmbr0")
