@@ -31,6 +31,7 @@ ORDER = (
     "replication",
     "backup",
     "ha",
+    "troubleshooting",
 )
 """The pages in order; each builds on the previous ones."""
 
