@@ -61,6 +61,7 @@ LOG = guests_world.Lines()
 
 SLOW_S = 300.0  # an emulated processor is slow
 directory.CHECK_DEADLINE_S = directory.UNRESPONSIVE_TIMEOUT_S = starter.READY_DEADLINE_S = SLOW_S
+starter.ATTACH_DEADLINE_S = SLOW_S
 mounts.ANSWER_DEADLINE_S = mounts.MOUNT_DEADLINE_S = SLOW_S
 
 
@@ -93,6 +94,9 @@ class Client(guests_world.Node):
         self, command: Sequence[str], deadline_s: float, stdin: str = "",
         environment: Mapping[str, str] | None = None,
     ) -> str:  # fmt: skip
+        if command[0] == "stat":  # the probe before each operation: a process is costly under emulation
+            space = os.statvfs(command[-1])
+            return f"{space.f_frsize} {space.f_blocks} {space.f_bfree} {space.f_bavail}"
         pid = Path("/tmp/clients", self.name).read_text().strip()
         enter = ("nsenter", "--net", "--uts", "--mount", "--target", pid)
         return programs.run((*enter, *command), deadline_s, stdin, environment)
@@ -243,6 +247,8 @@ async def the_failover(cluster: Cluster, n1: Client, n2: Client) -> None:
     await n2.write(100, 2)
     passed("the guest starts after fencing")
 
+
+async def a_stopped_guest_is_recovered(cluster: Cluster, n1: Client, n2: Client) -> None:
     await cluster.take_over(101, n1, n2)
     await n2.manager.stale_locks.settle()
     assert await n2.backed_up_byte(101) == 7
@@ -258,6 +264,8 @@ async def the_failover(cluster: Cluster, n1: Client, n2: Client) -> None:
     await n2.stop(101)
     passed("a guest that was recovered as stopped is backed up, changed and started")
 
+
+async def a_guest_is_moved_by_hand(cluster: Cluster, n1: Client, n2: Client) -> None:
     await cluster.move_by_hand(102, n1, n2)
     await refused(n2.start(102), "probably by node 'n1', which is offline", "qm start 102 --break-locks 1")
     await n2.manager.break_disk_locks(102, LOG.line)
@@ -267,8 +275,17 @@ async def the_failover(cluster: Cluster, n1: Client, n2: Client) -> None:
     passed("a guest that was moved by hand starts only with a confirmation")
 
 
-async def life_goes_on(cluster: Cluster, n2: Client, n3: Client) -> None:
+async def the_guest_is_protected_again(cluster: Cluster, n2: Client, n3: Client) -> None:
+    await n2.manager.detach()  # the daemon restarts, and the lock must outlast it
+    assert await is_held(n3, n2.volume(100, "scsi1"))
+    guest = await n2.manager.starter.attach(n2.manager.registry.config(100))
+    assert guest is not None
+    n2.manager.adopt(guest)
     await second_writers_are_refused(cluster, n3)
+    passed("the guest is protected again")
+
+
+async def life_goes_on(n2: Client, n3: Client) -> None:
     await n2.stop(100)
     await n2.start(100)
     await n2.snapshots.take(100, "second", who=ROOT, log=LOG)
@@ -279,8 +296,10 @@ async def life_goes_on(cluster: Cluster, n2: Client, n3: Client) -> None:
     assert await is_held(n3, plugged)
     await n2.changes.make(100, ConfigChange({}, delete=frozenset({"scsi2"})), who=ROOT)
     assert not await is_held(n3, plugged)
-    passed("the guest is protected again, and is restarted, backed up and changed")
+    passed("the guest is restarted, backed up and changed")
 
+
+async def a_migration_and_a_second_failure(cluster: Cluster, n2: Client, n3: Client) -> None:
     await n3.publish(supports=[each for each in features.FEATURES if each != features.FILE_SERVER_LOCKS])
     await refused(cluster.migrate(100, n2, n3), "node 'n3' needs Kvorum 0.3")
     await n3.publish()
@@ -298,6 +317,8 @@ async def life_goes_on(cluster: Cluster, n2: Client, n3: Client) -> None:
     await n2.write(100, 4)
     passed("the guest survives a second failure")
 
+
+async def disks_move(n2: Client) -> None:
     mover = Mover(n2.manager, n2.storages, n2.unfinished)
     n2.unfinished.before_removing(DiskReconciler(n2.manager, n2.storages).restore)
     for key in ("scsi0", "efidisk0"):
@@ -331,7 +352,12 @@ async def main() -> None:
         await node.publish()
     await before_the_failure(cluster, n1, n2)
     await the_failover(cluster, n1, n2)
-    await life_goes_on(cluster, n2, n3)
+    await the_guest_is_protected_again(cluster, n2, n3)
+    await a_guest_is_moved_by_hand(cluster, n1, n2)
+    await a_stopped_guest_is_recovered(cluster, n1, n2)
+    await life_goes_on(n2, n3)
+    await a_migration_and_a_second_failure(cluster, n2, n3)
+    await disks_move(n2)
     os._exit(0)  # the dead nodes' processes can't be ended
 
 
