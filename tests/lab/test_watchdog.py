@@ -46,6 +46,11 @@ print(state.read_text().strip())
     assert output.splitlines() == ["Software Watchdog, 10, active", "inactive"]
 
 
+def test_a_machine_whose_agent_is_silent_for_a_while_does_not_count_as_reset(machine: Vm) -> None:
+    pause = "sleep 1; kill -STOP $PPID; sleep 5; kill -CONT $PPID; echo alive"
+    assert machine.shell(pause) == "alive\n"
+
+
 @pytest.mark.parametrize(
     ("seconds", "end"),
     [

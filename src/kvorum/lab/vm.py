@@ -25,7 +25,7 @@ from typing import IO, Any, Self
 
 from kvorum.core.errors import KvorumError
 from kvorum.guests.errors import AgentAbsent, GuestError
-from kvorum.guests.qemu.agent import AgentChannel
+from kvorum.guests.qemu.agent import DEADLINE_S, AgentChannel
 from kvorum.lab.vm_image import VmImage
 
 PROGRAM = "qemu-system-x86_64"
@@ -52,12 +52,18 @@ class Vm:
     """A running virtual machine.
 
     ``folder`` holds the guest agent's socket, the console's output and QEMU's events. ``options`` are added
-    to QEMU's command line.
+    to QEMU's command line. ``boot_s`` limits the time for the boot.
     """
 
     def __init__(
-        self, image: VmImage, folder: Path, memory_mib: int = 768, options: Sequence[str] = ()
+        self,
+        image: VmImage,
+        folder: Path,
+        memory_mib: int = 768,
+        options: Sequence[str] = (),
+        boot_s: float = BOOT_S,
     ) -> None:
+        self._boot_s = boot_s
         self._console, self._events = folder / "console", folder / "events"
         self._agent = AgentChannel(folder / "agent")
         command = [*arguments(image, folder, memory_mib), *options]
@@ -145,7 +151,7 @@ class Vm:
             self._monitor.close()
 
     async def _await_agent(self) -> None:
-        deadline = time.monotonic() + BOOT_S
+        deadline = time.monotonic() + self._boot_s
         while self.is_running and time.monotonic() < deadline:
             try:
                 await self._agent.execute("guest-ping")
@@ -165,19 +171,27 @@ class Vm:
             "input-data": encoded,
             "capture-output": True,
         }
-        try:
-            started: Any = await self._agent.execute("guest-exec", program)
-            while time.monotonic() < deadline:  # the agent has no event for the end of a program
-                status: Any = await self._agent.execute("guest-exec-status", {"pid": started["pid"]})
-                if status["exited"]:
-                    code = status.get("exitcode", -status.get("signal", 0))
-                    return CompletedProcess(
-                        command, code, _text(status, "out-data"), _text(status, "err-data")
-                    )
-                await asyncio.sleep(_POLL_S)
-        except AgentAbsent:
-            raise VmError(f"the machine went down: {self._console_tail()}") from None
+        started = await self._ask("guest-exec", program, deadline)
+        while (
+            started is not None and time.monotonic() < deadline
+        ):  # the agent has no event for a program's end
+            status = await self._ask("guest-exec-status", {"pid": started["pid"]}, deadline)
+            if status is not None and status["exited"]:
+                code = status.get("exitcode", -status.get("signal", 0))
+                return CompletedProcess(command, code, _text(status, "out-data"), _text(status, "err-data"))
+            await asyncio.sleep(_POLL_S)
         raise VmError(f"{' '.join(command)[:200]} did not end within {timeout_s:g} s")
+
+    async def _ask(self, command: str, arguments: Mapping[str, object], deadline: float) -> Any:
+        """Returns the agent's answer, or ``None`` if the agent is still silent at the deadline."""
+        while (left_s := deadline - time.monotonic()) > 0:
+            try:
+                return await self._agent.execute(command, arguments, deadline_s=max(left_s, DEADLINE_S))
+            except AgentAbsent:  # the command was not sent; on a busy host, the agent may only be slow
+                if not self.is_running or b"Kernel panic" in self._console.read_bytes():
+                    raise VmError(f"the machine went down: {self._console_tail()}") from None
+                await asyncio.sleep(_POLL_S)
+        return None
 
     def _read_events(self) -> list[Mapping[str, Any]]:
         lines = self._events.read_text(errors="replace").splitlines()
