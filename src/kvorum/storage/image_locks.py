@@ -7,7 +7,7 @@ file server, two things differ:
   can remove them.
 - SMB locks are mandatory, so QEMU's locks would make its own writes to the first sector fail.
 
-So Kvorum has a lock of its own: one byte far behind the end of the image. Which byte that is depends on the
+So Kvorum has a lock of its own: a byte far behind the end of the image. Which byte that is depends on the
 image's *generation* (``lock_generations``). To *pass* a dead node's lock means to advance the generation.
 From then on, the old lock means nothing, and the lock of the new generation keeps a second writer away.
 
@@ -65,6 +65,7 @@ class Lock:
     """Whether QEMU may use its own locks (its option ``locking``)."""
     offsets: tuple[int, ...]
     """The bytes that the daemon must lock for a guest."""
+    on_smb: bool = False
 
 
 def inspect(image: Image) -> Lock | None:
@@ -73,14 +74,14 @@ def inspect(image: Image) -> Lock | None:
     if mounted is None or mounted.type not in (*NFS_TYPES, *SMB_TYPES):
         return None
     generation = lock_generations.current(image.path)
-    own_byte = _GENERATION_0_BYTE + generation
+    own_byte = _GENERATION_0_BYTE + 2 * generation  # ``_lock_on_smb`` needs two bytes
 
     def is_locked(*offsets: int) -> bool:
         return _is_locked(image.lock_path, offsets, by_locking=mounted.type == "nfs")
 
     if mounted.type in SMB_TYPES:
         # Never test QEMU's bytes here. The client tests a byte by locking it, which fails guests' writes.
-        return Lock(image, generation, is_locked(own_byte), "nobrl" in mounted.options, (own_byte,))
+        return Lock(image, generation, is_locked(own_byte), "nobrl" in mounted.options, (own_byte,), True)
     has_qemu_lock = is_locked(*_QEMU_BYTES)
     if generation and has_qemu_lock:
         return Lock(image, generation, is_locked(own_byte), False, (*_QEMU_BYTES, own_byte))
@@ -104,7 +105,10 @@ def take(lock: Lock, *, shared: bool) -> int:
     descriptor = _open(lock.image.lock_path, os.O_RDONLY)
     try:
         for offset in lock.offsets:
-            _request(descriptor, fcntl.F_OFD_SETLK, fcntl.F_RDLCK, offset)
+            if lock.on_smb:
+                _lock_on_smb(descriptor, offset)
+            else:
+                _request(descriptor, fcntl.F_OFD_SETLK, fcntl.F_RDLCK, offset)
     except BaseException:
         os.close(descriptor)
         raise
@@ -133,6 +137,18 @@ def is_locked_here(path: Path, table: Path = Path("/proc/locks")) -> bool:
     return f" {os.major(info.st_dev):02x}:{os.minor(info.st_dev):02x}:{info.st_ino} " in table.read_text()
 
 
+def _lock_on_smb(descriptor: int, offset: int) -> None:
+    """Lock two bytes on an SMB server, until the last copy of the descriptor is closed.
+
+    Linux's SMB client gives up an OFD lock as soon as the process that took it closes its own copy, as the
+    daemon does. But that happens only while the kernel lists a lock on the file. Unlocking each byte by
+    itself clears that list. The server keeps the lock, because SMB can only unlock a range as a whole.
+    """
+    _request(descriptor, fcntl.F_OFD_SETLK, fcntl.F_RDLCK, offset, length=2)
+    for byte in (offset, offset + 1):
+        _request(descriptor, fcntl.F_OFD_SETLK, fcntl.F_UNLCK, byte)
+
+
 def _is_locked(path: Path, offsets: Iterable[int], *, by_locking: bool) -> bool:
     """Returns whether somebody else has locked one of these bytes.
 
@@ -150,9 +166,9 @@ def _is_locked(path: Path, offsets: Iterable[int], *, by_locking: bool) -> bool:
     return not by_locking and any(kind != fcntl.F_UNLCK for kind in found)
 
 
-def _request(descriptor: int, command: int, kind: int, offset: int) -> int:
-    """Send a lock request for one byte. Returns the type of lock in the answer."""
-    answer = fcntl.fcntl(descriptor, command, _FLOCK.pack(kind, os.SEEK_SET, offset, 1, 0))
+def _request(descriptor: int, command: int, kind: int, offset: int, length: int = 1) -> int:
+    """Send a lock request. Returns the type of lock in the answer."""
+    answer = fcntl.fcntl(descriptor, command, _FLOCK.pack(kind, os.SEEK_SET, offset, length, 0))
     return int(_FLOCK.unpack(answer)[0])
 
 

@@ -203,6 +203,6 @@ class StaleLocks:
                 return f"VM {user} uses it on node '{node}'; stop that VM first"
         kind = self._starter.storages.of(volume)
         with contextlib.suppress(OSError):
-            if await asyncio.to_thread(image_locks.is_locked_here, await kind.lock_path(volume)):
+            if await asyncio.to_thread(image_locks.is_locked_here, kind.path(volume)):
                 return f"a program on this node uses it; find the program with 'fuser {kind.path(volume)}'"
         return ""
