@@ -25,11 +25,11 @@ def tasks(cluster: Cluster, node: str, kind: str) -> list[dict[str, object]]:
 
 
 def task_log(cluster: Cluster, node: str, kind: str) -> list[str]:
-    """Returns the log of the newest task of a kind."""
+    """Returns the log of the newest task of a kind, without each guest's own lines, which name KVM."""
     upid = str(tasks(cluster, node, kind)[0]["upid"])
     rows = cluster.get(node, f"/nodes/{node}/tasks/{upid}/log")
     assert isinstance(rows, list)
-    return [str(row["t"]) for row in rows]
+    return [str(row["t"]) for row in rows if not str(row["t"]).startswith("VM ")]
 
 
 def reboot(cluster: Cluster, node: str) -> None:
