@@ -46,7 +46,7 @@ def show(*command):
 
 def state():
     links = {link["ifname"]: [link.get("master"), "UP" in link["flags"]] for link in show("ip", "-j", "link")}
-    vlans = {port["ifname"]: port["vlans"] for port in show("bridge", "-j", "-c", "vlan", "show")}
+    vlans = {port["ifname"]: port["vlans"] for port in show("bridge", "-j", "vlan", "show")}
     return {"links": links, "vlans": vlans}
 
 async def main():
