@@ -75,7 +75,7 @@ def assigned_node(cluster: Cluster) -> str:
 
 def runs_on(cluster: Cluster) -> list[str]:
     """Returns the nodes that have a QEMU process for the guest."""
-    command = f"pgrep -f '[q]emu-system.*{VMID}' >/dev/null && echo yes || true"
+    command = f"pgrep -f '[q]emu-system.* -name VM {VMID},' >/dev/null && echo yes || true"
     running = {m["name"] for m in cluster.lab.status()["machines"] if m["state"] == "running"}
     return [node for node in NODES if node in running and cluster.run_ok(node, "sh", "-c", command).strip()]
 

@@ -531,6 +531,7 @@ NOT_KILLED = {
     },
     "PUT /nodes/{node}/network": "killed in tests/unit/node/test_network_apply.py and test_node_network.py",
     "POST /kvorum/nodes/{node}/network/bridge": "it applies a file as PUT /nodes/{node}/network does",
+    "POST /kvorum/cluster/ha/watchdog-test": "it ends with a reset of the node",
     "POST /cluster/config": "killed in test_create_killed.py",
     "POST /cluster/config/join": "its journal: tests/unit/cluster/test_saga.py, test_create_join.py",
     "POST /kvorum/cluster/leave": "interrupted at each step in tests/unit/cluster/leave; not killed here yet",
