@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shutil
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -10,6 +11,7 @@ import pytest
 from command_lines import FACTS
 from guests_world import World
 
+from kvorum.guests.cloudinit import drive
 from kvorum.guests.errors import GuestError
 from kvorum.guests.lifecycle.recalls import wards
 from kvorum.guests.lifecycle.stale_locks import fenced_record
@@ -94,6 +96,20 @@ def test_a_generation_follows_its_disk_and_ends_with_it(disk: Path) -> None:
     assert image_locks.has_passed_lock(new) and not disk.parent.exists()
     disk_files.remove(new, True)
     assert not new.parent.exists()
+
+
+@pytest.mark.skipif(not shutil.which("qemu-img"), reason="no qemu-img here")
+@pytest.mark.parametrize(("format", "begin"), [("raw", b"new"), ("qcow2", b"QFI")])
+async def test_a_cloudinit_drive_on_smb_is_not_replaced_under_a_dead_nodes_qemu(
+    tmp_path: Path, format: str, begin: bytes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(mount_table, "of_file", lambda path: mount_table.Mounted("/", "cifs", 0))
+    path = tmp_path / f"vm-100-cloudinit.{format}"
+    path.write_bytes(b"old" * (1 << 20))
+    with path.open("rb") as opened:
+        await drive._replace(path, format, b"new".ljust(4096, b"\0"))
+        content = opened.read()
+    assert content == path.read_bytes() and content.startswith(begin) and b"oldold" not in content
 
 
 def test_each_node_has_one_other_node_that_recalls_its_delegations() -> None:

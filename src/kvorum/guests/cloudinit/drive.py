@@ -21,7 +21,8 @@ from kvorum.guests.cloudinit.settings import MASK, SECTION, Cloud, current_setti
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import is_cloudinit, owner
 from kvorum.guests.errors import GuestError
-from kvorum.storage import StorageError, StorageKind, Storages, convert, make_durable
+from kvorum.storage import StorageError, StorageKind, Storages, convert, make_durable, mount_table
+from kvorum.storage.image_locks import SMB_TYPES
 from kvorum.storage.kind import OnReserve, ignore_reservation
 
 _MAX_SNIPPET_BYTES = 1 << 20
@@ -196,10 +197,14 @@ async def _replace(path: Path, format: str, image: bytes) -> None:
     """Write an ISO image to a drive's volume, in the given format. Raises ``OSError`` or ``StorageError``.
 
     A block device is overwritten in place. A file is replaced with a new file, because the old file may be a
-    link, or may have the wrong size, format or owner.
+    link, or may have the wrong size, format or owner. But an SMB server can't replace a file that a
+    QEMU has open, even a dead node's. There, the file is overwritten too.
     """
     if await asyncio.to_thread(path.is_block_device):
         await asyncio.to_thread(_overwrite, path, image)
+        return
+    if await asyncio.to_thread(_is_file_on_smb, path):
+        await asyncio.to_thread(_overwrite, path, await _in_format(image, format), truncate=True)
         return
     if format == "raw":
         await asyncio.to_thread(durable.write, path, image)
@@ -213,7 +218,26 @@ async def _replace(path: Path, format: str, image: bytes) -> None:
     await asyncio.to_thread(durable.sync_folder, path.parent)
 
 
-def _overwrite(path: Path, image: bytes) -> None:
-    with path.open("r+b", buffering=0) as device:
+def _is_file_on_smb(path: Path) -> bool:
+    mounted = mount_table.of_file(path)
+    return mounted is not None and mounted.type in SMB_TYPES and not path.is_symlink()
+
+
+async def _in_format(image: bytes, format: str) -> bytes:
+    """Returns the bytes of a volume with this format that holds ``image``."""
+    if format == "raw":
+        return image
+    with tempfile.TemporaryDirectory() as folder:
+        raw, converted = Path(folder, "raw"), Path(folder, "converted")
+        await asyncio.to_thread(raw.write_bytes, image)
+        await convert(raw, "raw", ("-O", format, str(converted)))
+        return await asyncio.to_thread(converted.read_bytes)
+
+
+def _overwrite(path: Path, image: bytes, *, truncate: bool = False) -> None:
+    with path.open("r+b") as device:
         device.write(image)
+        device.flush()
+        if truncate:
+            device.truncate()
         os.fsync(device.fileno())
