@@ -324,9 +324,11 @@ async def disks_move(n2: Client) -> None:
     for key in ("scsi0", "efidisk0"):
         old = n2.volume(100, key)
         format = "qcow2" if old.name.endswith(".raw") else "raw"
-        await mover.move(DiskMoveOptions(vmid=100, key=key, storage="nas", format=format, delete=True), LOG)
+        # An SMB server removes no file that a dead node has open.
+        move = DiskMoveOptions(vmid=100, key=key, storage="nas", format=format, delete=not IS_SMB)
+        await mover.move(move, LOG)
         assert await is_held(n2, n2.volume(100, key))
-        assert not list((ON_SERVER / "100").glob(f".{Path(old.name).name}*")), LOG.text
+        assert IS_SMB or not list((ON_SERVER / "100").glob(f".{Path(old.name).name}*")), LOG.text
     assert (ON_SERVER / n2.volume(100, "scsi0").name).read_bytes()[:4096] == bytes([4]) * 4096
     await n2.write(100, 5)
     passed("disks move onto the NAS, and are locked there")
