@@ -104,7 +104,7 @@ class Machine(DescriptorStore):
         chip = self.chips[number]
         if chip.copies:
             raise OSError(errno.EBUSY, "Device or resource busy")
-        chip.copies, chip.may_release = 1, False
+        chip.copies = 1
         self._set(chip, self.now if chip.fed_at is None else chip.fed_at)
         return number
 

@@ -106,6 +106,10 @@ class _Device(Watchdog):
             self.options, _, identity = _INFO.unpack(info)
             self.identity = identity.partition(b"\0")[0].decode(errors="replace").strip()
             self.timeout = self._call(_GETTIMEOUT, 0)
+            if not inherited:
+                # The kernel remembers the magic character of a stopped watchdog until the next write. The end
+                # of this process would then disarm the device.
+                os.write(descriptor, b"\0")
         except OSError as error:
             # Without ENOTTY the file is a watchdog, and opening it has armed it.
             if not inherited and error.errno != errno.ENOTTY:
