@@ -49,7 +49,7 @@ def fail_over(first: Server, second: Server) -> None:
     first.run("pvesr", "create-local-job", "100-0", second.name)
     first.run("pvesr", "run", "100-0")
 
-    first.run("qm", "migrate", "100", second.name, "--online", "1")
+    first.run("qm", "migrate", "100", second.name, "--online", "1", "--with-local-disks", "1")
     assert second.uses_kvm(100)
     migrated = guest.report(lambda report: report["disks"]["vda"]["flushed"] > booted["count"])
     assert migrated["boot"] == booted["boot"]
