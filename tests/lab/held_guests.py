@@ -25,18 +25,18 @@ from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.snapshots import memory, snapshots
 from kvorum.guests.snapshots.disks import Disks
 from kvorum.guests.volumes.unfinished import Unfinished, VolumeOperation
-from kvorum.storage import disk_files, images
+from kvorum.storage.images import disk_files, operations
 from kvorum.store import Delete, Rename, Write
 from kvorum.store.ipc.client import StoreClient
 
 PATCHED: Sequence[tuple[Any, str, str]] = (
     (VolumeOperation, "write", "the note is written"),
     (Unfinished, "_clean_up", "what is noted is settled"),
-    (images, "create", "an image is made"),
-    (images, "overlay", "an image is made on a base"),
-    (images, "make_snapshot", "an image keeps a snapshot"),
-    (images, "apply_snapshot", "an image goes back"),
-    (images, "delete_snapshot", "an image loses a snapshot"),
+    (operations, "create", "an image is made"),
+    (operations, "overlay", "an image is made on a base"),
+    (operations, "make_snapshot", "an image keeps a snapshot"),
+    (operations, "apply_snapshot", "an image goes back"),
+    (operations, "delete_snapshot", "an image loses a snapshot"),
     (disk_files, "rename", "an image is renamed"),
     (disk_files, "remove", "an image is removed"),
     (clone, "convert", "a disk is copied"),

@@ -41,8 +41,10 @@ from kvorum.guests.registry import config_path
 from kvorum.guests.status import statistics
 from kvorum.ha.daemons import takeover
 from kvorum.ha.round import Lock, Takeover
-from kvorum.storage import Storages, image_locks, inspect
-from kvorum.storage.network import directory, mounts, programs
+from kvorum.storage import Storages, inspect, mounts
+from kvorum.storage.host import programs
+from kvorum.storage.images import image_locks
+from kvorum.storage.kinds.network import directory
 from kvorum.store import File, Member, Membership, Rename
 from kvorum.store.memory import MemoryStore
 

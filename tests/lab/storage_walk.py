@@ -14,8 +14,8 @@ import threading
 from pathlib import Path
 
 from kvorum.storage import StorageEntry, StorageError, StorageKind
-from kvorum.storage.direct_io import supports_guest_direct_io
-from kvorum.storage.kinds import KINDS
+from kvorum.storage.images.direct_io import supports_guest_direct_io
+from kvorum.storage.kinds.registry import KINDS
 
 MIB = 1 << 20
 

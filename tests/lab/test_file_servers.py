@@ -52,7 +52,7 @@ from pathlib import Path
 from kvorum.core.errors import KvorumError
 from kvorum.core.paths import Paths
 from kvorum.storage import Storages
-from kvorum.storage.network import directory
+from kvorum.storage.kinds.network import directory
 from kvorum.store.memory import MemoryStore
 
 name, config = sys.argv[1:]

@@ -1,4 +1,4 @@
-"""Fakes ``kvorum.storage.subvolumes`` with plain directories, so that tests need no btrfs."""
+"""Fakes ``kvorum.storage.host.subvolumes`` with plain directories, so that tests need no btrfs."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from kvorum.storage import subvolumes
+from kvorum.storage.host import subvolumes
 
 
 def install(monkeypatch: pytest.MonkeyPatch) -> None:

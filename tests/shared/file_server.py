@@ -6,7 +6,7 @@ import os
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from kvorum.storage.network.programs import ProgramFailed, ProgramTimedOut
+from kvorum.storage.host.programs import ProgramFailed, ProgramTimedOut
 
 
 class FileServer:

@@ -11,7 +11,7 @@ from kvorum.core.paths import Paths
 from kvorum.interface import Caller, Identity, Router, Services
 from kvorum.server import packages
 from kvorum.storage import Storages
-from kvorum.storage.network.mounts import Mounts
+from kvorum.storage.mounts import Mounts
 from kvorum.store.memory import MemoryStore
 
 ROUTER = Router(packages.methods())

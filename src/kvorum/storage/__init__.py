@@ -10,7 +10,6 @@ from kvorum.core.first_use import lazy_getattr
 if TYPE_CHECKING:
     from kvorum.storage.bandwidth import UsedStorage, rate_kib_s
     from kvorum.storage.config import StorageConfig
-    from kvorum.storage.direct_io import supports_guest_direct_io
     from kvorum.storage.entry import StorageEntry
     from kvorum.storage.errors import (
         NoSpace,
@@ -22,11 +21,19 @@ if TYPE_CHECKING:
         UnreadableImage,
     )
     from kvorum.storage.half_made import IncompleteVolumes
-    from kvorum.storage.images import Progress, convert, make_durable
-    from kvorum.storage.inspection import check_importable, inspect
+    from kvorum.storage.images.direct_io import supports_guest_direct_io
+    from kvorum.storage.images.inspection import check_importable, inspect
+    from kvorum.storage.images.operations import Progress, convert, make_durable
+    from kvorum.storage.images.protocol import protocol_of
+    from kvorum.storage.imports.ova import part
+    from kvorum.storage.imports.ova import read as read_appliance
+    from kvorum.storage.imports.ovf import Appliance
+    from kvorum.storage.imports.ovf import settings as machine_settings
     from kvorum.storage.kind import StorageKind
+    from kvorum.storage.kinds.zfspool.zfs import pools as zfs_pools
     from kvorum.storage.model import (
         Capabilities,
+        Part,
         SnapshotBy,
         Source,
         StorageStatus,
@@ -34,14 +41,8 @@ if TYPE_CHECKING:
         Volume,
         snapshot_name,
     )
-    from kvorum.storage.ova import Part, part
-    from kvorum.storage.ova import read as read_appliance
-    from kvorum.storage.ovf import Appliance
-    from kvorum.storage.ovf import settings as machine_settings
-    from kvorum.storage.protocol import protocol_of
     from kvorum.storage.statistics import StorageRecord, read_records
     from kvorum.storage.storages import Storages, StorageState
-    from kvorum.storage.zfs import pools as zfs_pools
 
 __all__ = [
     "Appliance",
@@ -88,21 +89,21 @@ __getattr__ = lazy_getattr(
     {
         "bandwidth": "UsedStorage rate_kib_s",
         "config": "StorageConfig",
-        "direct_io": "supports_guest_direct_io",
+        "images.direct_io": "supports_guest_direct_io",
         "entry": "StorageEntry",
         "errors": (
             "NoSpace NoVolume NotADiskImage NotAnAppliance StorageConfigError StorageError UnreadableImage"
         ),
         "half_made": "IncompleteVolumes",
-        "images": "Progress convert make_durable",
-        "inspection": "check_importable inspect",
+        "images.operations": "Progress convert make_durable",
+        "images.inspection": "check_importable inspect",
         "kind": "StorageKind",
-        "model": "Capabilities SnapshotBy Source StorageStatus Verification Volume snapshot_name",
-        "ova": "Part part read_appliance=read",
-        "ovf": "Appliance machine_settings=settings",
-        "protocol": "protocol_of",
+        "model": "Capabilities Part SnapshotBy Source StorageStatus Verification Volume snapshot_name",
+        "imports.ova": "part read_appliance=read",
+        "imports.ovf": "Appliance machine_settings=settings",
+        "images.protocol": "protocol_of",
         "statistics": "StorageRecord read_records",
         "storages": "Storages StorageState",
-        "zfs": "zfs_pools=pools",
+        "kinds.zfspool.zfs": "zfs_pools=pools",
     },
 )

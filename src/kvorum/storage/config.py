@@ -19,7 +19,7 @@ from kvorum.core.sections import Section, SectionFile
 from kvorum.storage import bandwidth
 from kvorum.storage.entry import StorageEntry, flag, words
 from kvorum.storage.errors import StorageConfigError, StorageError
-from kvorum.storage.kinds import KINDS
+from kvorum.storage.kinds.registry import KINDS
 
 FILE = "storage.cfg"
 CONTENT_TYPES = ("images", "rootdir", "vztmpl", "iso", "backup", "snippets", "import", "none")

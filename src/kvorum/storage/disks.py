@@ -18,11 +18,11 @@ from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 
 from kvorum.core.ids import VolumeId
-from kvorum.storage import images, inspection
 from kvorum.storage.errors import NoSpace, NoVolume, StorageError
-from kvorum.storage.images import Progress
+from kvorum.storage.images import inspection, operations
+from kvorum.storage.images.operations import Progress
 from kvorum.storage.kind import OnReserve, StorageKind, ignore_reservation
-from kvorum.storage.ova import Part
+from kvorum.storage.model import Part
 
 MAX_DISKS = 10_000
 _NUMBER = re.compile(r"(?:vm|base)-\d+-disk-(\d+)")
@@ -57,7 +57,7 @@ class DiskStorage(StorageKind):
     async def _init_image(self, volume: VolumeId, size_bytes: int) -> None:
         """Write an empty image of ``size_bytes`` to a disk that ``_claim`` has just created."""
         format = self.format(volume)
-        await images.create(self.path(volume), format, size_bytes, self._preallocation(format))
+        await operations.create(self.path(volume), format, size_bytes, self._preallocation(format))
 
     def _convert_options(self) -> tuple[str, ...]:
         """Returns the extra arguments that ``qemu-img convert`` needs to write into a newly created disk."""
@@ -80,7 +80,7 @@ class DiskStorage(StorageKind):
         volume = await self._reserve(vmid, new_format, size_bytes, name, on_reserve)
         try:
             await self._init_image(volume, size_bytes)
-            await asyncio.to_thread(images.make_durable, self.path(volume))
+            await asyncio.to_thread(operations.make_durable, self.path(volume))
         except BaseException:
             await self.free(volume)
             raise
@@ -106,8 +106,10 @@ class DiskStorage(StorageKind):
         volume = await self._reserve(vmid, new_format, info.virtual_size, None, on_reserve)
         try:
             target = (*self._convert_options(), "-O", new_format, str(self.path(volume)))
-            await images.convert(source, info.format, target, rate_bytes_s=rate_bytes_s, progress=progress)
-            await asyncio.to_thread(images.make_durable, self.path(volume))
+            await operations.convert(
+                source, info.format, target, rate_bytes_s=rate_bytes_s, progress=progress
+            )
+            await asyncio.to_thread(operations.make_durable, self.path(volume))
         except BaseException:
             await self.free(volume)
             raise
@@ -118,7 +120,7 @@ class DiskStorage(StorageKind):
         return (await inspection.inspect(self.path(volume), self.format(volume))).virtual_size
 
     async def grow(self, volume: VolumeId, size_bytes: int) -> None:
-        await images.grow(self.path(volume), self.format(volume), size_bytes)
+        await operations.grow(self.path(volume), self.format(volume), size_bytes)
 
     async def _must_exist(self, volume: VolumeId) -> None:
         path = self.path(volume)

@@ -43,7 +43,7 @@ class StorageEntry:
         """
         # These modules import this one, so they can't be imported at the top.
         from kvorum.storage.kind import StorageKind
-        from kvorum.storage.kinds import KINDS
+        from kvorum.storage.kinds.registry import KINDS
 
         return KINDS.get(self.type, StorageKind)
 

@@ -1,6 +1,6 @@
 """Defines ``StorageKind``, the interface that every kind of storage implements.
 
-To add a kind, write a subclass and list it in ``kinds.KINDS``. "How to add" in CONTRIBUTING.md has all steps.
+To add a kind, write a subclass and list it in ``kinds.registry``. CONTRIBUTING.md has all steps.
 The module ``model`` defines the values that a kind works with:
 
 - ``Capabilities`` and ``SnapshotBy`` say what a storage can do, so that callers don't depend on its kind.
@@ -22,24 +22,22 @@ from collections.abc import Callable, Coroutine, Hashable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, ClassVar, Self, TypeAlias, TypeVar
+from typing import Any, ClassVar, Self, TypeAlias, TypeVar
 
 from kvorum.core.ids import VolumeId
 from kvorum.storage.entry import StorageEntry
 from kvorum.storage.errors import StorageError
-from kvorum.storage.images import Progress
+from kvorum.storage.images.operations import Progress
 from kvorum.storage.model import (
     Capabilities,
     InvalidSetting,
+    Part,
     Source,
     StorageStatus,
     Verification,
     Volume,
 )
-from kvorum.storage.ova import Part
-
-if TYPE_CHECKING:
-    from kvorum.storage.network.mounts import Mounts
+from kvorum.storage.mounts import Mounts
 
 T = TypeVar("T")
 OnReserve: TypeAlias = Callable[[VolumeId | None], None]

@@ -76,6 +76,19 @@ class Source:
     """Whether QEMU may lock the image. ``False`` if a dead node's passed lock would stop it."""
 
 
+@dataclass(frozen=True, slots=True)
+class Part:
+    """A file inside an archive, given by its offset and size in bytes."""
+
+    path: Path
+    offset: int
+    size: int
+    name: str
+
+    def __str__(self) -> str:
+        return f"{self.path}/{self.name}"
+
+
 _SNAPSHOT_NAME = re.compile(r"[A-Za-z][A-Za-z0-9_-]{1,39}")
 
 

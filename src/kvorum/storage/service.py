@@ -15,7 +15,7 @@ from kvorum.interface import Services
 from kvorum.storage import statistics
 from kvorum.storage.config import FILE
 from kvorum.storage.half_made import IncompleteVolumes
-from kvorum.storage.network.problems import unsafe_smb_mounts
+from kvorum.storage.problems import unsafe_smb_mounts
 from kvorum.storage.storages import Storages
 from kvorum.store import Store
 

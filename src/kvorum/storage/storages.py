@@ -12,17 +12,16 @@ from kvorum.core.errors import Conflict
 from kvorum.core.ids import VolumeId
 from kvorum.core.memo import Memo
 from kvorum.core.paths import Paths
-from kvorum.storage import ova
 from kvorum.storage.config import FILE, StorageConfig
 from kvorum.storage.entry import StorageEntry
 from kvorum.storage.errors import StorageConfigError, StorageError
+from kvorum.storage.host.probe import Probe, ProbeResult
+from kvorum.storage.imports import ova
 from kvorum.storage.kind import NodeResources, StorageKind
-from kvorum.storage.kinds import KINDS
-from kvorum.storage.model import StorageStatus, Volume
-from kvorum.storage.network.mounts import Mounts
-from kvorum.storage.ova import Part
+from kvorum.storage.kinds.registry import KINDS
+from kvorum.storage.model import Part, StorageStatus, Volume
+from kvorum.storage.mounts import Mounts
 from kvorum.storage.passwords import password_of
-from kvorum.storage.probe import Probe, ProbeResult
 from kvorum.store import Expect, Operation, Store, Write, expect_digest
 
 STATUS_DEADLINE_S = 2.0

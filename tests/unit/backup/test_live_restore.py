@@ -26,7 +26,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.guests.errors import GuestError
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.restoring import RestoreOptions
-from kvorum.storage.directory import DirectoryStorage
+from kvorum.storage.kinds.directory.storage import DirectoryStorage
 
 pytestmark = needs_qemu
 MIB = 1 << 20

@@ -28,7 +28,8 @@ from kvorum.guests.methods.settings import CreateParameters
 from kvorum.guests.restoring import RestoreOptions, Restoring
 from kvorum.guests.volumes.unfinished import VolumeOperation
 from kvorum.interface import Context, Identity, Services, Work
-from kvorum.storage import Storages, images
+from kvorum.storage import Storages
+from kvorum.storage.images import operations
 
 pytestmark = pytest.mark.skipif(not shutil.which("qemu-storage-daemon"), reason="no qemu-storage-daemon here")
 
@@ -188,7 +189,7 @@ async def test_an_overwritten_guest_has_the_firewall_rules_of_the_backup(
 
 
 WRITES: tuple[tuple[Any, str], ...] = (
-    (VolumeOperation, "write"), (MemoryStore, "transact"), (images, "create"),
+    (VolumeOperation, "write"), (MemoryStore, "transact"), (operations, "create"),
 )  # fmt: skip
 
 

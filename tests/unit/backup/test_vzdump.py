@@ -37,8 +37,8 @@ from kvorum.core.sections import Section
 from kvorum.guests import GuestManager
 from kvorum.interface import Authority, Services, Work
 from kvorum.storage import StorageError, Storages
-from kvorum.storage.network import directory
-from kvorum.storage.network.mounts import Mounts
+from kvorum.storage.kinds.network import directory
+from kvorum.storage.mounts import Mounts
 from kvorum.tasks import TaskRunner
 
 

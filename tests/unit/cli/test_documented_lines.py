@@ -16,7 +16,7 @@ from kvorum.cli.main import local_node, main
 from kvorum.cli.table import Table
 from kvorum.interface import Route, Router
 from kvorum.server import packages
-from kvorum.storage.kinds import KINDS
+from kvorum.storage.kinds.registry import KINDS
 
 ROUTER = Router(packages.methods())
 _LINES = Path(__file__).with_name("documented-lines.txt").read_text("utf-8").splitlines()[3:]

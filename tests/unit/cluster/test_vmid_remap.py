@@ -14,7 +14,7 @@ from kvorum.core.errors import Conflict, KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.core.paths import Paths
 from kvorum.storage import Storages
-from kvorum.storage.zfspool import ZfsPoolStorage
+from kvorum.storage.kinds.zfspool.storage import ZfsPoolStorage
 from kvorum.store.memory import MemoryStore
 
 GUEST = """#the disk of local:100/vm-100-disk-0.raw is large

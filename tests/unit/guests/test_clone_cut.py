@@ -28,7 +28,8 @@ from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.methods import configuration
 from kvorum.guests.volumes.unfinished import Unfinished, VolumeOperation
 from kvorum.interface import Context, Identity, Services
-from kvorum.storage import StorageError, Storages, disk_files, images
+from kvorum.storage import StorageError, Storages
+from kvorum.storage.images import disk_files, operations
 from kvorum.store import Member, Membership
 
 pytestmark = pytest.mark.skipif(not shutil.which("qemu-img"), reason="no qemu-img here")
@@ -107,7 +108,7 @@ STEPS: dict[str, tuple[Callable[[World], Awaitable[None]], bool]] = {
     "template": (template, False),
 }
 WRITES: tuple[tuple[Any, str], ...] = (
-    (VolumeOperation, "write"), (MemoryStore, "transact"), (images, "create"), (images, "overlay"),
+    (VolumeOperation, "write"), (MemoryStore, "transact"), (operations, "create"), (operations, "overlay"),
     (clone_room, "convert"), (disk_files, "rename"), (disk_files, "remove"),
 )  # fmt: skip
 

@@ -25,7 +25,7 @@ from kvorum.guests.disk_move.reconcile import DiskReconciler
 from kvorum.guests.errors import GuestError
 from kvorum.guests.qemu import block_nodes, descriptors
 from kvorum.guests.qemu.disks import fd_set
-from kvorum.storage.directory import DirectoryStorage
+from kvorum.storage.kinds.directory.storage import DirectoryStorage
 
 MIB = 1 << 20
 CONF = "nodes/n1/qemu-server/100.conf"

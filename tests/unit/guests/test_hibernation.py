@@ -28,7 +28,8 @@ from kvorum.guests.errors import AgentAbsent, GuestError, GuestLocked, QmpError,
 from kvorum.guests.hibernate import state
 from kvorum.guests.qemu.starter import QemuStarter
 from kvorum.guests.volumes.unfinished import VolumeOperation
-from kvorum.storage import StorageError, disk_files
+from kvorum.storage import StorageError
+from kvorum.storage.images import disk_files
 
 CONF = "nodes/n1/qemu-server/100.conf"
 FACTS: Any = None

@@ -17,7 +17,8 @@ from kvorum.core.intents import Intent
 from kvorum.guests.disk_move.rescan import Rescan
 from kvorum.guests.volumes.leftovers import Leftovers, strays
 from kvorum.guests.volumes.unfinished import Note
-from kvorum.storage import IncompleteVolumes, StorageError, Volume, disk_files
+from kvorum.storage import IncompleteVolumes, StorageError, Volume
+from kvorum.storage.images import disk_files
 
 pytestmark = pytest.mark.skipif(not shutil.which("qemu-img"), reason="no qemu-img here")
 FACTS: Any = None

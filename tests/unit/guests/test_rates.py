@@ -19,7 +19,8 @@ from kvorum.guests.volumes.creation import with_generated_values
 from kvorum.guests.volumes.unfinished import Unfinished
 from kvorum.interface import Caller, Identity, Router, Services, Work
 from kvorum.server import packages
-from kvorum.storage import Storages, images
+from kvorum.storage import Storages
+from kvorum.storage.images import operations
 
 ROUTER = Router(packages.methods())
 ROOT, USER = Identity("root@pam"), Identity("kim@pve")
@@ -63,7 +64,7 @@ class RateProbe:
     async def import_rate(self, path: str, identity: Identity = ROOT, **params: str) -> int:
         """Returns the rate in KiB/s that qemu-img gets when a call imports an image."""
         rates: list[int] = []
-        real = images.convert
+        real = operations.convert
 
         async def convert(*arguments: Any, rate_bytes_s: int, **options: Any) -> None:
             rates.append(rate_bytes_s // 1024)
@@ -74,7 +75,7 @@ class RateProbe:
         self.caller.authorise(match, identity, pairs)
         before = len(self.queued_work)
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(images, "convert", convert)
+            patch.setattr(operations, "convert", convert)
             await self.caller.call(match, identity, pairs)
             for work in self.queued_work[before:]:
                 await work.run(guests_world.Lines())

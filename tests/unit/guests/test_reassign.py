@@ -18,7 +18,7 @@ from kvorum.guests.disk_move.rescan import Rescan, rescanned
 from kvorum.guests.errors import GuestError
 from kvorum.guests.volumes.unfinished import Unfinished
 from kvorum.storage import IncompleteVolumes, StorageError, Volume
-from kvorum.storage.directory import DirectoryStorage
+from kvorum.storage.kinds.directory.storage import DirectoryStorage
 
 pytestmark = pytest.mark.skipif(not shutil.which("qemu-img"), reason="no qemu-img here")
 

@@ -27,7 +27,8 @@ from kvorum.guests.snapshots import tree
 from kvorum.guests.snapshots.snapshots import Snapshots
 from kvorum.guests.volumes.references import own_volumes
 from kvorum.guests.volumes.unfinished import VolumeOperation
-from kvorum.storage import StorageError, disk_files, images
+from kvorum.storage import StorageError
+from kvorum.storage.images import disk_files, operations
 
 pytestmark = pytest.mark.skipif(not shutil.which("qemu-img"), reason="no qemu-img here")
 CONF = "nodes/n1/qemu-server/100.conf"
@@ -126,9 +127,9 @@ STEPS: dict[str, Callable[[World], Awaitable[None]]] = {
 WRITES: tuple[tuple[Any, str], ...] = (
     (VolumeOperation, "write"),
     (MemoryStore, "transact"),
-    (images, "make_snapshot"),
-    (images, "apply_snapshot"),
-    (images, "delete_snapshot"),
+    (operations, "make_snapshot"),
+    (operations, "apply_snapshot"),
+    (operations, "delete_snapshot"),
     (disk_files, "remove"),
 )
 
@@ -195,7 +196,7 @@ async def test_a_disk_whose_rollback_fails_keeps_the_guest_locked_until_it_succe
     prepared: World, tmp_path: Path
 ) -> None:
     world = await copy_of(prepared, tmp_path / "world")
-    real = images.apply_snapshot
+    real = operations.apply_snapshot
 
     async def stuck(path: Path, name: str) -> None:
         if path.name == DISKS[1]:
@@ -203,7 +204,7 @@ async def test_a_disk_whose_rollback_fails_keeps_the_guest_locked_until_it_succe
         await real(path, name)
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(images, "apply_snapshot", stuck)
+        patch.setattr(operations, "apply_snapshot", stuck)
         with pytest.raises(GuestError, match=r"stays locked \(rollback\).*every minute"):
             await roll_back(world)
         assert world.config().lock == "rollback"
@@ -226,7 +227,7 @@ async def test_a_snapshot_that_cant_be_deleted_leaves_the_guest_usable_and_is_de
         raise StorageError("the storage is away")
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(images, "delete_snapshot", stuck)
+        patch.setattr(operations, "delete_snapshot", stuck)
         with pytest.raises(StorageError, match="is away"):
             await delete(world)
         assert world.config().lock is None
@@ -249,7 +250,7 @@ async def test_with_force_a_snapshot_is_removed_even_if_a_disk_keeps_it(
         raise StorageError("the storage is away")
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(images, "delete_snapshot", stuck)
+        patch.setattr(operations, "delete_snapshot", stuck)
         await world.snapshots.delete(100, "two", force=True, who="root@pam", log=world.log)
     assert set(tree.snapshots(world.config())) == {"one"}
     assert not (world.images / "vm-100-state-two.raw").exists()
@@ -320,7 +321,7 @@ async def test_the_lock_of_a_failed_rollback_outlasts_the_clean_up_of_another_sn
         raise StorageError("the storage is away")
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(images, "apply_snapshot", stuck)
+        patch.setattr(operations, "apply_snapshot", stuck)
         with pytest.raises(GuestError, match=r"stays locked \(rollback\)"):
             await world.snapshots.roll_back(100, "three", who="root@pam", log=world.log)
     assert "one" not in tree.snapshots(world.config()) and world.config().lock == "rollback"

@@ -23,8 +23,10 @@ from kvorum.guests.qemu.runtime import decode_record
 from kvorum.guests.snapshots import memory, quiesce, tree
 from kvorum.guests.snapshots.quiesce import resume_if_left_paused
 from kvorum.guests.volumes.references import own_volumes
-from kvorum.storage import StorageError, copied_snapshots, directory
-from kvorum.storage.directory import DirectoryStorage
+from kvorum.storage import StorageError
+from kvorum.storage.kinds.directory import copied_snapshots
+from kvorum.storage.kinds.directory import storage as directory
+from kvorum.storage.kinds.directory.storage import DirectoryStorage
 from kvorum.storage.model import Capabilities, SnapshotBy
 
 CONF = "nodes/n1/qemu-server/100.conf"

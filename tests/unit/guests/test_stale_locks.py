@@ -17,7 +17,8 @@ from kvorum.guests.lifecycle.recalls import wards
 from kvorum.guests.lifecycle.stale_locks import fenced_record
 from kvorum.ha.daemons import takeover
 from kvorum.ha.status_file import FILE
-from kvorum.storage import disk_files, image_locks, lock_generations, mount_table
+from kvorum.storage.host import mount_table
+from kvorum.storage.images import disk_files, image_locks, lock_generations
 from kvorum.store import Rename, Write
 
 CONFIG = "memory: 32\nscsi0: shared:100/vm-100-disk-0.raw\n"

@@ -24,7 +24,8 @@ from kvorum.guests.config import GuestConfig
 from kvorum.guests.errors import GuestError
 from kvorum.guests.methods import configuration, disks
 from kvorum.guests.volumes.unfinished import Note, VolumeOperation
-from kvorum.storage import StorageError, disk_files, images
+from kvorum.storage import StorageError
+from kvorum.storage.images import disk_files, operations
 from kvorum.store import Membership
 
 pytestmark = pytest.mark.skipif(not shutil.which("qemu-img"), reason="no qemu-img here")
@@ -89,8 +90,8 @@ async def test_whenever_the_daemon_dies_the_next_one_leaves_nothing_half_made(
     writes = (
         (VolumeOperation, "write"),
         (type(world.store), "transact"),
-        (images, "create"),
-        (images, "convert"),
+        (operations, "create"),
+        (operations, "convert"),
         (disk_files, "remove"),
     )
     with pytest.MonkeyPatch.context() as patch:
@@ -163,14 +164,14 @@ async def test_without_quorum_the_recovery_waits_and_then_completes(tmp_path: Pa
     world, _, _ = await prepare_change(tmp_path, "import")
     membership = world.store.membership
     lost = Membership(membership.cluster, membership.members, False, 2, "one of three")
-    real = images.create
+    real = operations.create
 
     async def and_the_quorum_goes(*arguments: Any) -> None:
         await real(*arguments)
         world.store.set_membership(lost)
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(images, "create", and_the_quorum_goes)
+        patch.setattr(operations, "create", and_the_quorum_goes)
         with pytest.raises(Exception, match="one of three"):
             await world.do(configuration.update, {"scsi7": "local:0.001"})
     assert len(world.images) == 3 and len(world.notes) == 1

@@ -18,7 +18,7 @@ from kvorum.guests.qemu import descriptors
 from kvorum.guests.qemu.disks import Drive, fd_set
 from kvorum.guests.qemu.host_resources import PlainHostResources
 from kvorum.storage import Capabilities
-from kvorum.storage.directory import DirectoryStorage
+from kvorum.storage.kinds.directory.storage import DirectoryStorage
 
 _VM = "/nodes/{node}/qemu/{vmid}"
 

@@ -20,7 +20,7 @@ from kvorum.guests.disk_move.move import DiskMoveOptions, Mover
 from kvorum.guests.qemu import block_nodes
 from kvorum.guests.qemu.disks import Drive, blockdev
 from kvorum.guests.qemu.firmware import VARIABLES_BYTES
-from kvorum.storage.directory import DirectoryStorage
+from kvorum.storage.kinds.directory.storage import DirectoryStorage
 
 pytestmark = pytest.mark.skipif(not shutil.which(QEMU), reason="no QEMU here")
 MIB = 1 << 20

@@ -39,7 +39,8 @@ from kvorum.replication.replicas import Replicas
 from kvorum.replication.source import Sender
 from kvorum.replication.storages import StorageVolumes
 from kvorum.replication.target import Receiver
-from kvorum.storage import IncompleteVolumes, StorageError, UnreadableImage, qemu_img
+from kvorum.storage import IncompleteVolumes, StorageError, UnreadableImage
+from kvorum.storage.images import qemu_img
 from kvorum.store import VALUE_BYTES, Delete, Expect, MakeDirectory, Member, Membership
 from kvorum.store.memory import MemoryStore
 

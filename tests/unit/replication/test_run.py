@@ -26,7 +26,7 @@ from kvorum.replication import remote, target
 from kvorum.replication.copying import RateLimiter
 from kvorum.replication.source import differing
 from kvorum.replication.target import DIGEST_BYTES, Request
-from kvorum.storage import zfspool
+from kvorum.storage.kinds.zfspool import storage as zfspool
 
 
 @pytest.fixture

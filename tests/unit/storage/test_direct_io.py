@@ -6,8 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from kvorum.storage import images, mount_table, qemu_img, subvolumes
-from kvorum.storage.direct_io import supports_direct_io, supports_guest_direct_io
+from kvorum.storage.host import mount_table, subvolumes
+from kvorum.storage.images import operations, qemu_img
+from kvorum.storage.images.direct_io import supports_direct_io, supports_guest_direct_io
 
 
 def test_direct_io_is_used_for_whole_blocks_if_the_file_system_supports_it(tmp_path: Path) -> None:
@@ -30,13 +31,13 @@ async def test_a_copy_uses_direct_io_where_it_is_supported(
     source, target = tmp_path / "source.raw", tmp_path / "target.raw"
     source.write_bytes(b"\x07" * (1 << 20))
     target.write_bytes(bytes(1 << 20))
-    monkeypatch.setattr(images, "supports_direct_io", lambda path, format: supported and path == target)
+    monkeypatch.setattr(operations, "supports_direct_io", lambda path, format: supported and path == target)
     arguments_seen: list[str] = []
     running = qemu_img.running
     monkeypatch.setattr(
         qemu_img, "running", lambda arguments: (arguments_seen.extend(arguments), running(arguments))[1]
     )
-    await images.convert(source, "raw", ("-n", "-O", "raw", str(target)))
+    await operations.convert(source, "raw", ("-n", "-O", "raw", str(target)))
     assert (" ".join(arguments_seen).count("-t none") == 1) is expected
     assert target.read_bytes() == source.read_bytes()
 

@@ -13,8 +13,9 @@ from pathlib import Path
 import pytest
 
 from kvorum.core.ids import VolumeId
-from kvorum.storage import NotADiskImage, StorageEntry, StorageError, Verification, images
-from kvorum.storage.directory import DirectoryStorage
+from kvorum.storage import NotADiskImage, StorageEntry, StorageError, Verification
+from kvorum.storage.images import operations
+from kvorum.storage.kinds.directory.storage import DirectoryStorage
 
 pytestmark = pytest.mark.skipif(not shutil.which("qemu-img"), reason="no qemu-img here")
 
@@ -121,7 +122,7 @@ async def test_a_cancelled_import_leaves_nothing(
         reached.set()
         await asyncio.Event().wait()
 
-    monkeypatch.setattr(images, "convert", endless)
+    monkeypatch.setattr(operations, "convert", endless)
     task = asyncio.create_task(storage.import_disk(100, source, "qcow2"))
     await asyncio.wait_for(reached.wait(), 10)
     assert files(storage) == ["images/100/vm-100-disk-0.qcow2"]

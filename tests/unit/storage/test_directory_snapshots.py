@@ -9,8 +9,9 @@ from pathlib import Path
 import pytest
 
 from kvorum.core.ids import VolumeId
-from kvorum.storage import NotADiskImage, StorageEntry, StorageError, images
-from kvorum.storage.directory import DirectoryStorage
+from kvorum.storage import NotADiskImage, StorageEntry, StorageError
+from kvorum.storage.images import operations
+from kvorum.storage.kinds.directory.storage import DirectoryStorage
 
 pytestmark = pytest.mark.skipif(not shutil.which("qemu-img"), reason="no qemu-img here")
 
@@ -191,7 +192,7 @@ async def test_a_clone_that_fails_leaves_nothing(
     async def full(*_: object) -> None:
         raise StorageError("no room")
 
-    monkeypatch.setattr(images, "overlay", full)
+    monkeypatch.setattr(operations, "overlay", full)
     with pytest.raises(StorageError, match="no room"):
         await storage.clone(base, None, 101, reserved.append)
     assert [str(volume) for volume in reserved] == [f"{base}/101/vm-101-disk-0.qcow2"]
@@ -213,7 +214,7 @@ async def test_a_clone_is_given_to_another_guest_with_its_base(storage: Director
 async def copied(storage: DirectoryStorage, volume: VolumeId, snapshot: str | None = None) -> VolumeId:
     target = await storage.allocate(109, SIZE, "qcow2")
     async with storage.reading(volume, snapshot) as source:
-        await images.convert(
+        await operations.convert(
             source.path,
             source.format,
             ("-O", "qcow2", str(storage.path(target))),

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from kvorum.core import durable
-from kvorum.storage import disk_files
+from kvorum.storage.images import disk_files
 
 
 class Killed(BaseException):

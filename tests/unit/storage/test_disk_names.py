@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from kvorum.storage.disk_names import DiskName
+from kvorum.storage.kinds.directory.disk_names import DiskName
 
 CLONE = "100/base-100-disk-0.qcow2/101/vm-101-disk-0.qcow2"
 

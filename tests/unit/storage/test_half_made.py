@@ -19,8 +19,9 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.core.paths import Paths
 from kvorum.interface import Context, Identity, Services
-from kvorum.storage import IncompleteVolumes, StorageError, Storages, arrival, disk_files, images
+from kvorum.storage import IncompleteVolumes, StorageError, Storages, arrival
 from kvorum.storage.arrival import IncomingFile
+from kvorum.storage.images import disk_files, operations
 from kvorum.storage.methods import volumes
 from kvorum.store.memory import MemoryStore
 
@@ -130,8 +131,8 @@ async def test_a_crash_at_any_step_leaves_no_incomplete_volume(
     with monkeypatch.context():
         for kind, name in (
             (IncompleteVolumes, "begin_record"), (IncompleteVolumes, "delete_record"),
-            (disk_files, "make_folder"), (images, "create"),
-            (images, "convert"), (arrival, "_append"), (arrival, "_rename"),
+            (disk_files, "make_folder"), (operations, "create"),
+            (operations, "convert"), (arrival, "_append"), (arrival, "_rename"),
         ):  # fmt: skip
             copy_around(kind, name)
         await CREATORS[operation](node)
@@ -161,7 +162,7 @@ async def test_a_failed_or_stopped_creation_leaves_nothing(
     async def fails(*arguments: Any, **options: Any) -> None:
         raise error
 
-    monkeypatch.setattr(images, "convert", fails)
+    monkeypatch.setattr(operations, "convert", fails)
     with pytest.raises(type(error)):
         await copy(node)
     node.assert_sound(before, before)

@@ -7,8 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from kvorum.storage import images, silence
 from kvorum.storage.errors import StorageError
+from kvorum.storage.host import silence
+from kvorum.storage.images import operations
 
 IN_TWO_PIECES = """#!/bin/sh
 printf 'qemu-img: ' >&2
@@ -27,7 +28,7 @@ async def test_a_failure_is_reported_completely_however_many_writes_it_takes(
     tool.chmod(0o755)
     monkeypatch.setenv("PATH", f"{tmp_path}:/usr/bin:/bin")
     with pytest.raises(StorageError, match="No space left on device"):
-        await images.convert(tmp_path / "source", "raw", ("-O", "raw", str(tmp_path / "target")))
+        await operations.convert(tmp_path / "source", "raw", ("-O", "raw", str(tmp_path / "target")))
 
 
 async def test_a_copy_ends_when_the_file_system_of_its_target_does_not_answer(
@@ -43,4 +44,4 @@ async def test_a_copy_ends_when_the_file_system_of_its_target_does_not_answer(
     source, target = tmp_path / "source.raw", tmp_path / "target.qcow2"
     source.write_bytes(bytes(512))
     with pytest.raises(StorageError, match=r"target.qcow2' does not answer; check whether its server is on"):
-        await images.convert(source, "raw", ("-O", "qcow2", str(target)))
+        await operations.convert(source, "raw", ("-O", "qcow2", str(target)))

@@ -19,11 +19,13 @@ import pytest
 from file_server import FileServer
 
 from kvorum.core.ids import VolumeId
-from kvorum.storage import StorageConfig, StorageEntry, StorageError, StorageKind, images, inspection, zfspool
-from kvorum.storage.kinds import KINDS
-from kvorum.storage.network import client, worker
-from kvorum.storage.network.mounts import Mounts
-from kvorum.storage.network.nfs import NfsStorage
+from kvorum.storage import StorageConfig, StorageEntry, StorageError, StorageKind
+from kvorum.storage.images import inspection, operations
+from kvorum.storage.kinds.network import client, worker
+from kvorum.storage.kinds.network.nfs import NfsStorage
+from kvorum.storage.kinds.registry import KINDS
+from kvorum.storage.kinds.zfspool import storage as zfspool
+from kvorum.storage.mounts import Mounts
 
 pytestmark = pytest.mark.skipif(not shutil.which("qemu-img"), reason="no qemu-img here")
 
@@ -160,7 +162,7 @@ async def test_an_imported_disk_outlives_a_power_cut(
     kind: StorageKind, source: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     last: list[Path] = []
-    monkeypatch.setattr(images, "make_durable", last.append)
+    monkeypatch.setattr(operations, "make_durable", last.append)
     volume = await kind.import_disk(100, source)
     assert last == [kind.path(volume)]
 
@@ -172,7 +174,7 @@ async def test_a_failed_or_stopped_operation_leaves_nothing(
         raise StorageError("no room")
 
     for name in ("create", "convert"):
-        monkeypatch.setattr(images, name, fails)
+        monkeypatch.setattr(operations, name, fails)
     with pytest.raises(StorageError, match="no room"):
         await kind.import_disk(100, source)
     with pytest.raises(StorageError, match="no room"):
@@ -184,7 +186,7 @@ async def test_a_failed_or_stopped_operation_leaves_nothing(
         reached.set()
         await asyncio.Event().wait()
 
-    monkeypatch.setattr(images, "convert", endless)
+    monkeypatch.setattr(operations, "convert", endless)
     task = asyncio.create_task(kind.import_disk(100, source))
     await asyncio.wait_for(reached.wait(), 10)
     task.cancel()

@@ -14,13 +14,22 @@ from file_server import FileServer
 
 from kvorum.core.ids import VolumeId
 from kvorum.core.paths import Paths
-from kvorum.storage import IncompleteVolumes, StorageConfig, StorageEntry, StorageError, StorageKind, Storages
+from kvorum.storage import (
+    IncompleteVolumes,
+    StorageConfig,
+    StorageEntry,
+    StorageError,
+    StorageKind,
+    Storages,
+    mounts,
+)
 from kvorum.storage.arrival import IncomingFile
-from kvorum.storage.kinds import KINDS
-from kvorum.storage.network import directory as network
-from kvorum.storage.network import mounts, programs, scan
-from kvorum.storage.network.mounts import Mounts
-from kvorum.storage.network.programs import ProgramFailed, ProgramMissing, ProgramTimedOut
+from kvorum.storage.host import programs
+from kvorum.storage.host.programs import ProgramFailed, ProgramMissing, ProgramTimedOut
+from kvorum.storage.kinds.network import directory as network
+from kvorum.storage.kinds.network import scan
+from kvorum.storage.kinds.registry import KINDS
+from kvorum.storage.mounts import Mounts
 from kvorum.store.memory import MemoryStore
 
 MIB = 1 << 20

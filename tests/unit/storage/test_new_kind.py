@@ -9,8 +9,8 @@ from storage_api import World
 
 from kvorum.core.errors import ParameterError
 from kvorum.storage import StorageEntry, StorageError
-from kvorum.storage.directory import DirectoryStorage
-from kvorum.storage.kinds import KINDS
+from kvorum.storage.kinds.directory.storage import DirectoryStorage
+from kvorum.storage.kinds.registry import KINDS
 from kvorum.storage.passwords import SECRETS
 
 CLOUD = {"type": "cloud", "storage": "sky", "bucket": "b1", "account": "anna", "password": "cat"}

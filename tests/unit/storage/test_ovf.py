@@ -14,17 +14,10 @@ from hypothesis import strategies as st
 
 from kvorum.core.ids import VolumeId
 from kvorum.core.paths import Paths
-from kvorum.storage import (
-    NotADiskImage,
-    NotAnAppliance,
-    StorageError,
-    Storages,
-    inspection,
-    ova,
-    ovf,
-    ovf_xml,
-)
-from kvorum.storage.ovf import Appliance, ApplianceDisk
+from kvorum.storage import NotADiskImage, NotAnAppliance, StorageError, Storages
+from kvorum.storage.images import inspection
+from kvorum.storage.imports import ova, ovf, ovf_xml
+from kvorum.storage.imports.ovf import Appliance, ApplianceDisk
 from kvorum.store.memory import MemoryStore
 
 RASD = "http://schemas.dmtf.org/wbem/wscim/1/cim-schema/2/CIM_ResourceAllocationSettingData"

@@ -9,8 +9,9 @@ from pathlib import Path
 import pytest
 
 from kvorum.guests.methods.appliance import appliance_settings
-from kvorum.storage import NotAnAppliance, ova, ovf
-from kvorum.storage.ovf import ApplianceDisk
+from kvorum.storage import NotAnAppliance
+from kvorum.storage.imports import ova, ovf
+from kvorum.storage.imports.ovf import ApplianceDisk
 
 _HEAD = """<?xml version="1.0" encoding="UTF-8"?>
 <Envelope xmlns="http://schemas.dmtf.org/ovf/envelope/1" xmlns:ovf="http://schemas.dmtf.org/ovf/envelope/1"

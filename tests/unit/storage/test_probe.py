@@ -7,7 +7,7 @@ import threading
 
 import pytest
 
-from kvorum.storage.probe import Probe
+from kvorum.storage.host.probe import Probe
 
 
 async def test_a_stuck_question_is_answered_with_the_last_value_and_asked_only_once() -> None:

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from kvorum.storage.probe import Probe
+from kvorum.storage.host.probe import Probe
 
 
 @pytest.mark.parametrize("iterations", range(5))

@@ -9,7 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from kvorum.storage import StorageError, images, inspection, qemu_img, reflink
+from kvorum.storage import StorageError
+from kvorum.storage.images import inspection, operations, qemu_img, reflink
 
 DATA = b"\x07" * (64 << 10)
 
@@ -74,7 +75,7 @@ async def test_data_is_copied_if_the_file_system_has_no_reflinks(
 ) -> None:
     requests = fake_ioctl(monkeypatch, code)
     progress: list[float] = []
-    await images.convert(pair[0], "raw", ("-O", "raw", str(pair[1])), progress=progress.append)
+    await operations.convert(pair[0], "raw", ("-O", "raw", str(pair[1])), progress=progress.append)
     assert requests == [0x40049409] and pair[1].read_bytes() == DATA and progress[-1] == 1.0
 
 
@@ -83,9 +84,9 @@ async def test_a_copy_of_raw_data_needs_no_program_with_reflinks(
 ) -> None:
     fake_ioctl(monkeypatch)
     progress: list[float] = []
-    await images.create(pair[1], "raw", len(DATA))
+    await operations.create(pair[1], "raw", len(DATA))
     monkeypatch.setattr(qemu_img, "running", None)
-    await images.convert(pair[0], "raw", ("-n", "-O", "raw", str(pair[1])), progress=progress.append)
+    await operations.convert(pair[0], "raw", ("-n", "-O", "raw", str(pair[1])), progress=progress.append)
     assert pair[1].read_bytes() == DATA and progress == [1.0]
 
 
@@ -94,13 +95,13 @@ async def test_another_format_is_converted(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, source: str, target: str
 ) -> None:
     requests = fake_ioctl(monkeypatch)
-    await images.create(tmp_path / "one", source, 1 << 20)
+    await operations.create(tmp_path / "one", source, 1 << 20)
     (tmp_path / "two").touch()
-    await images.convert(tmp_path / "one", source, ("-O", target, str(tmp_path / "two")))
+    await operations.convert(tmp_path / "one", source, ("-O", target, str(tmp_path / "two")))
     assert requests == [] and (await inspection.inspect(tmp_path / "two", target)).virtual_size == 1 << 20
 
 
 async def test_a_full_disk_is_reported(pair: tuple[Path, Path], monkeypatch: pytest.MonkeyPatch) -> None:
     fake_ioctl(monkeypatch, errno.ENOSPC)
     with pytest.raises(StorageError, match=r"could not copy '.*source.raw': No space left on device"):
-        await images.convert(pair[0], "raw", ("-O", "raw", str(pair[1])))
+        await operations.convert(pair[0], "raw", ("-O", "raw", str(pair[1])))

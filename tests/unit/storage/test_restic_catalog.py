@@ -3,7 +3,7 @@
 import datetime
 import itertools
 
-from kvorum.storage.restic.catalog import Catalog, Record, SnapshotRow, catalog_of, data_tags
+from kvorum.storage.kinds.restic.catalog import Catalog, Record, SnapshotRow, catalog_of, data_tags
 
 
 def listed(id, *tags, day=1):

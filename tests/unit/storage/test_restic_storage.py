@@ -13,10 +13,10 @@ from storage_api import World
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.storage import StorageError, Verification
+from kvorum.storage.kinds.restic import reader, storage
+from kvorum.storage.kinds.restic.address import address_error
+from kvorum.storage.kinds.restic.catalog import Record, data_tags
 from kvorum.storage.passwords import put_password
-from kvorum.storage.restic import reader, storage
-from kvorum.storage.restic.address import address_error
-from kvorum.storage.restic.catalog import Record, data_tags
 
 pytestmark = needs_restic
 VOLUME = VolumeId("vault", "backup/vzdump-qemu-100-2026_03_13-21_00_04.restic")

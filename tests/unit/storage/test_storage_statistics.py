@@ -11,7 +11,7 @@ import pytest
 from kvorum.core.paths import Paths
 from kvorum.interface import Services
 from kvorum.storage import StorageRecord, Storages, StorageStatus, read_records, service, storages
-from kvorum.storage.directory import DirectoryStorage
+from kvorum.storage.kinds.directory.storage import DirectoryStorage
 from kvorum.storage.statistics import KEY, collect
 from kvorum.store.memory import MemoryStore
 

@@ -19,7 +19,7 @@ from kvorum.core.paths import Paths
 from kvorum.interface import Caller, Identity, Pairs, Router, Services, Upload, Work
 from kvorum.server import packages
 from kvorum.storage import IncompleteVolumes, StorageError, Storages
-from kvorum.storage.directory import DirectoryStorage
+from kvorum.storage.kinds.directory.storage import DirectoryStorage
 from kvorum.store.memory import MemoryStore
 
 ROUTER = Router(packages.methods())

@@ -8,8 +8,10 @@ from pathlib import Path
 import pytest
 
 from kvorum.core.ids import VolumeId
-from kvorum.storage import NoSpace, StorageEntry, StorageError, datasets, zfs, zfspool, zvols
-from kvorum.storage.zfspool import ZfsPoolStorage
+from kvorum.storage import NoSpace, StorageEntry, StorageError
+from kvorum.storage.kinds.zfspool import datasets, zfs, zvols
+from kvorum.storage.kinds.zfspool import storage as zfspool
+from kvorum.storage.kinds.zfspool.storage import ZfsPoolStorage
 
 OPTIONS = {"pool": "tank/vms", "content": "images", "blocksize": "16k"}
 

@@ -26,8 +26,8 @@ from kvorum.guests.methods.volume_rights import check_drive_rights
 from kvorum.guests.restoring import RestoreOptions, Restoring
 from kvorum.interface import Boolean, Command, Context, RootOnly, StorageName, TaskLog, Where, Work, method
 from kvorum.storage import Storages
+from kvorum.storage.kinds.restic.storage import ResticStorage
 from kvorum.storage.prune import parse_backup_name
-from kvorum.storage.restic.storage import ResticStorage
 
 
 class RestoreParameters(GuestPath):

@@ -25,7 +25,7 @@ from kvorum.backup.worker import nbd_server
 from kvorum.backup.worker.archives import Pace, SendReport, new_disks
 from kvorum.backup.worker.jobs import Content, Extract, Extracted, Notice, Serve, Serving
 from kvorum.backup.worker.serving import serve_disks
-from kvorum.storage.restic.repository import (
+from kvorum.storage.kinds.restic.repository import (
     EXIT_TIMEOUT_S,
     LOCK_RETRY_S,
     LOCK_WAIT_S,

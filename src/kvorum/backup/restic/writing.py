@@ -4,7 +4,7 @@ All functions in this module block.
 
 restic keeps a snapshot even if it could not read some files. So the snapshot alone does not count as a
 backup. Once the snapshot has passed the check, pvedaemon marks the backup as complete by adding a *record* to
-the repository (``storage/restic/catalog.py``).
+the repository (``storage/kinds/restic/catalog.py``).
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ from kvorum.backup.worker.jobs import Notice, Packed, Save
 from kvorum.backup.worker.priority import yield_to_guests
 from kvorum.core.errors import KvorumError
 from kvorum.guests.nbd import NbdClient
-from kvorum.storage.restic.repository import (
+from kvorum.storage.kinds.restic.repository import (
     EXIT_TIMEOUT_S,
     Repository,
     RepositoryLocked,

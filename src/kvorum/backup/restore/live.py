@@ -32,7 +32,8 @@ from kvorum.guests.nbd import NbdClient
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.volumes.settling import run_to_completion
 from kvorum.interface import TaskLog
-from kvorum.storage import Storages, convert, images, make_durable
+from kvorum.storage import Storages, convert, make_durable
+from kvorum.storage.images import operations
 
 _COPY_BYTES = 4 << 20
 
@@ -111,7 +112,7 @@ class LiveRestore:
             for archived in disks:
                 path = Path(folder, f"{archived.key}.qcow2")
                 url = f"nbd+unix:///{quote(archived.device)}?socket={quote(str(self._socket))}"
-                await images.overlay(path, url, "raw")
+                await operations.overlay(path, url, "raw")
                 # The VM's writes need not be durable yet, because the VM is removed after a power failure.
                 options = {**config.disks[archived.key].options, "format": "qcow2", "cache": "unsafe"}
                 overlays[archived.key] = str(Disk(str(path), options))

@@ -20,7 +20,7 @@ from kvorum.core.intents import Intent, IntentLog
 from kvorum.guests import GuestManager
 from kvorum.guests.point_in_time import BACKUP
 from kvorum.storage import Storages
-from kvorum.storage.network import programs
+from kvorum.storage.host import programs
 
 REMOVE_DEADLINE_S = 30.0
 _TRIES = 5

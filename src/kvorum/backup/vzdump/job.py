@@ -20,7 +20,7 @@ from kvorum.backup.vzdump.targets import Target
 from kvorum.core.errors import KvorumError
 from kvorum.guests import GuestManager
 from kvorum.interface import TaskLog
-from kvorum.storage.network import programs
+from kvorum.storage.host import programs
 
 LOG_DEADLINE_S = 10.0
 

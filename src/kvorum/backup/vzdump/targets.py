@@ -17,8 +17,8 @@ from kvorum.core.features import EXACT_VMA_HEADER, NodeVersions
 from kvorum.core.ids import VolumeId
 from kvorum.interface import TaskLog
 from kvorum.storage import StorageError, StorageKind, Storages
-from kvorum.storage.restic.catalog import Record, data_tags
-from kvorum.storage.restic.storage import FORMAT, ResticStorage
+from kvorum.storage.kinds.restic.catalog import Record, data_tags
+from kvorum.storage.kinds.restic.storage import FORMAT, ResticStorage
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -7,7 +7,7 @@ from typing import Literal
 import msgspec
 
 from kvorum.guests.nbd import ALLOCATION, NbdClient
-from kvorum.storage.restic.repository import Repository, Snapshot
+from kvorum.storage.kinds.restic.repository import Repository, Snapshot
 
 Archive = str | Snapshot
 """A backup: the path of its file, or its snapshot in a repository."""

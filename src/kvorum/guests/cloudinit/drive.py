@@ -21,8 +21,9 @@ from kvorum.guests.cloudinit.settings import MASK, SECTION, Cloud, current_setti
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import is_cloudinit, owner
 from kvorum.guests.errors import GuestError
-from kvorum.storage import StorageError, StorageKind, Storages, convert, make_durable, mount_table
-from kvorum.storage.image_locks import SMB_TYPES
+from kvorum.storage import StorageError, StorageKind, Storages, convert, make_durable
+from kvorum.storage.host import mount_table
+from kvorum.storage.images.image_locks import SMB_TYPES
 from kvorum.storage.kind import OnReserve, ignore_reservation
 
 _MAX_SNIPPET_BYTES = 1 << 20

@@ -20,7 +20,8 @@ from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.drives import owner
 from kvorum.guests.registry import config_path
 from kvorum.guests.status.statistics import read_records
-from kvorum.storage import Storages, delegations
+from kvorum.storage import Storages
+from kvorum.storage.images import delegations
 from kvorum.store import Store
 from kvorum.store.node_versions import node_versions
 

@@ -28,7 +28,7 @@ from kvorum.guests.qemu.disks import is_read_only
 from kvorum.guests.qemu.starter import QemuStarter
 from kvorum.guests.registry import Registry
 from kvorum.guests.volumes.in_use import guests_naming
-from kvorum.storage import image_locks, lock_generations
+from kvorum.storage.images import image_locks, lock_generations
 from kvorum.store import Delete, Store, Write
 
 log = logging.getLogger(__name__)

@@ -14,7 +14,7 @@ from kvorum.guests.qemu.firmware import compact
 from kvorum.guests.qemu.iothreads import iothread_option, threads
 from kvorum.guests.qemu.peripherals import has_virtio_serial
 from kvorum.storage import protocol_of
-from kvorum.storage.image_locks import Lock
+from kvorum.storage.images.image_locks import Lock
 
 _SCSI_CONTROLLERS = {
     "lsi": "lsi53c895a",

@@ -18,7 +18,8 @@ from kvorum.guests.config import Disk
 from kvorum.guests.errors import DiskLocked, GuestError
 from kvorum.guests.qemu.disks import Drive, is_read_only, lock_fd_set
 from kvorum.guests.qemu.qmp import Monitor
-from kvorum.storage import StorageKind, image_locks
+from kvorum.storage import StorageKind
+from kvorum.storage.images import image_locks
 
 _LABEL = "lock of "
 

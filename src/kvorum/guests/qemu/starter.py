@@ -47,7 +47,7 @@ from kvorum.guests.qemu.qmp import Monitor
 from kvorum.guests.qemu.runtime import RunFiles, RunRecord, rebuild_record, with_cpu
 from kvorum.guests.qemu.throttle import limited
 from kvorum.storage import StorageError, StorageKind, Storages, supports_guest_direct_io
-from kvorum.storage.delegations import open_to_read
+from kvorum.storage.images.delegations import open_to_read
 
 log = logging.getLogger(__name__)
 

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from kvorum.cluster import local_addresses
 from kvorum.cluster.methods.models import configuration_of
 from kvorum.core.problems import Object, Problem, Severity
-from kvorum.storage.probe import Probe
+from kvorum.storage.host.probe import Probe
 from kvorum.store import Store
 
 LOOKUP_S = 5.0

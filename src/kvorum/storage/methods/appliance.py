@@ -18,7 +18,7 @@ from kvorum.interface import (
     Where,
     method,
 )
-from kvorum.storage import ova, ovf
+from kvorum.storage.imports import ova, ovf
 from kvorum.storage.methods.models import is_visible, volume_id
 from kvorum.storage.storages import Storages
 

@@ -9,11 +9,11 @@ from pydantic import Field
 
 from kvorum.core.errors import ParameterError
 from kvorum.interface import Command, Context, LoggedIn, NodeName, Parameters, Privilege, Where, method
-from kvorum.storage import zfs
 from kvorum.storage.entry import StorageEntry
-from kvorum.storage.network import scan
-from kvorum.storage.network.scan import Export, Share
-from kvorum.storage.network.settings import host, server_error
+from kvorum.storage.kinds.network import scan
+from kvorum.storage.kinds.network.scan import Export, Share
+from kvorum.storage.kinds.network.settings import host, server_error
+from kvorum.storage.kinds.zfspool import zfs
 
 _ALLOCATE = Privilege("/storage", "Datastore.Allocate")
 

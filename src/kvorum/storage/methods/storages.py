@@ -29,7 +29,7 @@ from kvorum.interface import (
 from kvorum.storage.config import BOOLEANS, CONTENT_TYPES, FILE, NUMBERS, OTHER_BOOLEANS
 from kvorum.storage.entry import StorageEntry, is_on
 from kvorum.storage.errors import StorageError
-from kvorum.storage.kinds import KINDS
+from kvorum.storage.kinds.registry import KINDS
 from kvorum.storage.methods.models import (
     AUDIT,
     ContentTypes,

@@ -28,9 +28,9 @@ from kvorum.interface import (
     method,
     split_list,
 )
-from kvorum.storage import images
 from kvorum.storage.errors import StorageError
 from kvorum.storage.half_made import IncompleteVolumes
+from kvorum.storage.images import operations
 from kvorum.storage.methods.models import (
     AUDIT,
     ContentTypes,
@@ -226,13 +226,13 @@ async def copy(ctx: Context, p: CopyParameters) -> Work:
             new_volume = await target_storage.allocate(
                 vmid, size, target_storage.format(target), name, on_reserve
             )
-            await images.convert(
+            await operations.convert(
                 image.path,
                 image.format,
                 ("-n", "-O", target_storage.format(target), str(target_storage.path(new_volume))),
                 progress=log.progress,
             )
-            await asyncio.to_thread(images.make_durable, target_storage.path(new_volume))
+            await asyncio.to_thread(operations.make_durable, target_storage.path(new_volume))
         log.line(f"copied '{source}' to '{new_volume}'")
 
     if target_storage.format(target) not in target_storage.capabilities.formats:

@@ -1,0 +1,1 @@
+"""Disk images, whichever storage holds them: qemu-img, inspection and locks."""

@@ -1,0 +1,253 @@
+"""Inspects disk images, and refuses those that refer to other files.
+
+An image can name other files: a backing file, a data file or a VMDK extent. A crafted image could use this to
+let a guest read the host's files through its disk. So no image is trusted until this module has checked it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import os
+from pathlib import Path
+
+import msgspec
+
+from kvorum.storage.errors import NotADiskImage, StorageError, UnreadableImage
+from kvorum.storage.images import qemu_img
+from kvorum.storage.model import Part
+
+INFO_TIMEOUT_S = 15.0
+
+FORMATS = ("raw", "qcow2", "vmdk", "vdi", "vhdx", "vpc")
+
+_READ_ERRORS = tuple(
+    map(os.strerror, (errno.EIO, errno.EACCES, errno.ENOMEM, errno.EMFILE, errno.ENFILE, errno.ESTALE))
+)
+"""The error texts that mean that a file can't be read, such as "Input/output error".
+
+qemu-img has the same exit status for a read error and for an invalid image. Only the end of its error message
+tells them apart.
+"""
+
+
+class ImageSnapshot(msgspec.Struct, frozen=True):
+    """A snapshot inside an image."""
+
+    name: str
+
+
+class ImageInfo(msgspec.Struct, frozen=True, kw_only=True, rename="kebab"):
+    """The output of ``qemu-img info`` for one file."""
+
+    format: str
+    virtual_size: int
+    actual_size: int = 0
+    backing_filename: str | None = None
+    snapshots: list[ImageSnapshot] = []
+    format_specific: dict[str, object] = {}
+
+
+async def inspect(path: Path, format: str | None = None, *, timeout: float = INFO_TIMEOUT_S) -> ImageInfo:
+    """Inspect an image file, without opening other files that it refers to.
+
+    Raises ``NotADiskImage`` if the content is invalid, ``UnreadableImage`` if a read fails, and
+    ``StorageError`` if qemu-img takes longer than ``timeout`` seconds.
+    """
+    if not path.is_absolute():
+        raise NotADiskImage(f"'{path}' is not an absolute path; give the image's full path")
+    arguments = ["info", "--output=json", "-U", *(["-f", format] if format else []), "--", str(path)]
+    try:
+        output = await qemu_img.run(arguments, timeout)
+        return msgspec.json.decode(output, type=ImageInfo)
+    except msgspec.MsgspecError as error:
+        raise StorageError(f"'{path}': qemu-img returned an invalid answer: {error}") from error
+    except qemu_img.Failed as error:
+        error_class = UnreadableImage if str(error).endswith(_READ_ERRORS) else NotADiskImage
+        raise error_class(f"'{path}' can't be read as a disk image: {error}") from None
+
+
+async def check_importable(path: Path | Part, *, raw: bool = False) -> ImageInfo:
+    """Check that a file of unknown origin is a self-contained disk image, and return its ``ImageInfo``.
+
+    The file is only read. Raises ``NotADiskImage`` in these cases:
+
+    - The path is neither a readable file nor a block device.
+    - The image is empty, or its format is not in ``FORMATS``.
+    - The image refers to another file.
+    - The image is raw, and shows no partition table or file system. With ``raw``, the caller vouches for a
+      raw image, and this check is skipped.
+    """
+    if isinstance(path, Part):
+        info = await _inspect_part(path)
+    elif not await asyncio.to_thread(_is_readable_image_file, path):
+        raise NotADiskImage(f"'{path}' is not a readable file or block device; enter the path of an image")
+    else:
+        # Treat a LUKS image as raw, so that it is copied unchanged. Otherwise QEMU would try to decrypt it.
+        encrypted = await asyncio.to_thread(_head, path, len(_LUKS)) == _LUKS
+        info = await inspect(path, "raw" if encrypted else None)
+    if info.format not in FORMATS:
+        raise NotADiskImage(f"'{path}' has the format '{info.format}'; allowed: {', '.join(FORMATS)}")
+    if info.backing_filename is not None:
+        raise NotADiskImage(
+            f"'{path}' needs another file as its base ('{info.backing_filename}'); convert it to a "
+            "complete image first: qemu-img convert -O qcow2 OLD NEW"
+        )
+    external_file = _external_data_file(path, info)
+    if external_file:
+        raise NotADiskImage(
+            f"'{path}' stores its data in another file ('{external_file}'); convert it to a single file"
+        )
+    if info.virtual_size <= 0:
+        raise NotADiskImage(f"'{path}' is empty (0 bytes)")
+    if info.format == "raw" and not raw and not await asyncio.to_thread(_looks_like_a_disk, path):
+        raise NotADiskImage(
+            f"'{path}' is not a disk image: its format is unknown, and as raw data it has neither a "
+            "partition table nor a file system; if it is a raw disk, set the format to raw"
+        )
+    return info
+
+
+async def _inspect_part(part: Part) -> ImageInfo:
+    """Inspect an image inside an OVA.
+
+    The first bytes are checked before qemu-img runs, so that qemu-img only opens formats that keep their data
+    in the image itself. VMDK descriptor files and unrecognized data raise ``NotADiskImage``.
+    """
+    head = await asyncio.to_thread(_head, part, 128)
+    if not head.startswith((b"KDMV", b"QFI\xfb", b"vhdxfile")) and head[0x40:0x44] != b"\x7f\x10\xda\xbe":
+        if head.startswith(b"# Disk DescriptorFile"):
+            raise NotADiskImage(
+                f"'{part}' stores its data in another file; only complete images can be imported"
+            )
+        if not await asyncio.to_thread(_looks_like_a_disk, part):
+            raise NotADiskImage(
+                f"'{part}' is not a disk image: its format is unknown, and it is not a raw disk"
+            )
+    try:
+        options = ",".join(qemu_img.part_options(part))
+        output = await qemu_img.run(["info", "--output=json", "-U", "--image-opts", options], INFO_TIMEOUT_S)
+        return msgspec.json.decode(output, type=ImageInfo)
+    except msgspec.MsgspecError as error:
+        raise StorageError(f"'{part}': qemu-img returned an invalid answer: {error}") from error
+    except qemu_img.Failed as error:
+        raise NotADiskImage(f"'{part}' can't be read as a disk image: {error}") from None
+
+
+async def check_file_references(path: Path, format: str, backing_file: str) -> None:
+    """Check that an image on a storage refers to no unexpected file.
+
+    ``backing_file`` is the expected backing file, or "" for none. Raises ``NotADiskImage`` if the image has a
+    different backing file, or keeps its data in another file.
+    """
+    info = await inspect(path, format)
+    actual_backing = info.backing_filename or ""
+    if actual_backing != backing_file:
+        actual = f"the backing file '{actual_backing}'" if actual_backing else "no backing file"
+        expected = f"'{backing_file}'" if backing_file else "none"
+        raise NotADiskImage(
+            f"'{path}' has {actual}, but by its name it should have {expected}; convert it to a complete "
+            "image first: qemu-img convert -O qcow2 OLD NEW"
+        )
+    if external_file := _external_data_file(path, info):
+        raise NotADiskImage(
+            f"'{path}' stores its data in another file ('{external_file}'); convert it to a single file"
+        )
+
+
+def _is_readable_image_file(path: Path) -> bool:
+    try:
+        if not (path.is_file() or path.is_block_device()):
+            return False
+        with path.open("rb"):
+            return True
+    except OSError:
+        return False
+
+
+def _external_data_file(path: Path | Part, info: ImageInfo) -> str | None:
+    """Returns the external file in which an image keeps data (qcow2 data file, VMDK extent), or ``None``."""
+    data = info.format_specific.get("data")
+    if not isinstance(data, dict):
+        return None
+    if data.get("data-file"):
+        return str(data["data-file"])
+    for extent in data.get("extents", ()):
+        if isinstance(extent, dict) and not _is_same_file(path, str(extent.get("filename", path))):
+            return str(extent["filename"])
+    return None
+
+
+def _is_same_file(source: Path | Part, extent_file: str) -> bool:
+    """Returns whether ``extent_file``, the file name of a VMDK extent, refers to the image itself.
+
+    For an image inside an OVA, QEMU reports this file name as JSON (see ``_JsonFileRange``).
+    """
+    if not isinstance(source, Part):
+        return Path(extent_file) == source
+    try:
+        file_range = msgspec.json.decode(extent_file.removeprefix("json:"), type=_JsonFileRange, strict=False)
+    except msgspec.MsgspecError:
+        return False
+    return (file_range.offset, file_range.size, file_range.file.filename) == (
+        source.offset,
+        qemu_img.padded_size_bytes(source),
+        str(source.path),
+    )
+
+
+class _JsonFile(msgspec.Struct):
+    filename: str
+
+
+class _JsonFileRange(msgspec.Struct):
+    """A byte range of a file, as QEMU describes it in a ``json:`` file name."""
+
+    offset: int
+    size: int
+    file: _JsonFile
+
+
+_LUKS = b"LUKS\xba\xbe"
+
+_SIGNATURES: tuple[tuple[int, bytes], ...] = (
+    (510, b"\x55\xaa"),  # MBR, protective MBR of GPT, FAT and NTFS boot sectors
+    (512, b"EFI PART"),  # GPT
+    (0x438, b"\x53\xef"),  # ext2, ext3, ext4
+    (0, b"XFSB"),
+    (0x10040, b"_BHRfS_M"),  # btrfs
+    (0x8001, b"CD001"),  # ISO 9660
+    (512, b"LABELONE"),  # LVM physical volume
+    (0, _LUKS),
+    (4086, b"SWAPSPACE2"),
+)
+
+
+def _head(source: Path | Part, length: int) -> bytes:
+    """Returns the first ``length`` bytes of a file, which may be inside an OVA."""
+    offset, size = (source.offset, source.size) if isinstance(source, Part) else (0, length)
+    try:
+        with (source.path if isinstance(source, Part) else source).open("rb") as file:
+            file.seek(offset)
+            return file.read(min(length, size))
+    except OSError as error:
+        raise NotADiskImage(f"'{source}' can't be read: {error.strerror}") from error
+
+
+def _looks_like_a_disk(path: Path | Part) -> bool:
+    """Returns whether raw data looks like a disk.
+
+    The size must be a multiple of 512 bytes. The first MiB must either be all zeros (an empty disk) or
+    contain a known signature, such as that of a partition table or a file system.
+    """
+    head = _head(path, 1 << 20)
+    if isinstance(path, Part):
+        size = path.size
+    else:
+        with path.open("rb") as file:
+            size = file.seek(0, 2)
+    if not head or size % 512:
+        return False
+    return not any(head) or any(
+        head[offset : offset + len(signature)] == signature for offset, signature in _SIGNATURES
+    )

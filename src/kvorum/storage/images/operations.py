@@ -1,0 +1,202 @@
+"""Creates, enlarges and copies disk images with qemu-img, and manages their internal snapshots.
+
+An image of unknown origin must be checked with the module ``inspection`` before it is passed to these
+functions.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import re
+from collections.abc import Callable, Sequence
+from pathlib import Path
+
+from kvorum.core import durable
+from kvorum.storage.errors import StorageError
+from kvorum.storage.host import silence
+from kvorum.storage.images import image_locks, qemu_img, reflink
+from kvorum.storage.images.direct_io import supports_direct_io
+from kvorum.storage.images.protocol import protocol_of
+from kvorum.storage.model import Part
+
+CREATE_TIMEOUT_S = 120.0
+
+SNAPSHOT_TIMEOUT_S = 600.0
+
+Progress = Callable[[float], None]
+"""A callback that receives the completed fraction, from 0 to 1."""
+
+_PERCENT = re.compile(rb"\(\s*(\d+(?:\.\d+)?)/100%\)")
+
+
+async def create(path: Path, format: str, size_bytes: int, preallocation: str = "off") -> None:
+    """Create an empty image. An existing file at ``path`` is overwritten. Raises ``StorageError``."""
+    options = ["-o", f"preallocation={preallocation}"] if preallocation != "off" else []
+    try:
+        await qemu_img.run(
+            ["create", "-q", "-f", format, *options, "--", str(path), str(size_bytes)], CREATE_TIMEOUT_S
+        )
+    except qemu_img.Failed as error:
+        raise StorageError(f"could not create '{path}' of {size_bytes} bytes: {error}") from None
+
+
+async def grow(path: Path, format: str, size_bytes: int) -> None:
+    """Enlarge an image. Raises ``StorageError`` on failure, or if the image is already larger."""
+    try:
+        image = await _image_options(path, format)
+        await qemu_img.run(["resize", "-q", "--image-opts", image, str(size_bytes)], CREATE_TIMEOUT_S)
+    except qemu_img.Failed as error:
+        if "--shrink" in str(error) or "Shrinking" in str(error):
+            raise StorageError(f"'{path}' is larger than {size_bytes} bytes and can't be shrunk") from None
+        raise StorageError(f"could not resize '{path}' to {size_bytes} bytes: {error}") from None
+
+
+async def overlay(path: Path, base: str, base_format: str) -> None:
+    """Create a qcow2 image at ``path`` with the backing file ``base``. Raises ``StorageError``.
+
+    ``base`` is a path relative to the new image's folder.
+    """
+    try:
+        await qemu_img.run(
+            ["create", "-q", "-f", "qcow2", "-b", base, "-F", base_format, "--", str(path)], CREATE_TIMEOUT_S
+        )
+    except qemu_img.Failed as error:
+        raise StorageError(f"could not create '{path}' on '{base}': {error}") from None
+
+
+async def make_snapshot(path: Path, name: str) -> None:
+    """Create an internal snapshot in a qcow2 image. ``name`` must not be in use. Raises ``StorageError``."""
+    await _snapshot("-c", "make", path, name)
+
+
+async def apply_snapshot(path: Path, name: str) -> None:
+    """Restore a snapshot inside a qcow2 image. Raises ``StorageError``."""
+    await _snapshot("-a", "go back to", path, name)
+
+
+async def delete_snapshot(path: Path, name: str) -> None:
+    """Delete a snapshot inside a qcow2 image. Raises ``StorageError``."""
+    await _snapshot("-d", "delete", path, name)
+
+
+async def _snapshot(flag: str, verb: str, path: Path, name: str) -> None:
+    # If qemu-img is interrupted, the image is left in either its old or its new state. At worst, some
+    # clusters are leaked, because QEMU writes reference counts before the tables that depend on them.
+    try:
+        image = await _image_options(path, "qcow2")
+        await qemu_img.run(["snapshot", "--image-opts", "-q", flag, name, image], SNAPSHOT_TIMEOUT_S)
+    except qemu_img.Failed as error:
+        raise StorageError(f"could not {verb} snapshot '{name}' of '{path}': {error}") from None
+
+
+async def _image_options(path: Path, format: str, prefix: str = "") -> str:
+    """Returns the ``--image-opts`` that open an image, even if it has a dead node's passed lock."""
+    options = {
+        "driver": format,
+        "file.driver": protocol_of(await asyncio.to_thread(path.resolve)),
+        "file.filename": str(path).replace(",", ",,"),
+    }
+    if await asyncio.to_thread(image_locks.has_passed_lock, path):
+        options["file.locking"] = "off"
+    return ",".join(f"{prefix}{name}={value}" for name, value in options.items())
+
+
+async def convert(
+    source: Path | Part,
+    source_format: str,
+    target: Sequence[str],
+    *,
+    objects: Sequence[str] = (),
+    rate_bytes_s: int = 0,
+    snapshot: str = "",
+    size_bytes: int = 0,
+    progress: Progress = lambda fraction: None,
+) -> None:
+    """Copy an image with ``qemu-img convert``. If ``size_bytes`` is given, copy only that many bytes.
+
+    ``target`` contains qemu-img's output options followed by the destination, such as ``("-O", "qcow2",
+    "/path")``. The copy has no deadline, and cancelling the call kills qemu-img. Raises ``StorageError`` if
+    the copy fails, or if the file system of the source or the target stops answering.
+
+    ``snapshot`` selects an internal snapshot to copy. This is safe even while a guest writes to the image.
+
+    A copy from raw to raw uses a reflink if possible.
+    """
+    if (
+        isinstance(source, Path)
+        and not size_bytes
+        and (source_format, *target[-3:-1]) == ("raw", "-O", "raw")
+        and await asyncio.to_thread(_try_reflink, source, Path(target[-1]))
+    ):
+        progress(1.0)
+        return
+    arguments, source_argument = ["convert", "-p"], str(source)
+    if isinstance(source, Part):
+        arguments.append("--image-opts")
+        source_argument = ",".join((f"driver={source_format}", *qemu_img.part_options(source)))
+    elif size_bytes:
+        arguments.append("--image-opts")
+        image = await _image_options(source, source_format, "file.")
+        source_argument = f"driver=raw,size={size_bytes},{image}"
+    elif not snapshot and await asyncio.to_thread(image_locks.has_passed_lock, source):
+        arguments.append("--image-opts")
+        source_argument = await _image_options(source, source_format)
+    else:
+        arguments += ["-f", source_format]
+    if snapshot:
+        # -U is safe, because QEMU never overwrites the data of a snapshot (QEMU's qcow2.txt).
+        arguments += ["-U", "-l", f"snapshot.name={snapshot}"]
+    for text in objects:
+        arguments += ["--object", text]
+    if rate_bytes_s:
+        arguments += ["-r", str(rate_bytes_s)]
+    if "-O" in target and await asyncio.to_thread(
+        supports_direct_io, Path(target[-1]), target[target.index("-O") + 1]
+    ):
+        arguments += ["-t", "none"]
+    arguments += [*target[:-1], source_argument, target[-1]]
+    files = [source.path if isinstance(source, Part) else source]
+    files += [Path(target[-1])] if target[-1].startswith("/") else []
+    try:
+        await silence.run_with_watchdog(silence.wait_until_unresponsive(files), _copy(arguments, progress))
+    except qemu_img.Failed as error:
+        raise StorageError(f"could not copy '{source}': {error}") from None
+
+
+async def _copy(arguments: Sequence[str], progress: Progress) -> None:
+    async with qemu_img.running(arguments) as process:
+        assert process.stdout is not None and process.stderr is not None
+        errors = asyncio.create_task(qemu_img.read_errors(process.stderr))
+        try:
+            while chunk := await process.stdout.read(256):
+                for match in _PERCENT.finditer(chunk):
+                    progress(float(match[1]) / 100)
+            qemu_img.check(await process.wait(), await errors)
+        finally:
+            errors.cancel()
+
+
+def _try_reflink(source: Path, target: Path) -> bool:
+    try:
+        return reflink.try_clone(source, target)
+    except FileNotFoundError:
+        return False  # the copy reports the missing file
+    except OSError as error:
+        raise StorageError(f"could not copy '{source}': {error.strerror}") from error
+
+
+def make_durable(path: Path) -> None:
+    """Flush an image and its directory entry to disk (fsync). This call blocks. Raises ``StorageError``."""
+    try:
+        descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+        try:
+            os.fsync(descriptor)
+        finally:
+            os.close(descriptor)
+        if path.is_file():
+            durable.sync_folder(path.parent)
+    except OSError as error:
+        raise StorageError(
+            f"'{path}' could not be written to its disk completely: {error.strerror}"
+        ) from error

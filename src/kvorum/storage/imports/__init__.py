@@ -1,0 +1,1 @@
+"""Reads virtual machines that other products have exported (OVA, OVF)."""

@@ -1,0 +1,126 @@
+"""Implements ``cifs`` storage: a share on an SMB server, such as Windows or Samba.
+
+A guest's uid can't own files on the share, and only root can access them. So pvedaemon opens each disk and
+passes the open file to QEMU.
+
+Linked clones, saved memory and TPM state need another kind of storage, because the guest's unprivileged
+processes open those files by path.
+
+A share with guests' disks is mounted with ``DISK_OPTIONS``. Its locks then stay on the node, so a second,
+read-only mount carries the one lock that other nodes must see (``image_locks``).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import dataclasses
+import re
+from collections.abc import Mapping
+from pathlib import Path
+from typing import ClassVar
+
+from kvorum.core.ids import VolumeId
+from kvorum.storage.entry import StorageEntry
+from kvorum.storage.errors import StorageError
+from kvorum.storage.kind import OnReserve, ignore_reservation
+from kvorum.storage.kinds.directory.storage import FOLDER_KEYS, DirectoryStorage
+from kvorum.storage.kinds.network.directory import NetworkStorage
+from kvorum.storage.kinds.network.settings import host, options_error, server_error
+from kvorum.storage.model import Capabilities, InvalidSetting
+from kvorum.storage.mounts import Mount
+
+VERSIONS = ("default", "2.0", "2.1", "3", "3.0", "3.11")
+DISK_OPTIONS = ("nobrl", "nolease")
+"""The mount options for a share with guests' disks.
+
+Without ``nobrl``, QEMU's locks reach the server, which then refuses QEMU's own writes to the locked bytes.
+Without ``nolease``, the server lets other nodes wait for a dead node before they may open its disks.
+"""
+_CREDENTIALS = frozenset((
+    "credentials", "cred", "username", "user", "password", "pass", "password2", "domain", "dom", "workgroup",
+))  # fmt: skip
+
+
+class CifsStorage(NetworkStorage):
+    """A share of an SMB server."""
+
+    type = "cifs"
+    keys: ClassVar[tuple[str, ...]] = (
+        "server", "share", "username", "domain", "smbversion", "subdir", "options", *FOLDER_KEYS, "shared",
+        "snapshot-as-volume-chain",
+    )  # fmt: skip
+    secrets: ClassVar[Mapping[str, tuple[str, ...]]] = {"password": ("username",)}
+
+    @classmethod
+    def find_invalid_setting(cls, entry: StorageEntry) -> InvalidSetting | None:
+        options = entry.options
+        share, version, subdir = (options.get(key, "") for key in ("share", "smbversion", "subdir"))
+        if not re.fullmatch(r"[^/\\]+", share):
+            return InvalidSetting(
+                "share", f"'{share}' is not a share", "the name of a share, without slashes"
+            )
+        if version and version not in VERSIONS:
+            return InvalidSetting("smbversion", f"'{version}' is not a version", ", ".join(VERSIONS))
+        if subdir and (not subdir.startswith("/") or ".." in subdir.split("/")):
+            return InvalidSetting(
+                "subdir", f"'{subdir}' is not a directory", "a path in the share, such as /kvorum"
+            )
+        for key in ("username", "domain"):
+            if "," in options.get(key, ""):
+                return InvalidSetting(key, f"'{options[key]}' has a comma", "a name without commas")
+        return (
+            server_error(entry)
+            or options_error(entry, _CREDENTIALS)
+            or DirectoryStorage.find_invalid_setting(entry)
+        )
+
+    @property
+    def capabilities(self) -> Capabilities:
+        return dataclasses.replace(super().capabilities, clones=frozenset(), owners=False)
+
+    async def clone(
+        self, volume: VolumeId, snapshot: str | None, vmid: int, on_reserve: OnReserve = ignore_reservation
+    ) -> VolumeId:
+        raise StorageError(f"storage '{self.id}' can't make linked clones; make a full clone of '{volume}'")
+
+    async def lock_path(self, volume: VolumeId) -> Path:
+        path = self.root.with_name(f".{self.root.name}.locks")
+        mount = dataclasses.replace(self._mount_with("nolease", "brl,ro"), path=path, purpose="locks")
+        await asyncio.to_thread(self._mounts.ensure, mount)
+        return path / self.path(volume).relative_to(self.root)
+
+    def missing_disk_options(self) -> list[str]:
+        """Returns the ``DISK_OPTIONS`` that this node's mount needs and lacks. This call blocks."""
+        in_use = self._mounts.options_in_use(self.mount) if "images" in self.entry.content else None
+        return [] if in_use is None else [option for option in DISK_OPTIONS if option not in in_use]
+
+    @property
+    def mount(self) -> Mount:
+        return self._mount_with(",".join(DISK_OPTIONS) if "images" in self.entry.content else "", "")
+
+    def _mount_with(self, defaults: str, overrides: str) -> Mount:
+        """Returns the share's mount. The administrator's options stand between the two given ones."""
+        options = self.entry.options
+        server, user = host(options["server"]), options.get("username", "")
+        version, domain = options.get("smbversion", "default"), options.get("domain")
+        mount_options = (
+            "soft",
+            f"username={user}" if user else "guest",
+            domain and f"domain={domain}",
+            version != "default" and f"vers={version}",
+            "file_mode=0600,dir_mode=0700",
+            defaults,
+            options.get("options"),
+            overrides,
+            "nosuid,nodev",
+        )
+        return Mount(
+            storage=self.id,
+            server=server,
+            source=f"//{server}/{options['share']}{options.get('subdir', '').rstrip('/')}",
+            path=Path(self.entry.path),
+            types=("cifs", "smb3"),
+            options=",".join(option for option in mount_options if option),
+            program="mount.cifs",
+            has_password=bool(user),
+        )

@@ -1,0 +1,50 @@
+"""The storage type ``nfs``: a directory that an NFS server exports."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+from typing import ClassVar
+
+from kvorum.storage.entry import StorageEntry
+from kvorum.storage.kinds.directory.storage import FOLDER_KEYS, DirectoryStorage
+from kvorum.storage.kinds.network.directory import NetworkStorage
+from kvorum.storage.kinds.network.settings import host, options_error, server_error
+from kvorum.storage.model import InvalidSetting
+from kvorum.storage.mounts import Mount
+
+
+class NfsStorage(NetworkStorage):
+    """An export of an NFS server."""
+
+    type = "nfs"
+    keys: ClassVar[tuple[str, ...]] = (
+        "server", "export", "options", *FOLDER_KEYS, "shared", "snapshot-as-volume-chain",
+    )  # fmt: skip
+
+    @classmethod
+    def find_invalid_setting(cls, entry: StorageEntry) -> InvalidSetting | None:
+        export = entry.options.get("export", "")
+        if not re.fullmatch(r"/\S*", export):
+            return InvalidSetting(
+                "export", f"'{export}' is not a path", "the path of a directory on the server"
+            )
+        return server_error(entry) or options_error(entry, ()) or DirectoryStorage.find_invalid_setting(entry)
+
+    @property
+    def mount(self) -> Mount:
+        server, options = host(self.entry.options["server"]), self.entry.options.get("options")
+        address = f"[{server}]" if ":" in server else server
+        # With retry=0, mounting an unresponsive server fails soon instead of after two minutes. The daemon
+        # tries again later. Guests' reads and writes still wait for the server, because the mount option
+        # "hard" is the default (nfs(5)).
+        mount_options = ("retry=0", options, "nosuid", "nodev")
+        return Mount(
+            storage=self.id,
+            server=server,
+            source=f"{address}:{self.entry.options['export']}",
+            path=Path(self.entry.path),
+            types=("nfs", "nfs4"),
+            options=",".join(filter(None, mount_options)),
+            program="mount.nfs",
+        )

@@ -1,0 +1,22 @@
+"""Lists the supported kinds of storage, by their names in storage.cfg.
+
+Each class describes its own capabilities, settings and types of content. To add a kind, add its class to
+``KINDS``. "How to add" in CONTRIBUTING.md lists all steps.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from kvorum.storage.kind import StorageKind
+from kvorum.storage.kinds.btrfs import BtrfsStorage
+from kvorum.storage.kinds.directory.storage import DirectoryStorage
+from kvorum.storage.kinds.network.cifs import CifsStorage
+from kvorum.storage.kinds.network.nfs import NfsStorage
+from kvorum.storage.kinds.restic.storage import ResticStorage
+from kvorum.storage.kinds.zfspool.storage import ZfsPoolStorage
+
+KINDS: Mapping[str, type[StorageKind]] = {
+    kind.type: kind
+    for kind in (BtrfsStorage, CifsStorage, DirectoryStorage, NfsStorage, ResticStorage, ZfsPoolStorage)
+}

@@ -1,0 +1,231 @@
+"""Runs restic on one repository, and explains its errors. Works with restic 0.14 and newer.
+
+StorageError
+└── ResticError
+    ├── RepositoryMissing   there is no repository at the address
+    └── RepositoryLocked    another restic process has locked the repository
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import datetime
+import os
+import re
+import signal
+import socket
+from collections import deque
+from collections.abc import Callable
+from pathlib import Path
+from urllib.parse import quote
+
+import msgspec
+
+from kvorum.storage.errors import StorageError
+from kvorum.storage.host import programs
+from kvorum.storage.host.programs import ProgramFailed, ProgramTimedOut
+
+DEADLINE_S = 120.0
+EXIT_TIMEOUT_S = 10.0
+"""How long restic gets to remove its lock and exit after SIGINT. After that, it is killed."""
+LOCK_WAIT_S = 3600.0
+"""How long a backup waits for a locked repository. A lock left by a dead node expires within this time."""
+LOCK_RETRY_S = 10.0
+_LOCK_EXPIRES = datetime.timedelta(minutes=30)
+_MISSING_PHRASES = ("does not exist", "no such file or directory")
+
+
+class ResticError(StorageError):
+    """restic failed. The message names the storage."""
+
+
+class RepositoryMissing(ResticError):
+    """There is no repository at the address."""
+
+
+class RepositoryLocked(ResticError):
+    """The command can't run, because another restic process has locked the repository."""
+
+
+class _Lock(msgspec.Struct):
+    time: datetime.datetime
+    hostname: str = ""
+    pid: int = 0
+
+
+class _Message(msgspec.Struct):
+    message: str
+
+
+class Repository(msgspec.Struct, frozen=True, kw_only=True):
+    """The address and the passwords of a repository.
+
+    They are passed to restic in environment variables, never on its command line.
+    """
+
+    storage: str
+    address: str
+    password: str
+    username: str = ""
+    server_password: str = ""
+    folder: str
+    """A local directory for restic's cache and for the mount points of ``restic mount``."""
+
+    def __repr__(self) -> str:
+        return f"Repository({self.address!r})"
+
+    @property
+    def directory(self) -> Path | None:
+        """The repository's directory, or ``None`` if it is on a server."""
+        return Path(self.address) if self.address.startswith("/") else None
+
+    @property
+    def timeout_message(self) -> str:
+        """The error message for a repository that does not answer."""
+        return f"storage '{self.storage}' does not answer; check '{self.address}', or disable the storage"
+
+    def environment(self) -> dict[str, str]:
+        """Returns the environment variables for restic."""
+        address, login = self.address, {}
+        if self.username and address.startswith("rest:"):
+            credentials = f"{quote(self.username, safe='')}:{quote(self.server_password, safe='')}"
+            address = address.replace("://", f"://{credentials}@", 1)
+        elif self.username:
+            login = {"AWS_ACCESS_KEY_ID": self.username, "AWS_SECRET_ACCESS_KEY": self.server_password}
+        return {
+            **os.environ,
+            **login,
+            "LC_ALL": "C",
+            "RESTIC_REPOSITORY": address,
+            "RESTIC_PASSWORD": self.password,
+            "RESTIC_CACHE_DIR": f"{self.folder}/cache",
+        }
+
+    def run(self, *arguments: str, stdin: str = "", deadline_s: float = DEADLINE_S) -> str:
+        """Run a short restic command and return its output. This call blocks. Raises ``StorageError``.
+
+        ``stdin`` is sent to restic's standard input.
+        """
+        try:
+            return programs.run(("restic", *arguments), deadline_s, stdin, self.environment())
+        except ProgramTimedOut as timeout:
+            if causes := re.findall(r"returned error, retrying after \S+ (.*)", timeout.errors):
+                raise self.error(causes[-1]) from None
+            raise ResticError(self.timeout_message) from None
+        except ProgramFailed as failure:
+            raise self.error(failure.errors) from None
+
+    async def follow(self, *arguments: str, log: Callable[[str], None]) -> None:
+        """Run a long restic command, and pass each output line to ``log``. Raises ``ResticError``.
+
+        Cancelling the call stops restic.
+        """
+        process = await asyncio.create_subprocess_exec(
+            "restic", *arguments, env={**self.environment(), "RESTIC_PROGRESS_FPS": "0.1"},
+            stdin=asyncio.subprocess.DEVNULL, stdout=asyncio.subprocess.PIPE,
+            stderr=asyncio.subprocess.STDOUT, start_new_session=True,
+        )  # fmt: skip
+        assert process.stdout is not None
+        last_lines = deque[str](maxlen=20)
+        try:
+            async for line in process.stdout:
+                if text := self._without_secrets(line.decode(errors="replace").strip()):
+                    last_lines.append(text)
+                    log(text)
+                if is_failed_upload(text):
+                    raise self.error(text)
+            if await process.wait():
+                raise self.error("\n".join(last_lines))
+        finally:
+            for signal_number in (signal.SIGINT, signal.SIGKILL):
+                with contextlib.suppress(ProcessLookupError, TimeoutError):
+                    process.send_signal(signal_number)
+                    async with asyncio.timeout(EXIT_TIMEOUT_S):
+                        await process.wait()
+
+    def remove_stale_locks(self) -> None:
+        """Remove the locks of dead restic processes. This call blocks. Raises ``StorageError``.
+
+        All locks stay in place if another program has reused the pid of any lock.
+        """
+        for name in self.run("list", "locks", "--no-lock").split():
+            try:
+                lock = msgspec.json.decode(self.run("cat", "lock", name, "--no-lock"), type=_Lock)
+            except (ResticError, msgspec.MsgspecError):
+                return  # the lock's owner has probably just replaced it with a fresh one
+            if _is_pid_reused(lock):
+                # "restic unlock" tests whether a lock's owner is alive by sending SIGHUP to its pid. After a
+                # reboot, that pid may belong to a guest's QEMU, and SIGHUP would terminate the guest.
+                return
+        self.run("unlock")
+
+    def error(self, output: str) -> ResticError:
+        """Converts the output of a failed restic command to an error."""
+        text = self._without_secrets("\n".join(map(_plain_text, output.splitlines())))
+        lines = [line for line in text.splitlines() if line.strip()] or ["restic ended without a message"]
+        cause = next((line for line in lines if line.startswith("Fatal: ")), lines[-1]).removeprefix(
+            "Fatal: "
+        )
+        prefix = f"storage '{self.storage}'"
+        if "is already locked" in text:
+            return RepositoryLocked(f"{prefix} is locked by another restic; try again when that has ended")
+        if "unable to start the sftp session" in cause:
+            return ResticError(
+                f"{prefix}: SSH can't log in to '{self.address}'; as root on this node, 'ssh USER@HOST' must "
+                "work without a question"
+            )
+        if "wrong password" in cause:
+            return ResticError(f"{prefix}: the password does not open '{self.address}'; enter the right one")
+        if "unable to open config file" in cause and any(phrase in cause for phrase in _MISSING_PHRASES):
+            return self.missing()
+        return ResticError(f"{prefix}: {cause}")
+
+    def missing(self) -> RepositoryMissing:
+        """Returns the error for an address without a repository."""
+        hint = (
+            "mount its disk, or create this directory for a new one" if self.directory else "check its server"
+        )
+        return RepositoryMissing(f"storage '{self.storage}' has no repository at '{self.address}'; {hint}")
+
+    def _without_secrets(self, text: str) -> str:
+        return text.replace(f":{quote(self.server_password, safe='')}@", ":***@")
+
+
+class Snapshot(msgspec.Struct, frozen=True, kw_only=True):
+    """A reference to the restic snapshot that contains the data of a backup."""
+
+    repository: Repository
+    id: str
+    volume: str
+
+    def __str__(self) -> str:
+        return self.volume
+
+
+def is_failed_upload(line: str) -> bool:
+    """Returns whether a line of restic's output reports a failed upload.
+
+    If so, the caller must interrupt restic, because restic 0.18 may hang forever after this error.
+    """
+    return re.match(r"Save\(<data/\w+>\) failed: ", line) is not None
+
+
+def _plain_text(line: str) -> str:
+    """Returns the plain text of an output line. Newer versions of restic print messages as JSON."""
+    try:
+        return msgspec.json.decode(line, type=_Message).message
+    except msgspec.MsgspecError:
+        return line
+
+
+def _is_pid_reused(lock: _Lock) -> bool:
+    if (
+        lock.hostname != socket.gethostname()
+        or datetime.datetime.now(datetime.UTC) - lock.time > _LOCK_EXPIRES
+    ):
+        return False
+    try:
+        return Path(f"/proc/{lock.pid}/comm").read_text(errors="replace") != "restic\n"
+    except OSError:
+        return False

@@ -1,0 +1,345 @@
+"""Implements ``restic`` storages: backup repositories in a directory or on an SFTP, REST or S3 server."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable, Coroutine, Mapping, Sequence
+from pathlib import Path
+from typing import Any, ClassVar, Self, TypeVar
+
+import msgspec
+
+from kvorum.core.ids import VolumeId
+from kvorum.storage import prune
+from kvorum.storage.entry import StorageEntry
+from kvorum.storage.errors import StorageError
+from kvorum.storage.host import silence
+from kvorum.storage.images.operations import Progress
+from kvorum.storage.kind import NodeResources, OnReserve, StorageKind, ignore_reservation
+from kvorum.storage.kinds.restic.address import address_error
+from kvorum.storage.kinds.restic.catalog import Backup, Catalog, Record
+from kvorum.storage.kinds.restic.reader import CatalogReader
+from kvorum.storage.kinds.restic.repository import (
+    LOCK_RETRY_S,
+    LOCK_WAIT_S,
+    Repository,
+    RepositoryLocked,
+    RepositoryMissing,
+    Snapshot,
+)
+from kvorum.storage.model import Capabilities, InvalidSetting, Part, StorageStatus, Verification, Volume
+
+T = TypeVar("T")
+FORMAT = "restic"
+MAX_NOTES_BYTES = 8 << 10
+"""The size limit for a backup's notes.
+
+Notes must be small for two reasons: they are passed on restic's command line, and every listing of the
+backups reads all notes.
+"""
+CONNECT_DEADLINE_S = 20.0
+CHECK_EVERY_S = 60.0
+FAILED_CHECKS = 3
+"""How many connection checks in a row must fail before a running operation is cancelled.
+
+A single check may fail just because a backup saturates the network link.
+"""
+
+
+class ResticStorage(StorageKind):
+    """A storage that keeps backups in a restic repository."""
+
+    type = "restic"
+    keys: ClassVar[tuple[str, ...]] = ("repository", "username", "prune-backups", "shared")
+    supported_content = ("backup",)
+    default_content = "backup"
+    fixed_keys = ("repository",)
+    secrets: ClassVar[Mapping[str, tuple[str, ...]]] = {"password": (), "server-password": ("username",)}
+    encrypted = True
+
+    @classmethod
+    def is_on_server(cls, entry: StorageEntry) -> bool:
+        return not entry.options.get("repository", "/").startswith("/")
+
+    @classmethod
+    def find_invalid_setting(cls, entry: StorageEntry) -> InvalidSetting | None:
+        address = entry.options.get("repository", "")
+        if invalid := address_error(address):
+            return invalid
+        if "username" in entry.options and not address.startswith(("rest:", "s3:")):
+            return InvalidSetting("username", f"'{address}' takes none", "a user name for rest: and s3:")
+        if address.startswith("s3:") and not entry.options.get("username"):
+            return InvalidSetting("username", "it is missing", "the access key for the bucket")
+        try:
+            prune.parse(entry.options.get("prune-backups", ""))
+        except ValueError as error:
+            return InvalidSetting("prune-backups", str(error), "rules such as keep-daily=7,keep-weekly=4")
+        return None
+
+    @classmethod
+    def open(cls, entry: StorageEntry, resources: NodeResources) -> Self:
+        repository = _repository(entry, resources, {})
+        reader = resources.cache.get(entry.id)
+        if not isinstance(reader, CatalogReader) or reader.repository != repository:
+            reader = resources.cache[entry.id] = CatalogReader(repository)
+        return cls(entry, reader)
+
+    @classmethod
+    async def try_secrets(
+        cls, entry: StorageEntry, resources: NodeResources, secrets: Mapping[str, str], *, is_new: bool
+    ) -> None:
+        """Check that new passwords open the repository. With ``is_new``, create a missing repository."""
+        await cls(entry, CatalogReader(_repository(entry, resources, secrets))).connect(create=is_new)
+
+    def __init__(self, entry: StorageEntry, reader: CatalogReader) -> None:
+        super().__init__(entry)
+        self._reader = reader
+        self.repository = reader.repository
+
+    @property
+    def timeout_message(self) -> str:
+        return self.repository.timeout_message
+
+    @property
+    def capabilities(self) -> Capabilities:
+        return Capabilities(shared=self.entry.shared, formats=())
+
+    async def connect(self, *, create: bool) -> None:
+        """Check that the repository can be opened with the storage's credentials.
+
+        With ``create``, a missing repository is initialized. Raises ``StorageError``.
+        """
+        run = self.repository.run
+        try:
+            await asyncio.to_thread(run, "cat", "config", "--no-lock", deadline_s=CONNECT_DEADLINE_S)
+        except RepositoryMissing:
+            if not create:
+                raise
+            await asyncio.to_thread(run, "init")
+
+    async def activate(self) -> None:
+        await self.catalog()
+
+    async def catalog(self, *, create: bool = False) -> Catalog:
+        """Returns the catalog of the backups in the repository. Raises ``StorageError``.
+
+        ``create`` initializes a missing repository. A local repository needs an existing, empty directory.
+        """
+        try:
+            return await asyncio.to_thread(self._reader.read)
+        except RepositoryMissing:
+            # Never create a missing directory: its disk is probably not mounted.
+            if not create or (self.repository.directory and not await asyncio.to_thread(self._is_empty)):
+                raise
+        await self.connect(create=True)
+        return await self.catalog()
+
+    def list_blocking(self, vmid: int | None = None, content: Sequence[str] = ()) -> list[Volume]:
+        if (content and "backup" not in content) or self._is_empty():
+            return []
+        self._reader.check()  # fail at once if the server is known not to answer
+        backups = {
+            backup.name: backup for backup in self._reader.read().backups if vmid in (None, backup.vmid)
+        }
+        return [self._volume(backups[name]) for name in sorted(backups)]
+
+    def status_blocking(self) -> StorageStatus:
+        if not self._is_empty():
+            self._reader.check()
+        if (directory := self.repository.directory) is None:
+            return StorageStatus(total=0, used=0, avail=0)  # restic can't ask a server for its space
+        try:
+            return StorageStatus.of(directory)
+        except FileNotFoundError:
+            raise self.repository.missing() from None
+
+    async def run_with_watchdog(self, work: Coroutine[Any, Any, T]) -> T:
+        directory = self.repository.directory
+        return await silence.run_with_watchdog(
+            silence.wait_until_unresponsive([directory]) if directory else self._wait_until_unresponsive(),
+            work,
+        )
+
+    def location(self, volume: VolumeId) -> str:
+        if prune.parse_backup_name(str(volume)) is None:
+            raise StorageError(f"'{volume}' is not the name of a backup; 'pvesm list {self.id}' shows them")
+        return f"{self.repository.address}#{volume.name}"
+
+    def format(self, volume: VolumeId) -> str:
+        return FORMAT
+
+    async def size(self, volume: VolumeId) -> int:
+        return self._volume(await self._backup(volume)).size
+
+    async def snapshot_of(self, volume: VolumeId) -> Snapshot:
+        """Returns the snapshot with the data of a backup. Raises ``StorageError``."""
+        backup = await self._backup(volume)
+        return Snapshot(repository=self.repository, id=backup.snapshot.id, volume=str(volume))
+
+    async def complete(self, volume: VolumeId, record: Record) -> None:
+        """Mark a backup as complete. Raises ``StorageError``.
+
+        Call this after the backup's data has been read back from the repository as a check.
+        """
+        await self._add_record(record, LOCK_WAIT_S)
+        # Check that the backup still exists. The repository was not locked after the data was read back, so
+        # another node may have removed the data in the meantime.
+        await self._backup(volume)
+
+    async def annotate(self, volume: VolumeId, notes: str | None, protected: bool | None) -> None:
+        if (size := len((notes or "").encode(errors="replace"))) > MAX_NOTES_BYTES:
+            raise StorageError(
+                f"the notes have {size} bytes; shorten them to {MAX_NOTES_BYTES} for storage '{self.id}'"
+            )
+        await self._add_record(
+            _change_record(await self._backup(volume), notes=notes, protected=protected), wait_s=0
+        )
+
+    async def save_verification(self, volume: VolumeId, verification: Verification) -> None:
+        await self._add_record(
+            _change_record(await self._backup(volume), verification=verification), LOCK_WAIT_S
+        )
+
+    async def free(self, volume: VolumeId) -> bool:
+        if (backup := (await self.catalog()).named(volume.name)) is None:
+            return False
+        if backup.state.protected:
+            raise StorageError(f"'{volume}' is protected; remove its protection first")
+        await self._add_record(_change_record(backup, removed=True), LOCK_WAIT_S)
+        return True
+
+    async def reclaim(self, log: Callable[[str], None], *, storage_is_full: bool = False) -> None:
+        catalog = await self.catalog()
+        if not (catalog.garbage or catalog.obsolete_records or storage_is_full):
+            return
+        try:
+            if catalog.garbage:
+                await self._run("forget", *catalog.garbage)
+            else:
+                await asyncio.to_thread(self.repository.remove_stale_locks)
+            log(f"freeing unused space on storage '{self.id}'")
+            # Repacking partly used files needs free space, so skip it if the storage is full.
+            limit = ("--max-repack-size", "0") if storage_is_full else ()
+            await self.run_with_watchdog(self.repository.follow("prune", *limit, log=log))
+            # Forget the records of removed backups last. If the prune fails, they remain, and the next call
+            # prunes again.
+            if catalog.obsolete_records:
+                await self._run("forget", *catalog.obsolete_records)
+        except RepositoryLocked:
+            log(f"storage '{self.id}' is in use; a later backup job frees the space of removed backups")
+
+    # A repository has no files that other programs could open, and no disks.
+
+    def path(self, volume: VolumeId) -> Path:
+        raise self._only_backups_error()
+
+    def check_new(self, format: str | None = None) -> str:
+        raise self._only_backups_error()
+
+    async def allocate(
+        self,
+        vmid: int,
+        size_bytes: int,
+        format: str | None = None,
+        name: str | None = None,
+        on_reserve: OnReserve = ignore_reservation,
+    ) -> VolumeId:
+        raise self._only_backups_error()
+
+    async def grow(self, volume: VolumeId, size_bytes: int) -> None:
+        raise self._only_backups_error()
+
+    async def import_disk(
+        self,
+        vmid: int,
+        source: Path | Part,
+        format: str | None = None,
+        progress: Progress = lambda fraction: None,
+        on_reserve: OnReserve = ignore_reservation,
+        rate_bytes_s: int = 0,
+    ) -> VolumeId:
+        raise self._only_backups_error()
+
+    def _only_backups_error(self) -> StorageError:
+        return StorageError(f"storage '{self.id}' only keeps backups made by vzdump; choose another storage")
+
+    def _is_empty(self) -> bool:
+        """Returns whether the repository's address is the path of an empty directory. This call blocks."""
+        try:
+            return self.repository.directory is not None and not any(self.repository.directory.iterdir())
+        except OSError:
+            return False
+
+    def _volume(self, backup: Backup) -> Volume:
+        state = backup.state
+        return Volume(
+            volid=f"{self.id}:{backup.name}",
+            content="backup",
+            format=FORMAT,
+            size=state.size or 0,
+            used=state.added or 0,
+            vmid=backup.vmid,
+            ctime=int(backup.snapshot.time.timestamp()),
+            notes=state.notes or None,
+            protected=bool(state.protected),
+            verification=state.verification,
+        )
+
+    async def _backup(self, volume: VolumeId) -> Backup:
+        if (backup := (await self.catalog()).named(volume.name)) is None:
+            raise StorageError(f"volume '{volume}' does not exist; 'pvesm list {self.id}' shows the backups")
+        return backup
+
+    async def _add_record(self, record: Record, wait_s: float) -> None:
+        """Add a record to the repository. If a prune has locked the repository, wait at most ``wait_s``."""
+        arguments = ("backup", "--quiet", "--force", "--stdin", "--stdin-filename", "kvorum-record")
+        deadline = time.monotonic() + wait_s
+        while True:
+            try:
+                return await self._run(*arguments, "--tag", record.tag, stdin="The tag is the record.\n")
+            except RepositoryLocked:
+                if time.monotonic() >= deadline:
+                    raise
+            await asyncio.sleep(LOCK_RETRY_S)
+
+    async def _run(self, *arguments: str, stdin: str = "") -> None:
+        """Run a command that needs a lock. If the repository is locked, remove stale locks and retry."""
+        try:
+            await asyncio.to_thread(self.repository.run, *arguments, stdin=stdin)
+        except RepositoryLocked:
+            await asyncio.to_thread(self.repository.remove_stale_locks)
+            await asyncio.to_thread(self.repository.run, *arguments, stdin=stdin)
+
+    async def _wait_until_unresponsive(self) -> str:
+        """Waits until the server stops answering, then returns the error message."""
+        failures = 0
+        while failures < FAILED_CHECKS:
+            await asyncio.sleep(CHECK_EVERY_S)
+            try:
+                await self.connect(create=False)
+                failures = 0
+            except StorageError:
+                failures += 1
+        return self.timeout_message
+
+
+def _repository(entry: StorageEntry, resources: NodeResources, new_secrets: Mapping[str, str]) -> Repository:
+    """Returns a storage's repository. The passwords in ``new_secrets`` override the stored ones."""
+    secrets = {
+        name: new_secrets.get(name) or resources.password(entry.id, name) for name in ResticStorage.secrets
+    }
+    if not secrets["password"]:
+        raise StorageError(f"storage '{entry.id}' has no password; run 'pvesm set {entry.id} --password'")
+    return Repository(
+        storage=entry.id,
+        address=entry.options["repository"],
+        password=secrets["password"],
+        username=entry.options.get("username", ""),
+        server_password=secrets["server-password"],
+        folder=str(resources.state_dir / "restic"),
+    )
+
+
+def _change_record(backup: Backup, **fields: object) -> Record:
+    return msgspec.structs.replace(Record(key=backup.state.key, number=backup.state.number + 1), **fields)
