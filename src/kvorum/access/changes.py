@@ -20,11 +20,13 @@ from kvorum.access.files.domains_cfg import RealmConfig
 from kvorum.access.files.secrets_cfg import Shadow, TokenSecrets
 from kvorum.access.files.tfa_cfg import TfaConfig
 from kvorum.access.files.user_cfg import UserConfig
-from kvorum.core.errors import Conflict
-from kvorum.store import Expect, Operation, Store, Write, expect_digest, transact_with_retry
-
-ATTEMPTS = 8
-"""The maximum number of attempts for an edit that conflicts with other changes to the same files."""
+from kvorum.store import (
+    Edit,
+    File,
+    Operation,
+    Store,
+    edit_files,
+)
 
 T = TypeVar("T")
 
@@ -95,31 +97,27 @@ async def change(
     ``extra_operations`` is a function that returns further operations for the same transaction. If ``digest``
     is given, the change is made only if the file at ``path`` still has this SHA-1 digest.
 
-    Raises ``Conflict`` if others keep changing the files. Errors from ``edit`` and ``Store.transact`` are
-    passed on.
+    Errors from ``edit`` and ``Store.transact`` are passed on.
     """
 
-    def plan() -> tuple[list[Operation], list[Expect], T]:
-        expected = [expect_digest(store.read(path), path, digest)] if digest else []
-        files = {name: store.read(name) for name in _PATHS}
+    def change_files(files: Edit) -> T:
+        files.check_digest(path, digest)
         draft = Draft(
-            UserConfig.parse(_text(store, user_cfg.FILE)),
-            read_realms(store),
-            Shadow.parse(_text(store, secrets_cfg.SHADOW)),
-            TokenSecrets.parse(_text(store, secrets_cfg.TOKENS)),
-            read_factors(store),
+            UserConfig.parse(files.text(user_cfg.FILE)),
+            RealmConfig.parse(files.text(domains_cfg.FILE)),
+            Shadow.parse(files.text(secrets_cfg.SHADOW)),
+            TokenSecrets.parse(files.text(secrets_cfg.TOKENS)),
+            TfaConfig.parse(files.text(tfa_cfg.FILE)),
         )
         before = _parts(draft)
         result = edit(draft)
-        writes: list[Operation] = [
-            Write.of(name, new.render())
-            for name, old, new in zip(_PATHS, before, _parts(draft), strict=True)
-            if new is not old
-        ]
-        unchanged = [Expect.as_read(name, file) for name, file in files.items() if name != path or not digest]
-        return [*writes, *extra_operations()], [*expected, *unchanged], result
+        for name, old, new in zip(_PATHS, before, _parts(draft), strict=True):
+            if new is not old:
+                files.write(name, new.render())
+        files.add(*extra_operations())
+        return result
 
-    return await transact_with_retry(store, plan, who=who, attempts=ATTEMPTS)
+    return await edit_files(store, change_files, who=who)
 
 
 class _Renderable(Protocol):
@@ -150,24 +148,18 @@ async def put_in_pool(store: Store, pool: str, vmid: int, *, who: str) -> None:
     await change(store, edit, who=who)
 
 
-async def remove_with_rights(
-    store: Store, operation: Operation, expected: Expect, vmid: int, *, who: str
-) -> None:
+async def remove_with_rights(store: Store, config: File, vmid: int, *, who: str) -> None:
     """Remove a guest together with its permissions and pool membership, all in one transaction.
 
-    ``operation`` removes the guest's configuration file, and ``expected`` is the version that this file must
-    still have. Raises the same errors as ``Store.transact``.
+    ``config`` is the guest's configuration, which must not have changed. Raises the same errors as
+    ``Store.transact``.
     """
-    for attempt in range(ATTEMPTS):
-        file = store.read(user_cfg.FILE)
-        before = UserConfig.parse(file.text if file is not None else "")
-        after = remove_guest(before, vmid)
-        writes = [Write.of(user_cfg.FILE, after.render())] if after is not before else []
-        unchanged = Expect.as_read(user_cfg.FILE, file)
-        try:
-            await store.transact([operation, *writes], [expected, unchanged], who=who)
-            return
-        except Conflict:
-            guest = store.read(expected.path)
-            if attempt == ATTEMPTS - 1 or guest is None or guest.version != expected.version:
-                raise
+
+    def change_files(files: Edit) -> None:
+        files.check_unchanged(config)
+        files.delete(config.path)
+        before = UserConfig.parse(files.text(user_cfg.FILE))
+        if (after := remove_guest(before, vmid)) is not before:
+            files.write(user_cfg.FILE, after.render())
+
+    await edit_files(store, change_files, who=who)

@@ -15,10 +15,14 @@ import msgspec
 
 from kvorum.access.signing import CLOCK_TOLERANCE_S, Clock, wall_clock
 from kvorum.access.tickets import TICKET_LIFETIME_S
-from kvorum.store import Expect, File, Operation, Store, Write, transact_with_retry
+from kvorum.store import (
+    Edit,
+    File,
+    Store,
+    edit_files,
+)
 
 FILE = "sessions.json"
-_ATTEMPTS = 5
 
 
 def read(file: File | None) -> Mapping[str, int]:
@@ -32,8 +36,8 @@ def read(file: File | None) -> Mapping[str, int]:
 async def end_sessions(store: Store, *users: str, who: str, clock: Clock = wall_clock) -> None:
     """Invalidate all tickets issued to ``users`` so far. Raises the same errors as ``Store.transact``."""
 
-    def plan() -> tuple[list[Operation], list[Expect], None]:
-        file, now = store.read(FILE), int(clock())
+    def change(edit: Edit) -> None:
+        file, now = edit.original(FILE), int(clock())
         oldest = now - TICKET_LIFETIME_S - 2 * CLOCK_TOLERANCE_S
         entries = {name: ended_at for name, ended_at in read(file).items() if ended_at > oldest}
         for user in users:
@@ -41,7 +45,6 @@ async def end_sessions(store: Store, *users: str, who: str, clock: Clock = wall_
             # make ended tickets valid again.
             if not now < entries.get(user, 0) <= now + CLOCK_TOLERANCE_S:
                 entries[user] = now
-        text = json.dumps(entries, indent=1, sort_keys=True) + "\n"
-        return [Write.of(FILE, text)], [Expect.as_read(FILE, file)], None
+        edit.write(FILE, json.dumps(entries, indent=1, sort_keys=True) + "\n")
 
-    await transact_with_retry(store, plan, who=who, attempts=_ATTEMPTS)
+    await edit_files(store, change, who=who)

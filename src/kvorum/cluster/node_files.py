@@ -14,16 +14,14 @@ import psutil
 from kvorum.cluster import certificates
 from kvorum.cluster.certificates import Pair
 from kvorum.cluster.page_certificate import FORMER, active_certificate_name, former_files
-from kvorum.core.errors import Conflict
 from kvorum.core.paths import Paths
-from kvorum.store import Delete, Expect, File, MakeDirectory, Operation, Store, Write
+from kvorum.store import Edit, MakeDirectory, Store, edit_files
 
 CA = "pve-root-ca.pem"
 CA_KEY = "priv/pve-root-ca.key"
 AUTHKEY = "priv/authkey.key"
 AUTHKEY_PUBLIC = "authkey.pub"
 WWW_KEY = "pve-www.key"
-_ATTEMPTS = 5
 
 _STORAGE = "dir: local\n\tpath {}\n\tcontent iso,vztmpl,backup,images,import,snippets\n"
 _USERS = "user:root@pam:1:0:::::::\n"
@@ -44,23 +42,15 @@ async def ensure_node_files(
 
     The call is idempotent, except that ``new_certificate`` forces a renewal. If two nodes call this at the
     same time, only one CA is created, because the second transaction fails. A transaction that collides with
-    another change is retried. Raises ``Conflict`` if all attempts collide, and ``NoQuorum`` if the store is
-    read-only.
+    another change is retried. Raises ``NoQuorum`` if the store is read-only.
     """
     ips = list(addresses) if addresses is not None else local_addresses()
     name = fqdn if fqdn is not None else _fqdn(store.node)
-    for attempt in range(_ATTEMPTS):
-        operations, expect = _missing_files(store, paths, ips, name, new_certificate)
-        if not operations:
-            return attempt > 0
-        try:
-            await store.transact(operations, expect, who="kvorum: node files")
-        except Conflict:
-            if attempt == _ATTEMPTS - 1:
-                raise
-        else:
-            return True
-    return False
+    return await edit_files(
+        store,
+        lambda edit: _add_missing_files(edit, paths, ips, name, new_certificate),
+        who="kvorum: node files",
+    )
 
 
 def new_node_certificate(store: Store, node: str, addresses: Sequence[str], fqdn: str) -> Pair | None:
@@ -108,28 +98,11 @@ def node_fingerprint(store: Store, node: str) -> str:
     return certificates.fingerprint(file.data) if file else ""
 
 
-class _Draft:
-    """Collects the operations of one transaction, which fails if someone else changes a file first."""
-
-    def __init__(self, store: Store) -> None:
-        self.store = store
-        self.operations: list[Operation] = []
-        self.expect: list[Expect] = []
-
-    def write(self, path: str, data: bytes) -> None:
-        file = self.store.read(path)
-        self.operations.append(Write(path, data))
-        self.expect.append(Expect(path, file.version if file else None))
-
-    def delete(self, file: File) -> None:
-        self.operations.append(Delete(file.path))
-        self.expect.append(Expect.of(file))
-
-
-def _missing_files(
-    store: Store, paths: Paths, addresses: Sequence[str], fqdn: str, new_certificate: bool
-) -> tuple[list[Operation], list[Expect]]:
-    draft = _Draft(store)
+def _add_missing_files(
+    draft: Edit, paths: Paths, addresses: Sequence[str], fqdn: str, new_certificate: bool
+) -> bool:
+    """Add the missing files to the edit. Returns whether the edit changes anything."""
+    store = draft.store
     authority = _authority(draft)
     _node_certificate(draft, authority, addresses, fqdn, new_certificate)
     _retire_former_certificate(draft)
@@ -149,11 +122,11 @@ def _missing_files(
         draft.write("user.cfg", _USERS.encode())
     node_folder = store.names(f"nodes/{store.node}")
     if "qemu-server" not in node_folder:
-        draft.operations.append(MakeDirectory(f"nodes/{store.node}/qemu-server"))
-    return draft.operations, draft.expect
+        draft.add(MakeDirectory(f"nodes/{store.node}/qemu-server"))
+    return bool(draft.operations)
 
 
-def _authority(draft: _Draft) -> Pair:
+def _authority(draft: Edit) -> Pair:
     certificate, key = draft.store.read(CA), draft.store.read(CA_KEY)
     if certificate is not None and key is not None:
         return Pair(certificate.data, key.data)
@@ -163,9 +136,7 @@ def _authority(draft: _Draft) -> Pair:
     return new_pair
 
 
-def _node_certificate(
-    draft: _Draft, authority: Pair, addresses: Sequence[str], fqdn: str, renew: bool
-) -> None:
+def _node_certificate(draft: Edit, authority: Pair, addresses: Sequence[str], fqdn: str, renew: bool) -> None:
     node = draft.store.node
     path = f"nodes/{node}/pve-ssl"
     certificate, key = draft.store.read(f"{path}.pem"), draft.store.read(f"{path}.key")
@@ -178,13 +149,13 @@ def _node_certificate(
     draft.write(f"{path}.pem", new_pair.certificate)
 
 
-def _retire_former_certificate(draft: _Draft) -> None:
+def _retire_former_certificate(draft: Edit) -> None:
     """Delete ``former-ssl`` if it expires soon. It can't be renewed, because the join discarded its CA."""
     store = draft.store
     certificate = store.read(f"nodes/{store.node}/{FORMER}.pem")
     if certificate is not None and certificates.expires_soon(certificate.data, _now()):
         for file in former_files(store, store.node):
-            draft.delete(file)
+            draft.delete(file.path)
 
 
 def _fqdn(node: str) -> str:

@@ -164,10 +164,9 @@ class Registry:
         The permissions must go, because a new guest with the same id would inherit them.
         """
         file = self.file(vmid)
-        expected = Expect(file.path, file.version)
         from kvorum.access import remove_with_rights  # only pvedaemon removes guests
 
-        await remove_with_rights(self.store, Delete(file.path), expected, vmid, who=who)
+        await remove_with_rights(self.store, file, vmid, who=who)
         self._written.pop(vmid, None)
 
     async def _write(self, config: GuestConfig, expect: Expect, who: str) -> None:

@@ -20,7 +20,13 @@ from kvorum.ha.config import GROUPS, RESOURCES, RULES, HaFile
 from kvorum.ha.model import ManagerStatus, Resource
 from kvorum.ha.orders import ArmOrder, Order, render_order
 from kvorum.ha.rules import Constraints, NodeAffinity, compile_rules, group_rules
-from kvorum.store import Expect, File, Operation, Store, Write, expect_digest, transact_with_retry
+from kvorum.store import (
+    Edit,
+    File,
+    Store,
+    edit_file,
+    edit_files,
+)
 
 COMMANDS = "ha/crm_commands"
 
@@ -83,22 +89,21 @@ async def change(
 ) -> T:
     """Apply ``edit`` to the current HA files, and write all its changes in one transaction.
 
-    If ``digest`` is given, the file at ``path`` must still have this SHA-1. Raises ``Conflict`` if other
-    writers keep changing the same files. Errors from ``edit`` and ``Store.transact`` are passed on.
+    If ``digest`` is given, the file at ``path`` must still have this SHA-1. Errors from ``edit`` and
+    ``Store.transact`` are passed on.
     """
 
-    def plan() -> tuple[list[Operation], list[Expect], T]:
-        if digest:
-            expect_digest(store.read(path), path, digest)
-        expected = [Expect.as_read(ha_path, store.read(ha_path)) for ha_path in (RESOURCES, RULES, GROUPS)]
-        draft = read(store)
-        before = (draft.resources, draft.rules, draft.groups)
+    def change_files(files: Edit) -> T:
+        files.check_digest(path, digest)
+        before = [HaFile.parse(name, files.text(name)) for name in (RESOURCES, RULES, GROUPS)]
+        draft = Draft(*before)
         result = edit(draft)
-        after = (draft.resources, draft.rules, draft.groups)
-        changed = [new for old, new in zip(before, after, strict=True) if new is not old]
-        return [Write.of(new.path, new.render()) for new in changed], expected, result
+        for old, new in zip(before, (draft.resources, draft.rules, draft.groups), strict=True):
+            if new is not old:
+                files.write(new.path, new.render())
+        return result
 
-    return await transact_with_retry(store, plan, who=who)
+    return await edit_files(store, change_files, who=who)
 
 
 def forget(files: Draft, sid: str, *, purge: bool = True) -> None:
@@ -136,12 +141,9 @@ async def queue_order(store: Store, order: Order, *, who: str) -> None:
     Raises the errors of ``Store.transact``.
     """
 
-    def plan() -> tuple[list[Operation], list[Expect], None]:
-        file = store.read(COMMANDS)
-        queued = file.text if file is not None else ""
+    def append(queued: str) -> str:
         if queued and not queued.endswith("\n"):
             queued += "\n"
-        write = Write.of(COMMANDS, f"{queued}{render_order(order)}\n")
-        return [write], [Expect.as_read(COMMANDS, file)], None
+        return f"{queued}{render_order(order)}\n"
 
-    await transact_with_retry(store, plan, who=who)
+    await edit_file(store, COMMANDS, append, who=who)

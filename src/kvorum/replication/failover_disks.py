@@ -31,7 +31,7 @@ from kvorum.replication.replicas import ReplicationError
 from kvorum.replication.takeover import raw_tpm_state, taken_over
 from kvorum.replication.target import Receiver
 from kvorum.storage import Storages
-from kvorum.store import Delete, Expect, File, Operation, Store, Write
+from kvorum.store import Delete, Edit, Expect, File, Store, edit_files
 
 log = logging.getLogger(__name__)
 
@@ -210,31 +210,9 @@ class Failovers:
             ):
                 raw = await raw_tpm_state(self._storages, vmid, tpm_state.volume, operation)
                 after = replaced(after, tpm_state.volume, raw, tpm_state.size_bytes or 0)
-            await self._commit(record, point, file, after)
+            await commit(self._store, record, point.at, file, after)
         moment = time.strftime("%F %T", time.localtime(point.at))
         task_log.line(f"VM {vmid} uses the disks of its replica, as they were at {moment}")
-
-    async def _commit(self, record: Failover, point: Point, file: File, after: GuestConfig) -> None:
-        """Write the guest's new configuration, which uses the replica's disks, to the store.
-
-        The same transaction marks the failover as completed (``settled``), and reverses the direction of the
-        replication job.
-        """
-        store, path = self._store, failover.path(record.vmid)
-        guest = failover.identity(after)
-        settled = msgspec.structs.replace(record, settled=True, at=point.at, guest=guest)
-        operations: list[Operation] = [
-            Write.of(file.path, after.document.render()),
-            Write(path, msgspec.json.encode(settled)),
-        ]
-        expected = [Expect.of(file), Expect.as_read(path, store.read(path))]
-        if record.job in jobs(store) and (jobs_file := store.read(FILE)) is not None:
-            reversed_jobs = changed(
-                jobs_file.text, record.job, {"source": store.node, "target": record.source}
-            )
-            operations.append(Write.of(FILE, reversed_jobs))
-            expected.append(Expect.of(jobs_file))
-        await store.transact(operations, expected, who="root@pam")
 
     async def _forget(self, record: Failover) -> None:
         """Remove the failover record once the guest has a complete replica again, or needs no replica."""
@@ -250,6 +228,27 @@ class Failovers:
         record_file = store.read(failover.path(vmid))
         if record_file is not None:
             await store.transact([Delete(record_file.path)], [Expect.of(record_file)], who="root@pam")
+
+
+async def commit(store: Store, record: Failover, at: float, file: File, after: GuestConfig) -> None:
+    """Write the guest's new configuration, which uses the replica's disks, to the store.
+
+    The same transaction marks the failover as completed (``settled``), and reverses the direction of the
+    replication job. ``at`` is the time of the restore point, and ``file`` is the old configuration.
+    """
+    path = failover.path(record.vmid)
+    guest = failover.identity(after)
+    settled = msgspec.structs.replace(record, settled=True, at=at, guest=guest)
+
+    def change(edit: Edit) -> None:
+        edit.check_unchanged(file)
+        edit.write(file.path, after.document.render())
+        edit.write(path, msgspec.json.encode(settled))
+        if record.job in jobs(store):
+            direction = {"source": store.node, "target": record.source}
+            edit.write(FILE, changed(edit.text(FILE), record.job, direction))
+
+    await edit_files(store, change, who="root@pam")
 
 
 def with_earlier_points(

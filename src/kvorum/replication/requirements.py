@@ -14,7 +14,7 @@ from kvorum.replication.jobs import FILE, Job, changed, jobs
 from kvorum.replication.replicas import ReplicationError
 from kvorum.replication.storages import snapshot_format
 from kvorum.storage import Storages
-from kvorum.store import Expect, Store, Write
+from kvorum.store import Edit, Store, edit_files
 
 
 def check_storage(storages: Storages, key: str, storage: str, target: str) -> None:
@@ -63,13 +63,11 @@ class Requirements(GuestReplication):
             )
 
     async def forget(self, vmid: int, who: str) -> None:
-        file = self._store.read(FILE)
-        if file is None or not (guest_jobs := self._jobs(vmid)):
-            return
-        text = file.text
-        for job in guest_jobs:
-            text = changed(text, job.id, {"remove_job": "full"})
-        await self._store.transact([Write(FILE, text.encode())], [Expect.of(file)], who=who)
+        def change(edit: Edit) -> None:
+            for job in self._jobs(vmid):
+                edit.write(FILE, changed(edit.text(FILE), job.id, {"remove_job": "full"}))
+
+        await edit_files(self._store, change, who=who)
 
     def _jobs(self, vmid: int) -> list[Job]:
         return [job for job in jobs(self._store).values() if job.vmid == vmid and not job.removing]

@@ -21,7 +21,7 @@ from kvorum.replication.jobs import FILE, Job, changed, jobs, without
 from kvorum.replication.schedule import Configured, Ended, Event, Requested, State, TargetBack, Tick
 from kvorum.replication.source import Sender, Sent, bitmap_prefix
 from kvorum.replication.target import Receiver
-from kvorum.store import Expect, Store, Write
+from kvorum.store import Edit, Store, edit_files
 
 log = logging.getLogger(__name__)
 
@@ -285,10 +285,10 @@ class Runner:
     async def _reconcile_job(self, job: Job) -> None:
         node, id = self._store.node, job.id
         if job.keeps_replica:
-            await self._edit(lambda text: without(text, id))
+            await self._edit(id, lambda text: without(text, id))
         elif job.removing and job.target == node:
             await self._receiver.remove(id)
-            await self._edit(lambda text: without(text, id))
+            await self._edit(id, lambda text: without(text, id))
         elif not job.removing and job.source != node and self._is_local(job):
             settings = {"source": node}
             if job.target == node:
@@ -296,10 +296,13 @@ class Runner:
                     return  # the job can't be reversed, because the guest's former node is unknown
                 settings["target"] = job.source
                 await (self.on_arrived(job) if self.on_arrived is not None else self._receiver.remove(id))
-            await self._edit(lambda text: changed(text, id, settings))
+            await self._edit(id, lambda text: changed(text, id, settings))
 
-    async def _edit(self, edit: Callable[[str], str]) -> None:
-        file = self._store.read(FILE)
-        if file is not None:
-            data = edit(file.text).encode()
-            await self._store.transact([Write(FILE, data)], [Expect.of(file)], who="root@pam")
+    async def _edit(self, id: str, change: Callable[[str], str]) -> None:
+        """Apply ``change`` to replication.cfg, unless somebody has removed the job ``id`` meanwhile."""
+
+        def change_existing(edit: Edit) -> None:
+            if id in jobs(self._store):
+                edit.write(FILE, change(edit.text(FILE)))
+
+        await edit_files(self._store, change_existing, who="root@pam")

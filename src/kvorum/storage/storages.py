@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Hashable, Mapping, Sequence
+from collections.abc import Callable, Hashable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
-from kvorum.core.errors import Conflict
 from kvorum.core.ids import VolumeId
 from kvorum.core.memo import Memo
 from kvorum.core.paths import Paths
@@ -22,7 +21,7 @@ from kvorum.storage.kinds.registry import KINDS
 from kvorum.storage.model import Part, StorageStatus, Volume
 from kvorum.storage.mounts import Mounts
 from kvorum.storage.passwords import password_of
-from kvorum.store import Expect, Operation, Store, Write, expect_digest
+from kvorum.store import Edit, Operation, Store, edit_files
 
 STATUS_DEADLINE_S = 2.0
 CONTENT_DEADLINE_S = 10.0
@@ -192,25 +191,23 @@ class Storages:
 
     async def change(
         self,
-        config: StorageConfig,
-        old: StorageConfig,
+        change: Callable[[StorageConfig], StorageConfig],
         *,
         who: str,
         digest: str = "",
-        extra_operations: Sequence[Operation] = (),
+        extra_operations: Callable[[], Sequence[Operation]] = tuple,
     ) -> None:
-        """Write ``config`` to storage.cfg, and apply ``extra_operations`` in the same transaction.
+        """Apply ``change`` to storage.cfg with ``edit_files``. ``extra_operations`` join the transaction.
 
-        ``old`` is the configuration that the caller read earlier. Raises ``Conflict`` if storage.cfg has
-        changed since then, or if ``digest`` is given and does not match the file.
+        Raises ``Conflict`` if ``digest`` is given and does not match the file.
         """
-        file = self._store.read(FILE)
-        if (file.text if file else self._default().render()) != old.render():
-            raise Conflict(f"another user changed {FILE} in the meantime; try again")
-        expect = Expect(FILE, file.version if file else None)
-        if digest:
-            expect = expect_digest(file, FILE, digest)
-        await self._store.transact([Write.of(FILE, config.render()), *extra_operations], [expect], who=who)
+
+        def change_file(edit: Edit) -> None:
+            edit.check_digest(FILE, digest)
+            edit.write(FILE, change(self.config()).render())
+            edit.add(*extra_operations())
+
+        await edit_files(self._store, change_file, who=who)
 
 
 StorageEntryKey = tuple[str, str, tuple[tuple[str, str], ...]]

@@ -17,7 +17,7 @@ from kvorum.store.api import (
     expect_digest,
 )
 from kvorum.store.cluster_log import ClusterLog, Severity, log_entries
-from kvorum.store.conditional_change import transact_with_retry
+from kvorum.store.edits import Edit, edit_file, edit_files
 from kvorum.store.group.membership import REMOVED
 from kvorum.store.ipc.client import StoreClient
 from kvorum.store.ipc.messages import Revision
@@ -31,6 +31,7 @@ __all__ = [
     "Change",
     "ClusterLog",
     "Delete",
+    "Edit",
     "Expect",
     "File",
     "MakeDirectory",
@@ -44,9 +45,10 @@ __all__ = [
     "StoreClient",
     "Touch",
     "Write",
+    "edit_file",
+    "edit_files",
     "expect_digest",
     "is_private",
     "log_entries",
     "marker_text",
-    "transact_with_retry",
 ]

@@ -25,7 +25,7 @@ import msgspec
 from kvorum.core import durable, sections
 from kvorum.core.errors import Conflict, KvorumError
 from kvorum.core.sections import Section, SectionFile
-from kvorum.store import Expect, File, Store, Write, expect_digest
+from kvorum.store import Expect, File, Store, Write, edit_file
 from kvorum.tasks.schedule import JobState, due
 
 log = logging.getLogger(__name__)
@@ -51,15 +51,8 @@ def jobs_of_type(store: Store, type: str) -> dict[str, Section]:
 async def change_jobs(
     store: Store, edit: Callable[[SectionFile], SectionFile], *, who: str, digest: str | None = None
 ) -> None:
-    """Change jobs.cfg.
-
-    Raises ``Conflict`` if somebody else changes the file at the same time, or if ``digest`` is given and does
-    not match the file.
-    """
-    file = store.read(FILE)
-    text = edit(SectionFile.parse(file.text if file else "")).render()
-    expect = expect_digest(file, FILE, digest) if digest else Expect.as_read(FILE, file)
-    await store.transact([Write.of(FILE, text)], [expect], who=who)
+    """Change jobs.cfg with ``edit_file``. ``edit`` must look up its job anew each time it is called."""
+    await edit_file(store, FILE, lambda text: edit(SectionFile.parse(text)).render(), who=who, digest=digest)
 
 
 class JobStateStore(ABC):

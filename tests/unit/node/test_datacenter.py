@@ -171,9 +171,9 @@ async def test_a_change_of_a_nodes_options_does_not_undo_a_simultaneous_one(
         return await transact(*arguments, **options)
 
     monkeypatch.setattr(ctx.store, "transact", overtaken)
-    with pytest.raises(Conflict):
-        await status.set_config(ctx, Config(node="n1", wakeonlan="02:00:5E:00:53:01"))
-    assert (await status.read_config(ctx, ConfigQuery(node="n1")))["description"] == "Rack 7\n"
+    await status.set_config(ctx, Config(node="n1", wakeonlan="02:00:5E:00:53:01"))
+    options = await status.read_config(ctx, ConfigQuery(node="n1"))
+    assert (options["description"], options["wakeonlan"]) == ("Rack 7\n", "02:00:5E:00:53:01")
 
 
 async def test_an_auditor_does_not_see_the_password_of_the_proxy() -> None:

@@ -307,9 +307,8 @@ async def test_the_first_job_replaces_no_file_that_was_written_meanwhile(
         return await transact(*arguments, **values)  # type: ignore[arg-type]
 
     monkeypatch.setattr(ctx.store, "transact", racing_write)
-    with pytest.raises(Conflict):
-        await jobs.create(ctx, CreateParameters(id="100-0", target="n2"))
-    assert text(ctx) == other
+    await jobs.create(ctx, CreateParameters(id="100-0", target="n2"))
+    assert text(ctx) == f"{other}\nlocal: 100-0\n\ttarget n2\n\tsource n1\n"
 
 
 async def test_the_dirty_bitmaps_of_a_deleted_job_are_removed(ctx: Context) -> None:

@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
 
 from kvorum.backup.jobs import JOB_TYPE
 from kvorum.backup.jobs.coverage import selections
 from kvorum.core.sections import Section, SectionFile
 from kvorum.guests.backup_jobs import GuestBackupJobs
-from kvorum.store import Expect, Operation, Store, Write, transact_with_retry
+from kvorum.store import Edit, Store, edit_files
 from kvorum.tasks.scheduler import FILE
 
 
@@ -22,16 +21,15 @@ class JobsOfGuests(GuestBackupJobs):
     async def forget(self, vmid: int, who: str) -> None:
         """Remove a guest from every backup job that lists it. A job left without guests is deleted."""
 
-        def plan() -> tuple[Sequence[Operation], Sequence[Expect], None]:
-            file = self._store.read(FILE)
-            before = after = SectionFile.parse(file.text if file is not None else "")
+        def change(edit: Edit) -> None:
+            before = after = SectionFile.parse(edit.text(FILE))
             for job in before.sections:
                 if job.type == JOB_TYPE and (updated := _without(job, vmid)) is not job:
                     after = after.without(job) if updated is None else after.replaced(job, updated)
-            writes = [] if after is before else [Write.of(FILE, after.render())]
-            return writes, [Expect.as_read(FILE, file)], None
+            if after is not before:
+                edit.write(FILE, after.render())
 
-        await transact_with_retry(self._store, plan, who=who)
+        await edit_files(self._store, change, who=who)
 
 
 def _without(job: Section, vmid: int) -> Section | None:

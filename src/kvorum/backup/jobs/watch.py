@@ -11,7 +11,7 @@ from kvorum.core.sections import Section
 from kvorum.guests import owners, read_records
 from kvorum.notifications import Event
 from kvorum.notifications.conditions import Conditions
-from kvorum.store import Expect, Store, Write
+from kvorum.store import Edit, Store, edit_files
 
 
 def last_backups(store: Store) -> dict[int, BackupState]:
@@ -46,11 +46,15 @@ def register(conditions: Conditions, store: Store) -> None:
 
 async def _update(store: Store, now: float) -> None:
     """Record which guests the jobs cover now."""
-    owner_of, users, file = owners(store.guests()), store.read("user.cfg"), store.read(FILE)
-    covered = coverage.covered(backup_jobs(store).values(), owner_of, users.text if users else "")
-    before = decode(file.data) if file is not None else {}
-    if (updated := updated_states(before, covered, owner_of, now)) != before:
-        await store.transact([Write(FILE, encode(updated))], [Expect.as_read(FILE, file)], who="root@pam")
+
+    def change(edit: Edit) -> None:
+        owner_of, file = owners(store.guests()), edit.original(FILE)
+        covered = coverage.covered(backup_jobs(store).values(), owner_of, edit.text("user.cfg"))
+        before = decode(file.data) if file is not None else {}
+        if (updated := updated_states(before, covered, owner_of, now)) != before:
+            edit.write(FILE, encode(updated))
+
+    await edit_files(store, change, who="root@pam")
 
 
 def _event(store: Store, vmids: Sequence[str]) -> Event:

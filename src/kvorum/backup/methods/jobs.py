@@ -16,7 +16,7 @@ from kvorum.backup.restore_test.isolation import is_test_vm
 from kvorum.backup.vzdump.defaults import BUILT_IN, DEFAULT_STORAGE, DefaultsFile
 from kvorum.core.calendar_event import CalendarEvent
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
-from kvorum.core.sections import Section
+from kvorum.core.sections import Section, SectionFile
 from kvorum.guests import GuestConfig, config_path, owners, read_records
 from kvorum.guests.config.drives import is_cloudinit
 from kvorum.guests.methods.setting_rights import is_root
@@ -125,12 +125,14 @@ async def create(ctx: Context, p: CreateParameters) -> None:
     if "schedule" not in settings:
         raise ParameterError({"schedule": "is missing; set when the job runs, such as 'sat 02:00'"})
     id = p.id or f"backup-{secrets.token_hex(4)}-{secrets.token_hex(2)}"
-    if id in backup_jobs(ctx.store):
-        raise ParameterError({"id": f"backup job '{id}' already exists"})
-    _check_selection({**settings})
-    await change_jobs(
-        ctx.store, lambda file: file.with_section("vzdump", id, settings), who=ctx.identity.name
-    )
+
+    def add(file: SectionFile) -> SectionFile:
+        if id in backup_jobs(ctx.store):
+            raise ParameterError({"id": f"backup job '{id}' already exists"})
+        _check_selection({**settings})
+        return file.with_section("vzdump", id, settings)
+
+    await change_jobs(ctx.store, add, who=ctx.identity.name)
 
 
 @method("PUT", "/cluster/backup/{id}", permission=MODIFY, protected=True)
@@ -140,6 +142,15 @@ async def update(ctx: Context, p: UpdateParameters) -> None:
     for name in ("delete", "digest"):
         settings.pop(name, None)
     _check_settings(ctx, settings)
+    await change_jobs(
+        ctx.store, lambda file: _updated(ctx, p, settings, file), who=ctx.identity.name, digest=p.digest
+    )
+
+
+def _updated(
+    ctx: Context, p: UpdateParameters, settings: Mapping[str, str], file: SectionFile
+) -> SectionFile:
+    """Returns jobs.cfg with a job's new settings. Raises ``KvorumError`` if the change is not allowed."""
     job, deleted = _job(ctx, p.id), set(p.delete)
     if forbidden := [
         name for name in _ROOT_ONLY if name in deleted and name in job.options and not is_root(ctx)
@@ -154,16 +165,13 @@ async def update(ctx: Context, p: UpdateParameters) -> None:
         raise ParameterError({"schedule": "can't be deleted; to switch the job off, set 'enabled' to 0"})
     changed = job.changed(settings, deleted)
     _check_selection(changed.options)
-    await change_jobs(
-        ctx.store, lambda file: file.replaced(job, changed), who=ctx.identity.name, digest=p.digest
-    )
+    return file.replaced(job, changed)
 
 
 @method("DELETE", "/cluster/backup/{id}", permission=MODIFY, protected=True)
 async def delete(ctx: Context, p: JobId) -> None:
     """Remove a backup job. The backups that it has made are kept."""
-    job = _job(ctx, p.id)
-    await change_jobs(ctx.store, lambda file: file.without(job), who=ctx.identity.name)
+    await change_jobs(ctx.store, lambda file: file.without(_job(ctx, p.id)), who=ctx.identity.name)
 
 
 @method("GET", "/cluster/backup/{id}/included_volumes", permission=AUDIT)

@@ -14,7 +14,7 @@ from kvorum.backup.vzdump.notice import Recipients, Result, event
 from kvorum.core.errors import KvorumError
 from kvorum.core.sections import Section
 from kvorum.notifications.notifier import Notifier
-from kvorum.store import Expect, Operation, Store, Write, transact_with_retry
+from kvorum.store import Edit, Store, edit_files
 
 log = logging.getLogger(__name__)
 
@@ -36,14 +36,14 @@ class BackupReporter:
         ``start_time`` is the time at which the backup started, in Unix seconds.
         """
 
-        def plan() -> tuple[Sequence[Operation], Sequence[Expect], None]:
-            file = self._store.read(FILE)
+        def change(edit: Edit) -> None:
+            file = edit.original(FILE)
             states = decode(file.data) if file is not None else {}
             states[vmid] = replace(states.get(vmid, BackupState()), last_success=start_time)
-            return [Write(FILE, encode(states))], [Expect.as_read(FILE, file)], None
+            edit.write(FILE, encode(states))
 
         try:
-            await transact_with_retry(self._store, plan, who="root@pam")
+            await edit_files(self._store, change, who="root@pam")
         except KvorumError as error:
             log.warning("can't record the backup of VM %d in '%s': %s", vmid, FILE, error)
 

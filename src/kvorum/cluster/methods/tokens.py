@@ -19,7 +19,7 @@ from kvorum.cluster.methods.models import Added, AddNode, configured
 from kvorum.cluster.methods.withdrawing import remove_failed_join
 from kvorum.core.errors import AuthenticationError, Conflict
 from kvorum.interface import Anyone, Command, Context, NodeName, NoParameters, Parameters, RootOnly, method
-from kvorum.store import Expect, File, Store, Write
+from kvorum.store import Edit, Store, edit_file, edit_files
 
 _SECRET = Field(pattern=f"^[0-9a-f]{{{2 * SECRET_BYTES}}}$", description="The join token's secret.")
 _JOIN_THROTTLE_KEY = "join token"
@@ -28,7 +28,6 @@ _WITHDRAWAL_THROTTLE_KEY = "withdrawal"
 
 Withdrawals have their own key, so that repeated attempts can't block a join.
 """
-_ATTEMPTS = 5
 
 
 class Make(Parameters):
@@ -100,12 +99,14 @@ async def make(ctx: Context, p: Make) -> Made:
     if local_node is None:
         raise Conflict(f"the configuration of the cluster does not list this node '{store.node}'")
     (row,) = (row for row in join_rows(store, configuration) if row["name"] == store.node)
-    record, secret = TokenRecord("", "", 0, ""), ""
-    for attempt in range(_ATTEMPTS):
-        file, tokens = _tokens(store)
+
+    def add(edit: Edit) -> tuple[TokenRecord, str]:
+        tokens = Tokens.read(edit.text(FILE))
         tokens, record, secret = tokens.with_new_token(ctx.identity.name, p.minutes, time.time())
-        if await _try_write(store, file, tokens, ctx.identity.name, is_last=attempt == _ATTEMPTS - 1):
-            break
+        edit.write(FILE, tokens.text())
+        return record, secret
+
+    record, secret = await edit_files(store, add, who=ctx.identity.name)
     address = local_node.addresses[min(local_node.addresses)]
     token = JoinToken(address, str(row["pve_fp"]), local_node.addresses, secret)
     return Made(id=record.id, token=token.text(), expires=record.expires, hostname=address)
@@ -123,7 +124,7 @@ async def listing(ctx: Context, p: NoParameters) -> list[TokenRow]:
 
     Creating a token removes all tokens that expired more than a day ago.
     """
-    return [TokenRow(**row) for row in states(_tokens(ctx.store)[1].rows, time.time())]  # type: ignore[typeddict-item]  # states returns these keys
+    return [TokenRow(**row) for row in states(_tokens(ctx.store).rows, time.time())]  # type: ignore[typeddict-item]  # states returns these keys
 
 
 @method(
@@ -135,11 +136,9 @@ async def listing(ctx: Context, p: NoParameters) -> list[TokenRow]:
 )
 async def revoke(ctx: Context, p: Revoke) -> None:
     """Revoke a join token, so that no node can join with it any more."""
-    for attempt in range(_ATTEMPTS):
-        file, tokens = _tokens(ctx.store)
-        new = tokens.revoked(p.id)
-        if await _try_write(ctx.store, file, new, ctx.identity.name, is_last=attempt == _ATTEMPTS - 1):
-            return
+    await edit_file(
+        ctx.store, FILE, lambda text: Tokens.read(text).revoked(p.id).text(), who=ctx.identity.name
+    )
 
 
 @method("POST", "/kvorum/cluster/join/information", permission=Anyone(), protected=True)
@@ -148,7 +147,7 @@ async def join_information(ctx: Context, p: Secret) -> JoinRows:
     from kvorum.cluster.admission import JOIN_API_VERSION
 
     async with ctx.service(Throttle).attempt(ctx.identity.address, _JOIN_THROTTLE_KEY):
-        _tokens(ctx.store)[1].check_allowing_used(p.secret, time.time())
+        _tokens(ctx.store).check_allowing_used(p.secret, time.time())
     _, configuration = configured(ctx.store)
     guests = {vmid: path.split("/")[1] for vmid, path in guest_paths(ctx.store).items()}
     return JoinRows(apiversion=JOIN_API_VERSION, nodelist=join_rows(ctx.store, configuration), guests=guests)
@@ -158,7 +157,7 @@ async def join_information(ctx: Context, p: Secret) -> JoinRows:
 async def admit_by_token(ctx: Context, p: Admit) -> Added:
     """Admit a node that has a join token. Returns Corosync's key and configuration."""
     async with ctx.service(Throttle).attempt(ctx.identity.address, _JOIN_THROTTLE_KEY):
-        record = _tokens(ctx.store)[1].check(p.secret, time.time(), p.node)
+        record = _tokens(ctx.store).check(p.secret, time.time(), p.node)
     return await admit_node(ctx, request_of(p, ctx.identity.address), f"join token {record.id}", p.secret)
 
 
@@ -166,26 +165,11 @@ async def admit_by_token(ctx: Context, p: Admit) -> Added:
 async def withdraw_by_token(ctx: Context, p: Withdraw) -> None:
     """Remove a node whose join failed. The node authenticates with its join token."""
     async with ctx.service(Throttle).attempt(ctx.identity.address, _WITHDRAWAL_THROTTLE_KEY):
-        if not _tokens(ctx.store)[1].was_used_by(p.secret, p.node):
+        if not _tokens(ctx.store).was_used_by(p.secret, p.node):
             raise AuthenticationError(f"node '{p.node}' did not use this join token")
     await remove_failed_join(ctx.store, p.node, f"node {p.node}")
 
 
-def _tokens(store: Store) -> tuple[File | None, Tokens]:
+def _tokens(store: Store) -> Tokens:
     file = store.read(FILE)
-    return file, Tokens.read(file.text if file is not None else "[]")
-
-
-async def _try_write(store: Store, file: File | None, tokens: Tokens, who: str, *, is_last: bool) -> bool:
-    """Write the tokens to the store. Returns ``False`` if the token file has changed since it was read.
-
-    If ``is_last`` is true, this is the caller's last attempt, and a changed file raises ``Conflict`` instead.
-    """
-    try:
-        expect = Expect.as_read(FILE, file)
-        await store.transact([Write(FILE, tokens.text().encode())], [expect], who=who)
-    except Conflict:
-        if is_last:
-            raise
-        return False
-    return True
+    return Tokens.read(file.text if file is not None else "[]")

@@ -12,7 +12,7 @@ from pydantic import Field
 from kvorum.core.errors import KvorumError, ParameterError, check_node
 from kvorum.core.features import FENCE_SETTINGS
 from kvorum.ha.changes import queue_order, read_file, read_status, require_armed
-from kvorum.ha.config import FENCING, fence_devices
+from kvorum.ha.config import FENCING, HaFile, fence_devices
 from kvorum.ha.daemons.fence_agents import (
     MissingAgent,
     check_power_switch,
@@ -35,7 +35,11 @@ from kvorum.ha.model import State
 from kvorum.ha.orders import OffOrder
 from kvorum.ha.reports import require_daemons
 from kvorum.interface import Boolean, Command, Context, NodeName, NoParameters, Parameters, RootOnly, method
-from kvorum.store import Delete, Expect, Operation, Store, Write, transact_with_retry
+from kvorum.store import (
+    Edit,
+    Store,
+    edit_files,
+)
 from kvorum.store.node_versions import need_feature
 
 _PATH = "/kvorum/cluster/ha/fence-devices"
@@ -154,8 +158,8 @@ async def set_device(ctx: Context, p: Device) -> None:
     new_secrets = _given_secrets(p)
     await _check_device(store, p)
 
-    def plan() -> tuple[list[Operation], list[Expect], None]:
-        file, options, deleted = read_file(store, FENCING), dict(given), list(emptied)
+    def change(edit: Edit) -> None:
+        file, options, deleted = HaFile.parse(FENCING, edit.text(FENCING)), dict(given), list(emptied)
         old = next((section for section in file.file.sections if section.id == p.device), None)
         text = old.options.get("options", "") if old is not None and p.options is None else p.options or ""
         public, hidden = _without_secrets(text)
@@ -170,13 +174,12 @@ async def set_device(ctx: Context, p: Device) -> None:
             raise ParameterError(dict.fromkeys(missing, "it is required for a new device"))
         else:
             new = file.added("device", p.device, options)
-        operations: list[Operation] = [Write.of(FENCING, new.render())]
+        edit.write(FENCING, new.render())
         if hidden or new_secrets:
-            operations.append(_secrets_change(store, p.device, {**hidden, **new_secrets}))
-        paths = (FENCING, secret_path(p.device))
-        return operations, [Expect.as_read(path, store.read(path)) for path in paths], None
+            path = secret_path(p.device)
+            edit.write(path, _with_secrets(edit.text(path), {**hidden, **new_secrets}))
 
-    await transact_with_retry(store, plan, who=ctx.identity.name)
+    await edit_files(store, change, who=ctx.identity.name)
 
 
 async def _check_device(store: Store, p: Device) -> None:
@@ -215,15 +218,10 @@ def _without_secrets(text: str) -> tuple[str, dict[str, str]]:
     return join_options({key: value for key, value in options.items() if key not in secrets}), secrets
 
 
-def _secrets_change(store: Store, device: str, changes: Mapping[str, str | None]) -> Operation:
-    """Returns the operation that sets some of a device's secrets. ``None`` removes a secret."""
-    file = store.read(secret_path(device))
-    lines = file.text.splitlines() if file is not None else []
-    secrets = {**dict(line.partition("=")[::2] for line in lines if "=" in line), **changes}
-    return Write.of(
-        secret_path(device),
-        "".join(f"{key}={value}\n" for key, value in secrets.items() if value is not None),
-    )
+def _with_secrets(text: str, changes: Mapping[str, str | None]) -> str:
+    """Returns the text of a device's file of secrets with some secrets set. ``None`` removes a secret."""
+    secrets = {**dict(line.partition("=")[::2] for line in text.splitlines() if "=" in line), **changes}
+    return "".join(f"{key}={value}\n" for key, value in secrets.items() if value is not None)
 
 
 @method(
@@ -232,16 +230,12 @@ def _secrets_change(store: Store, device: str, changes: Mapping[str, str | None]
 )  # fmt: skip
 async def remove_device(ctx: Context, p: DevicePath) -> None:
     """Remove a fence device and its stored secrets."""
-    store = ctx.store
 
-    def plan() -> tuple[list[Operation], list[Expect], None]:
-        new = read_file(store, FENCING).removed(p.device)
-        operations: list[Operation] = [Write.of(FENCING, new.render())]
-        if store.read(secret_path(p.device)) is not None:
-            operations.append(Delete(secret_path(p.device)))
-        return operations, [Expect.as_read(FENCING, store.read(FENCING))], None
+    def change(edit: Edit) -> None:
+        edit.write(FENCING, HaFile.parse(FENCING, edit.text(FENCING)).removed(p.device).render())
+        edit.delete(secret_path(p.device))
 
-    await transact_with_retry(store, plan, who=ctx.identity.name)
+    await edit_files(ctx.store, change, who=ctx.identity.name)
 
 
 @method(

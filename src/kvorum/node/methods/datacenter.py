@@ -14,7 +14,7 @@ from kvorum.core.options_file import OptionsFile
 from kvorum.interface import Context, LoggedIn, NoParameters, Parameters, SchemaPattern, TextList, method
 from kvorum.node import datacenter
 from kvorum.node.methods.models import CLUSTER_MODIFY, Row
-from kvorum.store import Expect, Write
+from kvorum.store import edit_file
 
 
 @dataclass(frozen=True, slots=True)
@@ -156,10 +156,11 @@ async def set_options(ctx: Context, p: Options) -> None:
     changes = p.model_dump(by_alias=True, exclude_none=True, exclude={"delete", "description"})
     if conflicts := sorted(set(p.delete) & changes.keys()):
         raise ParameterError({key: f"can't delete '{key}' and set it at the same time" for key in conflicts})
-    file = ctx.store.read(datacenter.FILE)
-    old = OptionsFile.parse(file.text if file else "")
-    new = old.changed({key: str(value) for key, value in changes.items()}, p.delete)
-    if p.description is not None or "description" in p.delete:
-        new = new.with_description(p.description or "")
-    expect = Expect(datacenter.FILE, file.version if file else None)
-    await ctx.store.transact([Write.of(datacenter.FILE, new.render())], [expect], who=ctx.identity.name)
+
+    def change(text: str) -> str:
+        new = OptionsFile.parse(text).changed({key: str(value) for key, value in changes.items()}, p.delete)
+        if p.description is not None or "description" in p.delete:
+            new = new.with_description(p.description or "")
+        return new.render()
+
+    await edit_file(ctx.store, datacenter.FILE, change, who=ctx.identity.name)

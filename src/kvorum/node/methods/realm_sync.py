@@ -137,6 +137,11 @@ async def update_job(ctx: Context, p: ChangedJob) -> None:
     """Change the schedule or the options of a job that syncs a realm."""
     if "schedule" in p.delete:
         raise ParameterError({"delete": "a job needs a schedule; to stop the job, set 'enabled' to 0"})
+    await change_jobs(ctx.store, lambda file: _updated(ctx, p, file), who=ctx.identity.name)
+
+
+def _updated(ctx: Context, p: ChangedJob, file: SectionFile) -> SectionFile:
+    """Returns jobs.cfg with a job's new settings. Raises ``KvorumError`` if the change is not allowed."""
     job = _job(ctx, p.id)
     if p.realm not in (None, job.options.get("realm")):
         raise ParameterError(
@@ -149,14 +154,13 @@ async def update_job(ctx: Context, p: ChangedJob) -> None:
         )
     changed = job.changed(p.settings(), set(p.delete) - {"realm"})
     _check(ctx, changed.options)
-    await change_jobs(ctx.store, lambda file: file.replaced(job, changed), who=ctx.identity.name)
+    return file.replaced(job, changed)
 
 
 @method("DELETE", "/cluster/jobs/realm-sync/{id}", permission=CLUSTER_MODIFY, protected=True)
 async def delete_job(ctx: Context, p: JobId) -> None:
     """Remove a job that syncs a realm. The users and groups that it created remain."""
-    job = _job(ctx, p.id)
-    await change_jobs(ctx.store, lambda file: file.without(job), who=ctx.identity.name)
+    await change_jobs(ctx.store, lambda file: file.without(_job(ctx, p.id)), who=ctx.identity.name)
 
 
 def _row(job: Section) -> Row:

@@ -16,7 +16,7 @@ from kvorum.node import facts, node_config, record, report, wake
 from kvorum.node.methods.models import AUDIT, CLUSTER_AUDIT, CLUSTER_MODIFY, NodePath, Row
 from kvorum.node.services import ServiceControl
 from kvorum.node.version import VERSION, Version
-from kvorum.store import Expect, Write, expect_digest
+from kvorum.store import edit_file
 
 _POWER = Privilege("/nodes/{node}", "Sys.PowerMgmt")
 _TAP = re.compile(r"tap(?P<vmid>\d+)i(?P<card>\d+)")
@@ -178,14 +178,14 @@ async def set_config(ctx: Context, p: Config) -> None:
     if conflicts := sorted(set(p.delete) & changes.keys()):
         raise ParameterError({key: f"can't delete '{key}' and set it at the same time" for key in conflicts})
     node_config.check(changes)
-    path = node_config.path(p.node)
-    file = ctx.store.read(path)
-    new = OptionsFile.parse(file.text if file else "")
-    new = new.changed({key: str(value) for key, value in changes.items()}, p.delete)
-    if p.description is not None or "description" in p.delete:
-        new = new.with_description(p.description or "")
-    expect = expect_digest(file, path, p.digest) if p.digest else Expect.as_read(path, file)
-    await ctx.store.transact([Write.of(path, new.render())], [expect], who=ctx.identity.name)
+
+    def change(text: str) -> str:
+        new = OptionsFile.parse(text).changed({key: str(value) for key, value in changes.items()}, p.delete)
+        if p.description is not None or "description" in p.delete:
+            new = new.with_description(p.description or "")
+        return new.render()
+
+    await edit_file(ctx.store, node_config.path(p.node), change, digest=p.digest, who=ctx.identity.name)
 
 
 @method(

@@ -11,7 +11,7 @@ from pydantic import AfterValidator, Field
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.interface import Context, NoParameters, Parameters, Requirement, SchemaPattern, method
 from kvorum.notifications import webhook
-from kvorum.notifications.configuration import SECRETS, Entry
+from kvorum.notifications.configuration import SECRETS, Configuration, Entry
 from kvorum.notifications.methods.models import (
     AUDIT,
     CONNECT,
@@ -213,27 +213,21 @@ def _declare(kind: _Kind) -> None:
         await write(ctx, lambda config: config.created(kind.name, p.name, values, secrets or ()))
 
     async def change(ctx: Context, p: Any) -> None:
-        values, deleted = settings(p)
-        check_required(kind.required, deleted)
-        target = find(configuration(ctx.store).targets, p.name, kind.name)
-        if deleted & {"mailto", "mailto-user"}:
-            _require_recipient(kind.name, dict(target.section.changed(values, deleted).options))
-        secrets = _pop_secrets(kind.name, values, target)
-        if SECRETS.get(kind.name) in deleted:
-            secrets = ()
-        await write(ctx, lambda config: config.changed(target, values, deleted, secrets), p.digest)
+        def edit(config: Configuration) -> Configuration:
+            values, deleted = settings(p)
+            check_required(kind.required, deleted)
+            target = find(config.targets, p.name, kind.name)
+            if deleted & {"mailto", "mailto-user"}:
+                _require_recipient(kind.name, dict(target.section.changed(values, deleted).options))
+            secrets = _pop_secrets(kind.name, values, target)
+            if SECRETS.get(kind.name) in deleted:
+                secrets = ()
+            return config.changed(target, values, deleted, secrets)
+
+        await write(ctx, edit, p.digest)
 
     async def delete(ctx: Context, p: Named) -> None:
-        config = configuration(ctx.store)
-        target = find(config.targets, p.name, kind.name)
-        if target.origin == "builtin":
-            raise KvorumError(f"target '{p.name}' is built in and can't be removed; set 'disable' instead")
-        matchers = [name for name, matcher in config.matchers.items() if p.name in matcher.all("target")]
-        if matchers and target.origin == "user-created":
-            raise KvorumError(
-                f"matcher '{matchers[0]}' uses target '{p.name}'; remove the target there first"
-            )
-        await write(ctx, lambda config: config.without(target))
+        await write(ctx, lambda config: _without_target(config, p.name, kind.name))
 
     create.__annotations__["p"], change.__annotations__["p"] = kind.create, kind.change
     for verb, route, handler, permission, summary in (
@@ -263,6 +257,17 @@ def shown(target: Entry) -> Row:
     if target.type == "webhook" and target.secrets():
         result["secret"] = webhook.names(target.secrets())
     return result
+
+
+def _without_target(config: Configuration, name: str, type: str) -> Configuration:
+    """Returns the configuration without a target. Raises ``KvorumError`` if the target must stay."""
+    target = find(config.targets, name, type)
+    if target.origin == "builtin":
+        raise KvorumError(f"target '{name}' is built in and can't be removed; set 'disable' instead")
+    matchers = [other for other, matcher in config.matchers.items() if name in matcher.all("target")]
+    if matchers and target.origin == "user-created":
+        raise KvorumError(f"matcher '{matchers[0]}' uses target '{name}'; remove the target there first")
+    return config.without(target)
 
 
 def _pop_secrets(type: str, values: dict[str, Any], target: Entry | None) -> tuple[str, ...] | None:

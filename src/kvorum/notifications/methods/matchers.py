@@ -10,7 +10,7 @@ from kvorum.core import sections
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.interface import Boolean, Command, Context, NoParameters, method
 from kvorum.notifications import matching
-from kvorum.notifications.configuration import MATCHER
+from kvorum.notifications.configuration import MATCHER, Configuration
 from kvorum.notifications.methods.models import (
     MODIFY,
     READ,
@@ -89,17 +89,24 @@ async def create(ctx: Context, p: Matcher) -> None:
     A matcher without rules selects every notification.
     """
     values, _ = settings(p)
-    _check_targets(ctx, p)
-    await write(ctx, lambda config: config.created(MATCHER, p.name, values))
+
+    def edit(config: Configuration) -> Configuration:
+        _check_targets(ctx, p)
+        return config.created(MATCHER, p.name, values)
+
+    await write(ctx, edit)
 
 
 @method("PUT", f"{_PATH}/{{name}}", permission=MODIFY, protected=True)
 async def change(ctx: Context, p: MatcherChange) -> None:
     """Change a matcher's rules, targets or other settings."""
     values, deleted = settings(p)
-    _check_targets(ctx, p)
-    old = find(configuration(ctx.store).matchers, p.name, MATCHER)
-    await write(ctx, lambda config: config.changed(old, values, deleted), p.digest)
+
+    def edit(config: Configuration) -> Configuration:
+        _check_targets(ctx, p)
+        return config.changed(find(config.matchers, p.name, MATCHER), values, deleted)
+
+    await write(ctx, edit, p.digest)
 
 
 @method("DELETE", f"{_PATH}/{{name}}", permission=MODIFY, protected=True)
@@ -107,10 +114,14 @@ async def delete(ctx: Context, p: Named) -> None:
     """Delete a matcher. A built-in matcher is reset to its defaults instead.
     The call fails for an unmodified built-in matcher, but you can disable that matcher.
     """
-    old = find(configuration(ctx.store).matchers, p.name, MATCHER)
-    if old.origin == "builtin":
-        raise KvorumError(f"matcher '{p.name}' is built in and can't be removed; set 'disable' instead")
-    await write(ctx, lambda config: config.without(old))
+
+    def edit(config: Configuration) -> Configuration:
+        old = find(config.matchers, p.name, MATCHER)
+        if old.origin == "builtin":
+            raise KvorumError(f"matcher '{p.name}' is built in and can't be removed; set 'disable' instead")
+        return config.without(old)
+
+    await write(ctx, edit)
 
 
 @method("GET", "/cluster/notifications/matcher-fields", permission=READ)

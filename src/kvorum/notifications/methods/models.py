@@ -12,8 +12,7 @@ from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.interface import AllOf, AnyOf, Boolean, Context, Parameters, Privilege
 from kvorum.interface.formats import TextList
 from kvorum.notifications.configuration import FILE, LISTS, MATCHER, PRIVATE_FILE, Configuration, Entry
-from kvorum.notifications.notifier import configuration
-from kvorum.store import Expect, Operation, Write, expect_digest
+from kvorum.store import Edit, edit_files
 
 Row = dict[str, object]
 _ACL_PATH = "/mapping/notifications"
@@ -155,22 +154,17 @@ async def write(
 ) -> None:
     """Apply ``edit`` to notifications.cfg and to the file with the targets' secrets.
 
-    Raises ``Conflict`` if somebody else has changed one of the files meanwhile.
+    ``edit`` must look up its entry anew each time it is called. Raises ``Conflict`` if ``digest`` is given
+    and does not match notifications.cfg.
     """
-    files = {path: ctx.store.read(path) for path in (FILE, PRIVATE_FILE)}
-    expect = [Expect.as_read(path, file) for path, file in files.items()]
-    if digest:
-        expect.append(expect_digest(files[FILE], FILE, digest))
-    before = configuration(ctx.store)
-    after = edit(before)
-    texts = {FILE: after.file.render(), PRIVATE_FILE: after.private.render()}
-    operations: list[Operation] = [
-        Write.of(path, text)
-        for path, text in texts.items()
-        if text != (file.text if (file := files[path]) else "")
-    ]
-    if operations:
-        await ctx.store.transact(operations, expect, who=ctx.identity.name)
+
+    def change(files: Edit) -> None:
+        files.check_digest(FILE, digest)
+        after = edit(Configuration.parse(files.text(FILE), files.text(PRIVATE_FILE)))
+        files.update(FILE, after.file.render())
+        files.update(PRIVATE_FILE, after.private.render())
+
+    await edit_files(ctx.store, change, who=ctx.identity.name)
 
 
 def check_required(names: Collection[str], deleted: Collection[str]) -> None:

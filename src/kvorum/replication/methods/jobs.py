@@ -27,8 +27,7 @@ from kvorum.replication.jobs import FILE, changed, jobs, without
 from kvorum.replication.requirements import check_storage
 from kvorum.replication.source import replicated
 from kvorum.storage import Storages
-from kvorum.store import Expect, Store, Write
-from kvorum.store.api import expect_digest
+from kvorum.store import Store, edit_file
 from kvorum.store.node_versions import need_feature
 
 Row = dict[str, object]
@@ -166,10 +165,7 @@ async def create(ctx: Context, p: CreateParameters) -> None:
     store, vmid = ctx.store, int(p.id.partition("-")[0])
     _check_right(ctx, vmid)
     await need_feature(store, REPLICATION)
-    if p.id in jobs(store):
-        raise ParameterError({"id": f"replication job '{p.id}' already exists; choose another number"})
-    if other := next((j for j in jobs(store).values() if (j.vmid, j.target) == (vmid, p.target)), None):
-        raise ParameterError({"target": f"job '{other.id}' already replicates VM {vmid} to '{p.target}'"})
+    _check_is_new(store, p)
     source = owners(store.guests()).get(vmid)
     if source is None:
         raise ParameterError({"id": f"VM {vmid} does not exist"})
@@ -178,7 +174,21 @@ async def create(ctx: Context, p: CreateParameters) -> None:
     check_node(p.target, store.membership.nodes, "target")
     _check_disks(ctx, vmid, source, p.target)
     settings = {"target": p.target, "source": source, **_settings(p)}
-    await _write(store, lambda text: changed(text, p.id, settings), ctx.identity.name, "")
+
+    def add(text: str) -> str:
+        _check_is_new(store, p)
+        return changed(text, p.id, settings)
+
+    await edit_file(store, FILE, add, who=ctx.identity.name)
+
+
+def _check_is_new(store: Store, p: CreateParameters) -> None:
+    """Raise ``ParameterError`` if a job already has this id, or already has this guest and target."""
+    vmid = int(p.id.partition("-")[0])
+    if p.id in jobs(store):
+        raise ParameterError({"id": f"replication job '{p.id}' already exists; choose another number"})
+    if other := next((j for j in jobs(store).values() if (j.vmid, j.target) == (vmid, p.target)), None):
+        raise ParameterError({"target": f"job '{other.id}' already replicates VM {vmid} to '{p.target}'"})
 
 
 @method(
@@ -204,8 +214,7 @@ async def update(ctx: Context, p: UpdateParameters) -> None:
         raise ParameterError({conflicts[0]: f"can't delete '{conflicts[0]}' and set it at the same time"})
     if p.disable is False:
         delete.add("disable")
-    edit = lambda text: changed(text, p.id, settings, tuple(delete))  # noqa: E731
-    await _write(ctx.store, edit, ctx.identity.name, p.digest or "")
+    await _edit_job(ctx, p.id, lambda text: changed(text, p.id, settings, tuple(delete)), p.digest)
 
 
 @method(
@@ -221,12 +230,10 @@ async def delete(ctx: Context, p: DeleteParameters) -> None:
     at once, and the replica stays.
     """
     _check_right(ctx, int(p.id.partition("-")[0]))
-    job_row(ctx, p.id)
     if p.force or p.keep:
-        await _write(ctx.store, lambda text: without(text, p.id), ctx.identity.name, "")
-        return
-    mark = {"remove_job": "full"}
-    await _write(ctx.store, lambda text: changed(text, p.id, mark), ctx.identity.name, "")
+        await _edit_job(ctx, p.id, lambda text: without(text, p.id))
+    else:
+        await _edit_job(ctx, p.id, lambda text: changed(text, p.id, {"remove_job": "full"}))
 
 
 def rows(store: Store) -> list[Row]:
@@ -302,8 +309,11 @@ def _check_disks(ctx: Context, vmid: int, source: str, target: str) -> None:
         check_storage(storages, f"VM {vmid}: {key}", disk.volume.storage, target)
 
 
-async def _write(store: Store, edit: Callable[[str], str], who: str, digest: str) -> None:
-    file = store.read(FILE)
-    expect = expect_digest(file, FILE, digest) if digest else Expect.as_read(FILE, file)
-    text = edit(file.text if file else "")
-    await store.transact([Write(FILE, text.encode())], [expect], who=who)
+async def _edit_job(ctx: Context, id: str, change: Callable[[str], str], digest: str | None = None) -> None:
+    """Apply ``change`` to replication.cfg. Raises ``KvorumError`` if the job ``id`` no longer exists."""
+
+    def change_existing(text: str) -> str:
+        job_row(ctx, id)
+        return change(text)
+
+    await edit_file(ctx.store, FILE, change_existing, who=ctx.identity.name, digest=digest)

@@ -26,7 +26,7 @@ from kvorum.interface import (
     method,
     split_list,
 )
-from kvorum.storage.config import BOOLEANS, CONTENT_TYPES, FILE, NUMBERS, OTHER_BOOLEANS
+from kvorum.storage.config import BOOLEANS, CONTENT_TYPES, FILE, NUMBERS, OTHER_BOOLEANS, StorageConfig
 from kvorum.storage.entry import StorageEntry, is_on
 from kvorum.storage.errors import StorageError
 from kvorum.storage.kinds.registry import KINDS
@@ -180,11 +180,14 @@ async def create(ctx: Context, p: CreateParameters) -> Row:
     if path := StorageEntry(p.type, p.storage, options).path:
         options.setdefault("path", path)
     entry, old = StorageEntry(p.type, p.storage, options), storages.config()
-    changed, secret_operations = old.add(entry), _secret_operations(entry, p.secrets())
+    old.add(entry)  # refuses invalid settings before the passwords are tried
+    secret_operations = _secret_operations(entry, p.secrets())
     if entry.kind.encrypted and not p.password:
         raise _missing_password_error(entry)
     await storages.try_secrets(entry, p.secrets(), is_new=True)
-    await storages.change(changed, old, who=ctx.identity.name, extra_operations=secret_operations)
+    await storages.change(
+        lambda config: config.add(entry), who=ctx.identity.name, extra_operations=lambda: secret_operations
+    )
     return {"storage": p.storage, "type": p.type}
 
 
@@ -217,15 +220,21 @@ async def update(ctx: Context, p: UpdateParameters) -> Row:
         raise ParameterError({key: f"'{key}' can only be set when the storage is added" for key in fixed})
     if conflicts := sorted(set(delete) & changes.keys()):
         raise ParameterError({key: f"can't delete '{key}' and set it at the same time" for key in conflicts})
-    changed = old.update(p.storage, changes, tuple(key for key in delete if key not in SECRETS))
-    entry = changed.get(p.storage)
+
+    def change(config: StorageConfig) -> StorageConfig:
+        return config.update(p.storage, changes, tuple(key for key in delete if key not in SECRETS))
+
+    entry = change(old).get(p.storage)
     if entry.kind.encrypted and ("password" in delete or p.password == ""):
         raise _missing_password_error(entry)
-    secret_operations = drop_passwords(ctx.store, p.storage, *(key for key in SECRETS if key in delete))
-    secret_operations += _secret_operations(entry, p.secrets())
+    new_secrets = _secret_operations(entry, p.secrets())
+    dropped_secrets = [key for key in SECRETS if key in delete]
     await storages.try_secrets(entry, p.secrets(), is_new=False)
     await storages.change(
-        changed, old, who=ctx.identity.name, digest=p.digest or "", extra_operations=secret_operations
+        change,
+        who=ctx.identity.name,
+        digest=p.digest or "",
+        extra_operations=lambda: [*drop_passwords(ctx.store, p.storage, *dropped_secrets), *new_secrets],
     )
     return {"storage": p.storage, "type": entry.type}
 
@@ -239,11 +248,10 @@ async def update(ctx: Context, p: UpdateParameters) -> Row:
 )
 async def delete(ctx: Context, p: StoragePath) -> None:
     """Remove a storage and its saved passwords from the cluster. Its data is not deleted."""
-    storages = ctx.service(Storages)
-    old = storages.config()
-    secret_operations = drop_passwords(ctx.store, p.storage, *SECRETS)
-    await storages.change(
-        old.remove(p.storage), old, who=ctx.identity.name, extra_operations=secret_operations
+    await ctx.service(Storages).change(
+        lambda config: config.remove(p.storage),
+        who=ctx.identity.name,
+        extra_operations=lambda: drop_passwords(ctx.store, p.storage, *SECRETS),
     )
 
 

@@ -37,7 +37,7 @@ from pyfuse3 import (
 
 from kvorum.core.errors import Conflict, ParameterError
 from kvorum.store.api import Delete, MakeDirectory, Rename
-from kvorum.store.conditional_change import ATTEMPTS
+from kvorum.store.edits import ATTEMPTS
 from kvorum.store.fuse.answers import eio_on_exception
 from kvorum.store.fuse.attributes import BLOCK, Attributes
 from kvorum.store.fuse.corosync_conf import CorosyncConfValidator
