@@ -36,7 +36,7 @@ from kvorum.guests.qemu.starter import QemuStarter
 
 class Resources(PlainHostResources):
     _one_way = False
-    bridge_exists = SystemHostResources.bridge_exists
+    bridges = SystemHostResources.bridges
     open_link = SystemHostResources.open_link
 
 def config(text):

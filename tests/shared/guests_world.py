@@ -20,7 +20,6 @@ from kvorum.guests.clone.template import Templates
 from kvorum.guests.hibernate.hibernation import Hibernator
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.migration.options import MigrationOptions
-from kvorum.guests.migration.processors import Offer
 from kvorum.guests.migration.request import Request
 from kvorum.guests.migration.source import Migration, Services
 from kvorum.guests.migration.target import Incoming
@@ -191,9 +190,6 @@ class DirectPeers(Peers):
             raise self.fail[method]
         if node not in self._nodes:
             raise Unreachable(f"node '{node}' can't be reached")
-        if method == "processor":
-            facts = self._nodes[node].manager.starter.facts
-            return msgspec.to_builtins(Offer(facts.accelerator, facts.reason, facts.processor))
         incoming, values = self._nodes[node].incoming, parameters or {}
         if method in ("check", "prepare"):
             request = msgspec.json.decode(str(values["request"]), type=Request)

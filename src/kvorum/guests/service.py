@@ -20,6 +20,7 @@ from kvorum.guests.clone.template import Templates
 from kvorum.guests.console import SerialPorts
 from kvorum.guests.console.spice import SpiceSessions
 from kvorum.guests.disk_move.reconcile import DiskReconciler
+from kvorum.guests.fit import offers
 from kvorum.guests.hibernate.hibernation import Hibernator
 from kvorum.guests.high_availability import HighAvailability
 from kvorum.guests.lifecycle.attach import attach_all, stop_if_half_started
@@ -141,6 +142,7 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
             keep_running("recovery of guests", recovery.run),
             keep_running("locks of fenced nodes", manager.stale_locks.run),
             keep_running("recall of NFS delegations", Recalls(store, storages).run),
+            keep_running("the node's offer", lambda: offers.publish_forever(store, starter, storages)),
             keep_running("guests' statistics", manager.publish_forever),
             *(
                 asyncio.create_task(_log_errors(label, coroutine), name=label)

@@ -18,7 +18,7 @@ from kvorum.ha.manager import survey
 from kvorum.ha.model import ManagerStatus, Request, State, Status
 from kvorum.ha.placement import Board
 from kvorum.ha.round import Facts
-from kvorum.ha.transitions import NO_REPLICA
+from kvorum.ha.transitions import NO_FIT, NO_REPLICA
 
 _UNTOUCHED_STATES = frozenset({State.ERROR, State.FREEZE})
 _RECOVERED_REQUESTS = frozenset({Request.STARTED, Request.STOPPED})
@@ -34,6 +34,8 @@ class Cause(StrEnum):
     """The resource's node rule allows no other node."""
     REPLICA = "replica"
     """No other node has a complete replica of the resource's disks."""
+    FIT = "fit"
+    """The allowed nodes lack something that the resource needs to start, such as a bridge."""
     APART = "apart"
     """Every allowed node runs a resource that must stay apart from this resource."""
     MEMORY = "memory"
@@ -124,8 +126,10 @@ def _find_shortage(board: Board, sid: str) -> Shortage:
         return Shortage(Cause.ALONE, "No other node is online and runs HA.")
     disk_nodes = board.with_disks(sid)
     if disk_nodes is not None and not disk_nodes & board.nodes.keys():
-        return Shortage(Cause.REPLICA, NO_REPLICA)
+        return Shortage(Cause.REPLICA, f"{NO_REPLICA} {board.obstacle(sid)}".rstrip())
     allowed = {node for rank in board.ranks(sid) for node in rank}
+    if not allowed and (obstacle := board.obstacle(sid)):
+        return Shortage(Cause.FIT, f"{NO_FIT} {obstacle}")
     if not allowed:
         return Shortage(Cause.RULES, "Its rules allow no other node that is online.")
     free = {node: board.free_memory(node) for node in allowed - board.forbidden_nodes(sid)}

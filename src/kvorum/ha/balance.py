@@ -99,7 +99,11 @@ def _candidates(round: Round, source: str, loads: dict[str, float]) -> list[_Can
         need = Usage(sum(usage.cpus for usage in needs), sum(usage.memory for usage in needs))
         source_load = max(loads[source] - weighted_load(need, board.nodes[source].capacity), 0.0)
         disk_nodes = [nodes for sid in bundle if (nodes := board.with_disks(sid)) is not None]
-        for target in ranks[0].intersection(*disk_nodes) - board.forbidden_nodes(leader):
+        fits = [board.fit(sid) for sid in bundle]
+        if any(fit.pinned for fit in fits):
+            continue
+        unfit = {node for fit in fits for node in (*fit.obstacles, *fit.not_live, *fit.emulated)}
+        for target in ranks[0].intersection(*disk_nodes) - board.forbidden_nodes(leader) - unfit:
             if loads[target] >= mean or not board.fits(leader, target):
                 continue
             target_load = loads[target] + weighted_load(need, board.nodes[target].capacity)

@@ -112,6 +112,20 @@ NOTHING = Usage()
 
 
 @dataclass(frozen=True, slots=True)
+class Fit:
+    """How well a guest fits the other nodes, as ``guests.fit`` judges it. Unknown facts are left out."""
+
+    obstacles: Mapping[str, str] = field(default_factory=dict)
+    """The nodes on which the guest can't start, each with a sentence that says why."""
+    emulated: frozenset[str] = frozenset()
+    """The nodes on which the guest would run without KVM, although other nodes have it."""
+    not_live: frozenset[str] = frozenset()
+    """The nodes that will probably refuse a live migration of the guest."""
+    pinned: str = ""
+    """Why the running guest can't migrate to any node, as a sentence; empty if it can."""
+
+
+@dataclass(frozen=True, slots=True)
 class Resource:
     """A guest under HA, as ha/resources.cfg and the guest's own configuration describe it."""
 
@@ -137,6 +151,7 @@ class Resource:
 
     Each node maps to the time of its newest restore point, in Unix seconds.
     """
+    fit: Fit = Fit()
 
     @property
     def can_migrate_live(self) -> bool:

@@ -19,7 +19,7 @@ from dataclasses import dataclass
 from enum import Enum, auto
 
 from kvorum.core import property_string
-from kvorum.ha.model import MOVING, NOTHING, Node, Request, Resource, State, Status, Usage
+from kvorum.ha.model import MOVING, NOTHING, Fit, Node, Request, Resource, State, Status, Usage
 from kvorum.ha.rules import Constraints
 
 MEMORY_WEIGHT = 4
@@ -27,6 +27,7 @@ MEMORY_WEIGHT = 4
 
 _UNPLACED_STATES = frozenset({State.STOPPED, State.REQUEST_START})
 _NO_NODES: frozenset[str] = frozenset()
+_FITS = Fit()
 
 
 class Prefer(Enum):
@@ -190,6 +191,17 @@ class Board:
             return None
         return frozenset({*resource.copies, resource.node, *self._locations.get(sid, ())})
 
+    def fit(self, sid: str) -> Fit:
+        """Returns how well the resource fits the other nodes, apart from their free memory."""
+        resource = self._resources.get(sid)
+        return _FITS if resource is None else resource.fit
+
+    def obstacle(self, sid: str) -> str:
+        """Returns why the resource can't start on the nodes that its rule allows; empty if none is known."""
+        obstacles = self.fit(sid).obstacles
+        nodes = [node for rank in self._ranks_of_rule(sid) for node in sorted(rank) if node in obstacles]
+        return obstacles[nodes[0]] if nodes else ""
+
     def fits(self, sid: str, node: str) -> bool:
         """Returns whether ``node`` has enough memory for the resource and its keep-together partners."""
         needed = self._memory[node]
@@ -202,15 +214,16 @@ class Board:
         """Returns the nodes that may run the resource, grouped by priority, with the highest first.
 
         A node must be allowed by the resource's node rule, and must have the resource's disks or a replica.
-        A node without a watchdog gets no further resources.
+        A node without a watchdog gets no further resources. Neither does a node on which the resource is
+        known not to start, for example because a bridge is missing.
         A node comes last if the resource or one of its keep-together partners has failed to start there.
         """
         ranks, disk_nodes = self._ranks_of_rule(sid), self.with_disks(sid)
         if self._avoided:
             members = self._rules.together.get(sid) or (sid,)
             ranks = _demoted(ranks, {node for member in members for node in self._avoided.get(member, ())})
-        if self._without_watchdog:
-            excluded = self._without_watchdog.difference(self._locations.get(sid, ()))
+        if unable := self._without_watchdog.union(self.fit(sid).obstacles):
+            excluded = unable.difference(self._locations.get(sid, ()))
             ranks = tuple(usable for rank in ranks if (usable := rank - excluded))
         if disk_nodes is None:
             return ranks
@@ -327,7 +340,9 @@ class Board:
         if prefers_current and current in candidates:
             return current
         score = self._score(sid) if fits else self._overcommitted_bytes
-        return min(candidates, key=lambda node: (score(node), node), default=None)
+        fit = self.fit(sid)
+        worse = fit.emulated | fit.not_live if prefers_current and status.running else fit.emulated
+        return min(candidates, key=lambda node: (node in worse, score(node), node), default=None)
 
     def _with_free_memory(
         self,

@@ -1,37 +1,19 @@
-"""Finds the reasons why a guest could not start on another node. HA refuses to manage such a guest.
+"""Words the reasons why a guest could not start on another node. HA refuses to manage such a guest.
 
-    for sentence in obstacles("vm:100", volumes, owner="n1", targets=["n2", "n3"]):
+    for sentence in obstacles("vm:100", {"n2": verdict_on_n2, "n3": verdict_on_n3}, owner="n1"):
         ...
 
-Each sentence names the disks or the storage, and what to do.
+``guests.fit`` finds the reasons. Each sentence sums them up for all nodes, and says what to do.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Collection, Mapping
 
+from kvorum.guests.fit import Code, Finding, Verdict
 from kvorum.ha.rules import Constraints
 
-
-@dataclass(frozen=True, slots=True)
-class Volume:
-    """A volume that the guest needs to start."""
-
-    key: str
-    """The drive, such as ``scsi0``."""
-    volid: str
-    storage: str
-    nodes: frozenset[str] | None
-    """The nodes that have the volume, or ``None`` if all nodes have it.
-
-    For a local storage, these are the guest's own node and the targets of its replication jobs.
-    """
-    shared: bool
-    disc: bool = False
-    """Whether the volume is in a CD-ROM drive."""
-    excluded: bool = False
-    """Whether the drive is excluded from replication (``replicate=0``)."""
+_DISKS = frozenset({Code.REPLICA, Code.EXCLUDED, Code.PATH})
 
 
 def targets(sid: str, owner: str, constraints: Constraints, nodes: Collection[str]) -> list[str]:
@@ -41,15 +23,22 @@ def targets(sid: str, owner: str, constraints: Constraints, nodes: Collection[st
     return sorted(node for node in nodes if node in allowed and node != owner)
 
 
-def obstacles(sid: str, volumes: Iterable[Volume], owner: str, targets: Sequence[str]) -> list[str]:
-    """Returns a message for each storage problem that keeps the guest off some or all ``targets``."""
-    if not targets:
+def obstacles(sid: str, verdicts: Mapping[str, Verdict], owner: str) -> list[str]:
+    """Returns the reasons to refuse a guest, from the verdicts on a failover to each node that may run it.
+
+    One node with all disks is enough. Each node must have the guest's CDs and shared storages. Any other
+    obstacle counts only if no node is left, because HA avoids the nodes that have one.
+    """
+    if not verdicts:
         return []
-    vmid, reasons = sid.partition(":")[2], []
-    volumes = [volume for volume in volumes if volume.nodes is not None and not volume.nodes >= set(targets)]
-    local = [volume for volume in volumes if not volume.shared]
-    disks = [volume for volume in local if not volume.disc and not (volume.nodes or set()) & set(targets)]
-    if excluded := [volume for volume in disks if volume.excluded]:
+    vmid, targets, reasons = sid.partition(":")[2], list(verdicts), []
+    # HA can't know what a path leads to on another node, so it counts as a local disk.
+    lacking = [
+        [found for found in (*verdict.obstacles, *verdict.unknown) if found.code in _DISKS]
+        for verdict in verdicts.values()
+    ]
+    disks = min(lacking, key=len)
+    if excluded := [found for found in disks if found.code is Code.EXCLUDED]:
         reasons.append(
             f"Replication leaves out {_listed(excluded)}. Remove replicate=0 from it, or move it to a shared "
             f"storage (qm disk move {vmid} {excluded[0].key} STORAGE)."
@@ -60,23 +49,37 @@ def obstacles(sid: str, volumes: Iterable[Volume], owner: str, targets: Sequence
             f"create-local-job {vmid}-0 {targets[0]}), or move the disks to a shared storage "
             f"(qm disk move {vmid} {disks[0].key} STORAGE)."
         )
-    if discs := [volume for volume in local if volume.disc]:
+    if discs := [found for verdict in verdicts.values() for found in verdict.lost if found.code is Code.CD]:
         reasons.append(
             f"Other nodes do not have the CD {_listed(discs)}. "
             f"Take it out (qm set {vmid} --{discs[0].key} none,media=cdrom)."
         )
-    for storage, nodes in {v.storage: v.nodes or () for v in volumes if v.shared}.items():
-        missing = ", ".join(node for node in targets if node not in nodes)
-        usable = ",".join(node for node in sorted({owner, *targets}) if node in nodes)
-        restrict = (
-            f", or restrict the VM to nodes that have it (ha-manager rules add node-affinity NAME "
-            f"--resources {sid} --nodes {usable} --strict)"
-        )
+    candidates = {node: verdicts[node] for node, lacks in zip(targets, lacking, strict=True) if not lacks}
+    without: dict[str, list[str]] = {}
+    for node, verdict in candidates.items():
+        for found in verdict.obstacles:
+            if found.code is Code.STORAGE:
+                without.setdefault(found.value, []).append(node)
+    for storage, missing in without.items():
+        usable = ",".join(sorted({owner, *targets}.difference(missing)))
         reasons.append(
-            f"Storage '{storage}' is not available on {missing}. "
-            f"Make it available there{restrict if usable else ''}."
+            f"Storage '{storage}' is not available on {', '.join(missing)}. Make it available there, or "
+            f"restrict the VM to nodes that have it (ha-manager rules add node-affinity NAME "
+            f"--resources {sid} --nodes {usable} --strict)."
         )
+    if not reasons and all(verdict.obstacles for verdict in candidates.values()):
+        reasons += [found.sentence for verdict in candidates.values() for found in verdict.obstacles]
     return reasons
+
+
+def cautions(verdicts: Mapping[str, Verdict]) -> list[str]:
+    """Returns the obstacles and the unknown facts of those nodes that have the guest's disks."""
+    return [
+        found.sentence
+        for verdict in verdicts.values()
+        if not any(found.code in _DISKS for found in verdict.obstacles)
+        for found in (*verdict.obstacles, *verdict.unknown)
+    ]
 
 
 def contradictions(sid: str, constraints: Constraints, members: Mapping[str, Collection[str]]) -> list[str]:
@@ -87,5 +90,5 @@ def contradictions(sid: str, constraints: Constraints, members: Mapping[str, Col
     return [f"Rule '{id}': {reason}" for id, reason in constraints.conflicts if sid in members.get(id, ())]
 
 
-def _listed(volumes: Iterable[Volume]) -> str:
-    return ", ".join(f"{volume.key} ({volume.volid})" for volume in volumes)
+def _listed(findings: list[Finding]) -> str:
+    return ", ".join(dict.fromkeys(f"{found.key} ({found.value})" for found in findings))

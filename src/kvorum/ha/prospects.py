@@ -4,20 +4,23 @@
     for outlook in prospects.outlooks():
         ...
 
-The predictions are cached until the store, the nodes or the replicas change.
+The predictions are cached until the store, the nodes, the replicas or the nodes' offers change.
 """
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
 from kvorum.guests.status.statistics import read_records
 from kvorum.ha import changes, reports
 from kvorum.ha.admission import Cause, Outlook, Shortage, outlooks
+from kvorum.ha.agent import Policy
 from kvorum.ha.changes import read_status
 from kvorum.ha.daemons.facts import GuestFacts
+from kvorum.ha.daemons.fit import Cluster, remarks
 from kvorum.ha.daemons.replicas import Coverage
-from kvorum.ha.model import ManagerStatus, Node, Resource
+from kvorum.ha.model import ManagerStatus, Node, Resource, vmid_of
 from kvorum.ha.node_loss import Situation
 from kvorum.ha.round import Facts
 from kvorum.store import Store
@@ -32,6 +35,7 @@ class _CacheKey:
     version: int
     nodes: dict[str, Node]
     replicas: Coverage
+    cluster: Cluster
 
 
 class Prospects:
@@ -48,7 +52,9 @@ class Prospects:
         Raises the errors of ``read_status``.
         """
         nodes = self._nodes()
-        key = _CacheKey(self._store.version, nodes, self._guests.replicas.coverage())
+        key = _CacheKey(
+            self._store.version, nodes, self._guests.replicas.coverage(), self._guests.fits.cluster()
+        )
         if self._cache is None or self._cache[0] != key:
             constraints = changes.read(self._store).constraints(tuple(nodes))
             facts = Facts(nodes, self._guests.resources(), constraints, self._guests.scheduler())
@@ -78,6 +84,19 @@ class Prospects:
         daemons = reports.daemons_run(self._store)
         policy, disarmed = self._guests.shutdown_policy(), status.disarm is not None
         return Situation(resources, status.resources, policy, daemons=daemons, disarmed=disarmed)
+
+    def remarks(self, situation: Situation, targets: Mapping[str, str]) -> dict[str, list[str]]:
+        """Returns what each resource would lose on its node in ``targets``, and what is not certain there."""
+        by_resource = {}
+        for sid, (_, file) in self._guests.configs(targets).items():
+            fit, verdict = (
+                situation.resources[sid].fit,
+                self._guests.fits.failover(vmid_of(sid), file, targets[sid]),
+            )
+            by_resource[sid] = remarks(verdict, emulation=targets[sid] in fit.emulated)
+            if fit.pinned and situation.policy is Policy.MIGRATE:
+                by_resource[sid].append(f"It can't migrate before a shutdown. {fit.pinned}")
+        return by_resource
 
     def running(self) -> dict[str, list[int]]:
         """Returns a mapping from each node to the ids of its running VMs."""

@@ -31,6 +31,7 @@ from kvorum.ha.round import LOCKS, UNFINISHED, Lock, Round, Takeover
 from kvorum.ha.waits import Cause
 
 NO_REPLICA = "No other node that is online has a complete replica of its disks."
+NO_FIT = "No other node that is online and allowed can start it."
 RETRY_SECONDS, MAX_RETRY_SECONDS = 10, 600
 """The first and the longest delay before a failed move is retried. The delay doubles with each failure."""
 
@@ -131,10 +132,12 @@ def _stay_or_move(round: Round, sid: str, status: Status, prefer: Prefer) -> boo
             round.log_event("maintenance_stale_cleared", service=sid, node=status.node)
             round.amend(sid, maintenance_node="")
         elif node is None and round.nodes.get(status.node) is NodeState.MAINTENANCE:
-            round.wait(sid, Cause.MAINTENANCE, "Its node is in maintenance, and no other node may run it.")
+            reason = f"Its node is in maintenance, and no other node may run it. {round.board.obstacle(sid)}"
+            round.wait(sid, Cause.MAINTENANCE, reason.rstrip())
         return False
     if round.facts.now < status.retry_at:
-        round.wait(sid, Cause.RETRY, "Its move failed, and HA will try again.", status.retry_at)
+        reason = f"Its move failed, and HA will try again. {round.board.fit(sid).pinned}"
+        round.wait(sid, Cause.RETRY, reason.rstrip(), status.retry_at)
         round.wait_until(status.retry_at)
         return False
     maintenance_node = status.maintenance_node
@@ -265,10 +268,13 @@ def _recovery(round: Round, sid: str, status: Status) -> None:
         target = round.board.recover(sid, status)
     if target is None:
         disk_nodes = round.board.with_disks(sid)
-        if disk_nodes is None or disk_nodes & round.board.nodes.keys():
-            round.wait(sid, Cause.RULES, "None of the nodes that its rules allow is online.")
+        obstacle = round.board.obstacle(sid)
+        if disk_nodes is not None and not disk_nodes & round.board.nodes.keys():
+            round.wait(sid, Cause.REPLICA, f"{NO_REPLICA} {obstacle}".rstrip())
+        elif obstacle and not round.board.ranks(sid):
+            round.wait(sid, Cause.FIT, f"{NO_FIT} {obstacle}")
         else:
-            round.wait(sid, Cause.REPLICA, NO_REPLICA)
+            round.wait(sid, Cause.RULES, "None of the nodes that its rules allow is online.")
         if resource.request is Request.DISABLED:
             round.change(sid, State.STOPPED)
         return

@@ -26,6 +26,8 @@ class Cause(StrEnum):
     """The resource's rules allow only nodes that are offline."""
     REPLICA = "replica"
     """No online node has a complete replica of the guest's disks."""
+    FIT = "fit"
+    """The allowed nodes lack something that the guest needs to start, such as a bridge."""
     MAINTENANCE = "maintenance"
     """The resource's node is in maintenance, and no other node may run the resource."""
     RETRY = "retry"

@@ -18,8 +18,8 @@ import msgspec
 
 from kvorum.core import sections
 from kvorum.core.features import GENERATIONS
-from kvorum.guests.config import Disk, GuestConfig
-from kvorum.guests.config.drives import is_cloudinit
+from kvorum.guests.config import GuestConfig
+from kvorum.guests.fit.model import local_disks
 from kvorum.replication.replica import Replica, same_guest
 from kvorum.storage.entry import StorageEntry
 from kvorum.store import VALUE_BYTES, Store
@@ -119,30 +119,20 @@ def new_vmgenid_setting(store: Store, config: GuestConfig) -> dict[str, str]:
     return {"vmgenid": str(uuid.uuid4())}
 
 
+def storage_entries(text: str) -> dict[str, StorageEntry]:
+    """Returns the storages by id, from the text of storage.cfg."""
+    return {each.id: StorageEntry(each.type, each.id, each.options) for each in sections.parse(text)}
+
+
 def shared_storages(text: str) -> frozenset[str]:
     """Returns the storages that all nodes share, from the text of storage.cfg."""
-    entries = (StorageEntry(section.type, section.id, section.options) for section in sections.parse(text))
-    return frozenset(entry.id for entry in entries if entry.shared)
+    return frozenset(name for name, entry in storage_entries(text).items() if entry.shared)
 
 
 def read_shared_storages(store: Store) -> frozenset[str]:
     """Returns the storages that all nodes share."""
     file = store.read("storage.cfg")
     return shared_storages(file.text if file is not None else "")
-
-
-def local_disks(config: GuestConfig, shared: Collection[str]) -> dict[str, Disk]:
-    """Returns the guest's disks on local storages, except for CDs and cloud-init drives.
-
-    ``shared`` contains the storages that all nodes share.
-    """
-    return {
-        key: disk
-        for key, disk in config.disks.items()
-        if disk.volume is not None
-        and disk.volume.storage not in shared
-        and not (disk.is_cdrom or is_cloudinit(disk))
-    }
 
 
 def needs(config: GuestConfig, shared: Collection[str]) -> Needs | None:

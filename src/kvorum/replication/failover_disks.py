@@ -9,15 +9,12 @@ import asyncio
 import contextlib
 import logging
 import time
-from collections.abc import Callable
 
 import msgspec
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.memo import MemoEach
 from kvorum.guests import GuestConfig, GuestManager, config_path
-from kvorum.guests.config import Disk
-from kvorum.guests.hibernate.state import awake
 from kvorum.guests.snapshots import tree
 from kvorum.guests.snapshots.disks import Disks
 from kvorum.guests.volumes.references import replaced
@@ -28,7 +25,7 @@ from kvorum.replication.failover import Copy, Failover
 from kvorum.replication.jobs import FILE, changed, jobs
 from kvorum.replication.replica import Point, Replica
 from kvorum.replication.replicas import ReplicationError
-from kvorum.replication.takeover import raw_tpm_state, taken_over
+from kvorum.replication.takeover import from_point, raw_tpm_state
 from kvorum.replication.target import Receiver
 from kvorum.storage import Storages
 from kvorum.store import Delete, Edit, Expect, File, Store, edit_files
@@ -186,19 +183,15 @@ class Failovers:
                 f"node '{record.source}', which has its disks"
             )
         shared = failover.read_shared_storages(self._store)
-        before = awake(GuestConfig.parse(vmid, file.text, file.path))
-
-        def is_local(disk: Disk) -> bool:
-            return disk.volume is not None and disk.volume.storage not in shared
-
-        after, warnings = taken_over(before, replica, point, is_local)
-        after = after.edit(failover.new_vmgenid_setting(self._store, after))
-        for warning in warnings:
-            task_log.warn(warning)
+        before = GuestConfig.parse(vmid, file.text, file.path)
+        verdict = from_point(self._store, before, record.source, replica, point)
+        after = verdict.config.edit(failover.new_vmgenid_setting(self._store, verdict.config))
+        for loss in verdict.lost:
+            task_log.warn(str(loss))
         # A guest with a TPM doesn't get the earlier restore points as snapshots, because the TPM's state
         # may be copied to a new volume that lacks them.
         if "tpmstate0" not in point.disks:
-            after = with_earlier_points(after, replica, point, is_local)
+            after = with_earlier_points(self._store, after, replica, point)
         for volume in point.disks.values():
             await replicas.roll_back_volume(replica, volume, point)
         async with self._unfinished.operation(vmid, "start from replica", log=task_log) as operation:
@@ -251,19 +244,18 @@ async def commit(store: Store, record: Failover, at: float, file: File, after: G
     await edit_files(store, change, who="root@pam")
 
 
-def with_earlier_points(
-    config: GuestConfig, replica: Replica, newest: Point, is_local: Callable[[Disk], bool]
-) -> GuestConfig:
+def with_earlier_points(store: Store, config: GuestConfig, replica: Replica, newest: Point) -> GuestConfig:
     """Add each restore point older than ``newest`` to the guest's configuration, as a snapshot.
 
-    Returns the new configuration. Does no I/O.
+    Returns the new configuration. A restore point has no state of a shared disk, so its snapshot leaves that
+    disk out. A rollback then keeps the disk as an unused one.
     """
     for point in replica.points:
         if point is newest:
             continue
-        point_config, _ = taken_over(
-            awake(GuestConfig.parse(replica.vmid, point.config)), replica, point, is_local
-        )
+        earlier = GuestConfig.parse(replica.vmid, point.config)
+        point_config = from_point(store, earlier, replica.source, replica, point).config
+        point_config = point_config.edit({}, frozenset(tree.disks(point_config).keys() - point.disks.keys()))
         text = f"Restore point of replication job {replica.job}"
         with_snapshot = tree.begun(point_config, point.snapshot, int(point.at), text)
         section = dict(tree.snapshot(with_snapshot, point.snapshot).settings)

@@ -12,16 +12,15 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable
+from dataclasses import replace
 
 import msgspec
 
 from kvorum.core.ids import VolumeId
 from kvorum.guests import GuestConfig, GuestManager, config_path, owners
 from kvorum.guests.config import Disk
-from kvorum.guests.config.drives import is_cloudinit
+from kvorum.guests.fit import Guest, Node, Offer, ReplicaDisk, Verdict, Way, judge, offers
 from kvorum.guests.hibernate.state import awake
-from kvorum.guests.snapshots import tree
 from kvorum.guests.volumes.references import replaced
 from kvorum.guests.volumes.unfinished import Unfinished, VolumeOperation
 from kvorum.interface import TaskLog
@@ -31,7 +30,7 @@ from kvorum.replication.replica import Point, Replica, same_guest
 from kvorum.replication.replicas import ReplicationError
 from kvorum.replication.target import Receiver
 from kvorum.storage import Storages, convert, make_durable
-from kvorum.store import Expect, MakeDirectory, Operation, Rename, Write
+from kvorum.store import Expect, MakeDirectory, Operation, Rename, Store, Write
 
 
 async def take_over(
@@ -66,16 +65,18 @@ async def take_over(
         def is_local(disk: Disk) -> bool:
             return disk.volume is not None and not storages.config().get(disk.volume.storage).shared
 
-        before = awake(GuestConfig.parse(vmid, file.text, file.path))
+        before = GuestConfig.parse(vmid, file.text, file.path)
         if not same_guest(replica, failover.Needs(failover.identity(before), {}, failover.uuid_of(before))):
             raise ReplicationError(
                 f"the replica of job {job} is of another VM that had the id {vmid}, or the VM's SMBIOS UUID "
                 f"has changed; to use it anyway, make a new VM from it: pvesr clone {job} NEWID"
             )
-        after, warnings = taken_over(before, replica, point, is_local)
-        after = after.edit(failover.new_vmgenid_setting(store, after))
-        for warning in warnings:
-            log.warn(warning)
+        verdict = from_point(store, before, old_node, replica, point)
+        after = verdict.config.edit(failover.new_vmgenid_setting(store, verdict.config))
+        # The administrator accepts a missing disk, and can repair any other obstacle before the start.
+        left_out = {finding.key for finding in verdict.lost}
+        for finding in (*verdict.lost, *(f for f in verdict.obstacles if not f.key or f.key not in left_out)):
+            log.warn(str(finding))
         for volume in point.disks.values():
             await receiver.replicas.roll_back_volume(replica, volume, point)
         async with unfinished.operation(vmid, "take over from replica", log=log) as operation:
@@ -120,33 +121,14 @@ async def raw_tpm_state(
     return new
 
 
-def taken_over(
-    config: GuestConfig, replica: Replica, point: Point, is_local: Callable[[Disk], bool]
-) -> tuple[GuestConfig, list[str]]:
-    """Adapts the configuration of a guest from a lost node, so that it uses the restore point's volumes.
+def from_point(store: Store, config: GuestConfig, lost_node: str, replica: Replica, point: Point) -> Verdict:
+    """Judges a guest of a lost node against a restore point on this node.
 
-    Returns the new configuration and a list of warnings. Does no I/O.
-
-    The guest's snapshots, and its local disks that were not replicated, are removed from the configuration
-    with a warning. ``is_local`` is a function that returns whether a disk is on a local storage of the lost
-    node.
+    The verdict's configuration uses the restore point's volumes, and has no lock.
     """
-    warnings = []
-    for name in tree.snapshots(config):
-        config = tree.deleted(config, name)
-        warnings.append(f"snapshot '{name}' is not in the replica and was removed from the configuration")
-    config = config.edit({}, frozenset({"lock"}) & config.settings.keys())
-    for key, disk in {**config.disks, **config.unused}.items():
-        if disk.volume is None or not is_local(disk) or is_cloudinit(disk):
-            continue
-        if key in point.disks:
-            size = next((size for volume, size in replica.volumes.values() if volume == point.disks[key]), 0)
-            new = VolumeId.parse(point.disks[key])
-            config = replaced(config, disk.volume, new, size or disk.size_bytes or 0)
-        elif disk.is_cdrom:
-            config = config.edit({key: "none,media=cdrom"})
-            warnings.append(f"{key}: '{disk.file}' is on the lost node, so the drive is now empty")
-        else:
-            config = config.edit({}, frozenset({key}))
-            warnings.append(f"{key}: '{disk.file}' was not replicated and was removed from the configuration")
-    return config, warnings
+    sizes, file = dict(replica.volumes.values()), store.read("storage.cfg")
+    disks = {key: ReplicaDisk(volume, sizes.get(volume, 0)) for key, volume in point.disks.items()}
+    guest = Guest(config, lost_node, failover.storage_entries(file.text if file is not None else ""))
+    node = Node(store.node, offers.read(store).get(store.node, Offer()), disks)
+    verdict = judge(guest, node, Way.FAILOVER)
+    return replace(verdict, config=awake(verdict.config))

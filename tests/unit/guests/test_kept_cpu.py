@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import shutil
 from collections.abc import AsyncIterator
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
+from typing import Any, cast
 
 import guests_world
 import msgspec
@@ -16,12 +19,17 @@ from guests_world import World
 from migrating_guest import assert_at_target, assert_still_at_source, begin, create
 
 from kvorum.core import features
-from kvorum.guests import emulation
+from kvorum.core.background import cancelled_on_exit
+from kvorum.guests import GuestManager, emulation
 from kvorum.guests.errors import MigrationFailed, StartFailed
+from kvorum.guests.fit import offers
+from kvorum.guests.methods.migrate import PreconditionParameters, preconditions
 from kvorum.guests.migration import fit
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.qemu.processor import Processor
 from kvorum.guests.snapshots.state_volume import start_incoming_qemu
+from kvorum.interface import Context, Services
+from kvorum.storage import Storages
 
 pytestmark = [
     pytest.mark.slow,
@@ -48,15 +56,45 @@ def give_kvm(world: World, node: str, processor: Processor = Processor()) -> Non
     starter.facts = replace(starter.facts, accelerator="kvm", processor=processor)
 
 
+async def foreseen_obstacle(world: World) -> str:
+    """Returns the one obstacle that the migration's dialog shows for n2."""
+    source, target = world.nodes["n1"].manager, world.nodes["n2"].manager
+    await target.store.publish(offers.KEY, offers.encode(offers.own(target.starter)))
+    verdicts = await fit.verdicts(source, source.starter.storages, source.registry.config(100), ["n2"])
+    (obstacle,) = verdicts["n2"].obstacles
+    return str(obstacle)
+
+
 def hardware(guest: RunningGuest) -> tuple[str, str]:
     argv = psutil.Process(guest.record.pid).cmdline()
     return argv[argv.index("-accel") + 1], argv[argv.index("-cpu") + 1]
 
 
+async def test_the_dialog_gets_typed_obstacles_from_the_offer_that_a_node_publishes(world: World) -> None:
+    source, target = world.nodes["n1"], world.nodes["n2"]
+    await world.shared.write("storage.cfg", f"dir: local\n\tpath {world.root}/local\n\tcontent iso\n")
+    await world.shared.write("nodes/n1/qemu-server/100.conf", "ide2: local:iso/a.iso,media=cdrom\n")
+    services = Services()
+    services.add(GuestManager, source.manager)
+    services.add(Storages, source.storages)
+    ctx = cast(Context, SimpleNamespace(store=source.store, service=services.get))
+
+    async def answer() -> Any:
+        return await preconditions(ctx, PreconditionParameters(node="n1", vmid=100))
+
+    before = await answer()
+    assert before["allowed_nodes"] == ["n2"] and before["unknown"]["n2"][0]["code"] == "cd"
+    publisher = offers.publish_forever(target.store, target.manager.starter, target.storages)
+    async with cancelled_on_exit(asyncio.create_task(publisher)), asyncio.timeout(60):
+        while not offers.read(source.store):
+            await asyncio.sleep(0.01)
+    (obstacle,) = (await answer())["not_allowed_nodes"]["n2"]["obstacles"]
+    assert obstacle["code"] == "cd" and obstacle["remedy"].startswith("eject it (qm set 100 --ide2")
+
+
 async def test_a_cpu_that_an_old_node_cannot_build_waits_for_its_upgrade(world: World) -> None:
     await begin(world, extra="cpu: kvm64\n")
-    manager = world.nodes["n1"].manager
-    assert list(await fit.cpu_obstacles(manager, world.peers, manager.require_running(100), ["n2"])) == ["n2"]
+    assert "before 0.3" in await foreseen_obstacle(world)
     with pytest.raises(MigrationFailed, match=r"node 'n2' has a version of Kvorum before 0\.3"):
         await world.migration().run()
     assert_still_at_source(world)
@@ -110,7 +148,7 @@ async def test_a_processor_that_lacks_a_feature_is_refused_before_it_starts_a_qe
     manager = world.nodes["n1"].manager
     guest = manager.require_running(100)
     guest.record = msgspec.structs.replace(guest.record, accelerator="kvm")
-    (reason,) = (await fit.cpu_obstacles(manager, world.peers, guest, ["n2"]))["n2"]
+    reason = await foreseen_obstacle(world)
     assert "lacks features that the VM uses (aes)" in reason
     with pytest.raises(MigrationFailed, match=r"lacks features that the VM uses \(aes\)"):
         await world.migration().run()

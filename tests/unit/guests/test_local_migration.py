@@ -295,11 +295,22 @@ async def test_a_template_on_a_shared_storage_migrates_and_its_clones_stay_linke
     await node.manager.start(101)
 
 
-async def test_a_missing_storage_is_reported_and_nothing_is_left_at_the_target(world: World) -> None:
+async def test_a_missing_storage_is_reported_before_the_target_is_asked(world: World) -> None:
     await begin(world)
     text = world.shared.read("storage.cfg").text
     await world.shared.write("storage.cfg", text.replace("shared 1", "shared 1\n\tnodes n1"))
     with pytest.raises(MigrationFailed, match="not available on node 'n2'"):
+        await world.migration().run()
+    assert_still_at_source(world)
+    assert world.peers.calls == []
+
+
+async def test_a_missing_bridge_is_reported_and_nothing_is_left_at_the_target(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await begin(world, extra="net0: virtio=BC:24:11:00:00:01,bridge=vmbr9\n")
+    monkeypatch.setattr(world.nodes["n2"].manager.starter.resources, "bridges", frozenset)
+    with pytest.raises(MigrationFailed, match="bridge 'vmbr9' does not exist on node 'n2'"):
         await world.migration().run()
     assert_still_at_source(world)
     assert world.peers.calls == ["prepare", "abort"]

@@ -11,10 +11,12 @@ from guests_world import World
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.guests.cloudinit import CloudInit
 from kvorum.guests.config import GuestConfig, options
+from kvorum.guests.fit import Node
 from kvorum.guests.methods.disks import UnlinkParameters
 from kvorum.guests.migration.request import DiskRequest, Request, TargetFacts, problems
 from kvorum.guests.qemu.commandline import NodeFacts
 from kvorum.interface.decode import Decoder
+from kvorum.storage import StorageEntry
 
 FACTS = NodeFacts("qemu", "10.0.2", "tcg", {"pc": "pc-i440fx-10.0"})
 
@@ -39,11 +41,11 @@ async def world(tmp_path: Path) -> World:
 def test_an_iso_that_the_target_lacks(unshared: list[str], reason: str) -> None:
     volid = "local:iso/x.iso"
     disk = DiskRequest(key="ide2", volid=volid, storage="local", format="raw", size=0, shared=True)
-    request = Request(vmid=100, source="n1", token="t", config="", online=False, disks=[disk])
-    facts = TargetFacts(
-        node="n2", version="", accelerator="", reason="", machine_types=(), storages={"local": ""},
-        free_bytes={}, missing=[volid], unshared=unshared, bridges=(), owner="n1",
-    )  # fmt: skip
+    request = Request(
+        vmid=100, source="n1", token="t", config=f"ide2: {volid},media=cdrom\n", online=False, disks=[disk]
+    )
+    storages = {"local": StorageEntry("dir", "local", {} if unshared else {"shared": "1"})}
+    facts = TargetFacts(node=Node("n2", volumes={volid: False}), storages=storages, free_bytes={}, owner="n1")
     (message,) = problems(request, facts)
     assert message.startswith("ide2: 'local:iso/x.iso' ") and reason in message
 

@@ -8,6 +8,7 @@ import pytest
 from guests_world import MemoryStore
 
 from kvorum.core.errors import KvorumError, ParameterError
+from kvorum.guests.fit import Node
 from kvorum.guests.methods.transport import transport
 from kvorum.guests.migration import network
 from kvorum.guests.migration.request import Request, TargetFacts, problems
@@ -28,8 +29,7 @@ def test_the_one_address_in_the_network_is_taken(cidr: str, address: str) -> Non
 
 def test_no_address_and_several_addresses_give_different_errors() -> None:
     facts = TargetFacts(
-        node="n2", version="", accelerator="", reason="", machine_types=(), storages={}, free_bytes={},
-        bridges=(), owner="n1", addresses=OWN_ADDRESSES,
+        node=Node("n2"), storages={}, free_bytes={}, owner="n1", addresses=OWN_ADDRESSES,
     )  # fmt: skip
 
     def errors_for(cidr: str) -> list[str]:

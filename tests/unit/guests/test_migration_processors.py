@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from kvorum.guests.config import GuestConfig
+from kvorum.guests.fit import Guest, Node, Offer, Run, Way, judge
 from kvorum.guests.migration import processors
-from kvorum.guests.migration.processors import Offer
 from kvorum.guests.qemu.cpu import cpu_argument
 from kvorum.guests.qemu.processor import Processor
 
@@ -14,10 +14,15 @@ V2 = frozenset({"cx16", "lahf-lm", "popcnt", "pni", "sse4.1", "sse4.2", "ssse3",
 OLD, NEW = Processor(V2, 39), Processor(V2 | {"avx", "avx2"}, 46)
 
 
+def refusals(text: str, run: Run, node: Node) -> list[str]:
+    guest = Guest(GuestConfig.parse(100, text + "\n"), "n1", {}, run)
+    return [str(found) for found in judge(guest, node, Way.LIVE).obstacles]
+
+
 def obstacles(text: str, features: frozenset[str], source: Processor, target: Processor) -> list[str]:
     config = GuestConfig.parse(100, text + "\n")
     needed = processors.needs(config, cpu_argument(config, "kvm", source.address_bits), features, source)
-    return processors.obstacles(needed, "n2", Offer("kvm", "", target))
+    return refusals(text, Run("kvm", processor=needed), Node("n2", Offer("kvm", "", target)))
 
 
 def test_a_refusal_names_the_features_the_address_bits_and_a_remedy() -> None:
@@ -49,8 +54,8 @@ def test_only_what_the_guest_uses_counts(
 
 
 def test_a_node_without_kvm_is_refused_with_its_reason() -> None:
-    (reason,) = processors.obstacles(None, "n2", Offer("tcg", "no module", Processor()))
-    assert reason == "the VM runs with KVM, which node 'n2' does not support: no module"
+    (reason,) = refusals("", Run("kvm"), Node("n2", Offer("tcg", "no module")))
+    assert reason.startswith("the VM runs with KVM, which node 'n2' does not support: no module; ")
 
 
 def test_a_guest_gains_nothing_on_a_better_processor_and_so_can_return() -> None:
@@ -63,6 +68,6 @@ def test_a_guest_gains_nothing_on_a_better_processor_and_so_can_return() -> None
 
 
 def test_an_old_node_gets_no_guest_whose_processor_it_would_not_compare() -> None:
-    config = GuestConfig.parse(100, "cpu: host\n")
-    assert "upgrade that node" in processors.old_target_obstacle(config, "host", "kvm", "n2")
-    assert not processors.old_target_obstacle(config, "max", "tcg", "n2")
+    old = Node("n2", keeps_cpu=False)
+    assert "upgrade that node" in "".join(refusals("cpu: host", Run("kvm", "host"), old))
+    assert not refusals("cpu: host", Run("tcg", "max"), old)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
+from kvorum.guests.fit import Node, Offer
 from kvorum.guests.migration.request import DiskRequest, Request, TargetFacts, problems
 from kvorum.guests.migration.sequence import Do, Outcome, State, begin, step
 
@@ -74,16 +75,18 @@ def test_all_obstacles_are_reported_at_once() -> None:
         DiskRequest(key="scsi1", volid="gone:100/b", storage="gone", format="raw", size=1, shared=True),
     ]
     request = Request(
-        vmid=100, source="n1", token="t", config="vga: qxl\n", online=True,
+        vmid=100, source="n1", token="t", online=True,
+        config="vga: qxl\nscsi0: big:100/a\nscsi1: gone:100/b\nnet0: virtio=BC:24:11:00:00:01,bridge=vmbr9\n",
         disks=disks, bridges={"net0": "vmbr9"},
         machine="pc-i440fx-10.0", accelerator="kvm", version="10.0.2", memory_mib=4096,
     )  # fmt: skip
-    facts = TargetFacts(
-        node="n2", version="7.2.0", accelerator="tcg", reason="no /dev/kvm",
-        machine_types=["pc-i440fx-7.2"], storages={"big": "",
-        "gone": "storage 'gone' does not exist"}, free_bytes={"big": 1 << 30},
-        bridges=[], busy=True, owner="n3", memory_free_mib=100, has_spice=False,
+    node = Node(
+        "n2", Offer("tcg", "no /dev/kvm", bridges=frozenset()), qemu_version="7.2.0", has_spice=False,
+        machine_types=["pc-i440fx-7.2"], storage_errors={"gone": "storage 'gone' does not exist"},
     )  # fmt: skip
+    facts = TargetFacts(
+        node=node, storages={}, free_bytes={"big": 1 << 30}, busy=True, owner="n3", memory_free_mib=100
+    )
     text = "\n".join(problems(request, facts))
     for part in ("runs on node 'n2'", "belongs to node 'n3'", "'gone' does not exist",
                  "space: 2.00 GiB needed",

@@ -222,10 +222,17 @@ async def test_local_disks_are_no_obstacle_where_the_guest_stays_on_its_node(api
 
 async def test_a_cluster_that_ha_can_not_keep_is_warned_of(api: Api) -> None:
     await daemons(api.store)
+    for vmid in (100, 101):  # every processor runs this type, so the other nodes' facts don't matter
+        await api.store.write(config_path("n1", vmid), f"{GUESTS[vmid]}cpu: qemu64\n")
     assert await api("POST", "resources", sid="100") is None
     api.store.set_membership(membership(2, 1))
     (warning,) = (await api("POST", "resources", sid="101"))["warnings"]
     assert warning.startswith("HA does not survive a failure of n1")
+
+
+async def test_what_is_not_known_about_a_node_is_warned_of(api: Api) -> None:
+    warnings = (await api("POST", "resources", sid="100"))["warnings"]
+    assert any("not known whether node 'n2' can run the CPU type" in warning for warning in warnings)
 
 
 async def test_contradicting_rules_are_refused_with_the_reason(api: Api) -> None:

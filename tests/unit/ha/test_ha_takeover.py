@@ -11,6 +11,7 @@ import pytest
 from kvorum.guests import GuestConfig
 from kvorum.ha.crm import Transaction
 from kvorum.ha.daemons.crm import Crm
+from kvorum.ha.daemons.fit import FitFacts
 from kvorum.ha.daemons.replicas import ReplicaFacts
 from kvorum.ha.daemons.takeover import operations
 from kvorum.ha.manager import decide
@@ -34,7 +35,8 @@ async def taken_over(lock: str) -> list[Operation]:
     decisions = decide(record, Facts(nodes, {"vm:100": Resource("vm:100", node="n1", lock=lock)}))
     file = store.read(FROM)
     assert file is not None
-    return [operation for takeover in decisions.takeovers for operation in operations(file, takeover)]
+    verdict = FitFacts(store, ReplicaFacts(store)).failover(100, file, "n2")
+    return [operation for each in decisions.takeovers for operation in operations(file, each, verdict)]
 
 
 @pytest.mark.parametrize("lock", ["", "snapshot", "rollback", "suspending", "suspended"])

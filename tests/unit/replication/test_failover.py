@@ -225,6 +225,41 @@ async def test_earlier_restore_points_become_snapshots_of_the_guest(lost: LostNo
         assert reads(lost, 0, at_mib=9)
 
 
+async def test_a_pending_disk_does_not_keep_the_guest_from_starting(lost: LostNode) -> None:
+    store, path = lost.node.store, config_path("n1", 100)
+    file = store.read(path)
+    assert file is not None
+    await store.write(path, f"{file.text}[PENDING]\nide1: local:100/vm-100-disk-9.raw\nmemory: 48\n")
+    await lost.replication.run()
+    await lost.copies()
+    await lost.take_over()
+    await lost.settle()
+    await lost.node.manager.start(100)
+    config = lost.node.manager.registry.config(100)
+    assert (sorted(config.disks), config.memory_mib) == (sorted(KEYS), 48)
+
+
+async def test_an_inherited_snapshot_leaves_a_shared_disk_out_and_can_be_rolled_back(lost: LostNode) -> None:
+    node, path = lost.node, config_path("n1", 100)
+    await node.store.write("replication.cfg", "local: 100-0\n\ttarget n2\n\tpoints 3\n")
+    shared = await lost.replication.source.storages.get("shared").allocate(100, MIB, "qcow2")
+    file = node.store.read(path)
+    assert file is not None
+    await node.store.write(path, f"{file.text}scsi5: {shared},size=1M\n")
+    await lost.replication.source.manager.start(100)
+    await lost.replication.run()
+    await lost.replication.write(7, at_mib=9)
+    await lost.replication.run()
+    await lost.replication.source.manager.stop(100)
+    await lost.copies()
+    await lost.take_over()
+    await lost.settle()
+    (snapshot,) = tree.snapshots(node.manager.registry.config(100))
+    await node.snapshots.roll_back(100, snapshot, who="root@pam", log=lost.replication.log)
+    assert reads(lost, 0, at_mib=9)
+    assert [disk.volume for disk in node.manager.registry.config(100).unused.values()] == [shared]
+
+
 async def test_a_guest_that_has_not_started_from_its_replica_returns_to_its_own_disks(lost: LostNode) -> None:
     before = lost.node.store.read(config_path("n1", 100))
     await lost.replication.run()

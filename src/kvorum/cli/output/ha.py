@@ -49,6 +49,7 @@ def outlook(value: object, presentation: Presentation) -> str:
             where = f"starts on {guest['target']}" if guest.get("target") else "stays off"
             reason = f". {guest['reason']}" if guest.get("reason") else ""
             text += f"\t{guest['vmid']} {where}{reason}\n"
+            text += "".join(f"\t\t{remark}\n" for remark in guest.get("remarks", ()))
         if not row["guests"]:
             text += "\tno guest is running there\n"
         text += f"\tat a shutdown: {_OUTCOME_TEXTS[row['shutdown']]}\n"

@@ -13,7 +13,6 @@ from pydantic import Field
 from kvorum.guests.errors import GuestError
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.methods.parameters import GuestPath
-from kvorum.guests.migration.processors import Offer
 from kvorum.guests.migration.request import Request
 from kvorum.interface import Context, NodeOnly, Where, method
 
@@ -47,8 +46,8 @@ async def incoming_check(ctx: Context, p: RequestParameters) -> list[str]:
 async def incoming_processor(ctx: Context, p: GuestPath) -> dict[str, object]:
     """Describe the accelerator and the processor that this node offers to a migrating guest."""
     facts = ctx.service(GuestManager).starter.facts
-    answer: dict[str, object] = msgspec.to_builtins(Offer(facts.accelerator, facts.reason, facts.processor))
-    return answer
+    processor = msgspec.to_builtins(facts.processor)
+    return {"accelerator": facts.accelerator, "reason": facts.reason, "processor": processor}
 
 
 @method("POST", f"{_INCOMING}/prepare", permission=NodeOnly(), where=Where.NODE, protected=True)

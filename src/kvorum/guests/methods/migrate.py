@@ -5,20 +5,21 @@ The module ``migration.source`` does the work. The module ``incoming`` has the t
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Literal
 
 from pydantic import Field
 
 from kvorum.core.errors import check_node
 from kvorum.guests.errors import GuestError
+from kvorum.guests.fit import Code, Finding
 from kvorum.guests.high_availability import HaRequest, high_availability
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.methods.parameters import GuestPath, storage_map
 from kvorum.guests.methods.rate import copied_storages, rate_kib_s
 from kvorum.guests.methods.transport import transport
 from kvorum.guests.migration.copies import Copies
-from kvorum.guests.migration.fit import cpu_obstacles
+from kvorum.guests.migration.fit import verdicts
 from kvorum.guests.migration.options import MigrationOptions
 from kvorum.guests.volumes.references import volume_references
 from kvorum.guests.volumes.unfinished import Unfinished
@@ -34,12 +35,13 @@ from kvorum.interface import (
     Work,
     method,
 )
-from kvorum.storage import StorageError, Storages
+from kvorum.storage import Storages
 
 if TYPE_CHECKING:
     from kvorum.guests.migration.source import Migration
 
 _PATH = "/nodes/{node}/qemu/{vmid}/migrate"
+_CPU_CODES = (Code.ACCELERATOR, Code.PROCESSOR, Code.VERSION)
 _MIGRATE = Privilege("/vms/{vmid}", "VM.Migrate")
 
 
@@ -98,42 +100,35 @@ class MigrateParameters(GuestPath):
 
 @method("GET", _PATH, permission=_MIGRATE, where=Where.NODE, protected=True)
 async def preconditions(ctx: Context, p: PreconditionParameters) -> dict[str, object]:
-    """List a VM's possible migration targets: the online nodes that have all of the VM's storages.
+    """List a VM's possible migration targets: the online nodes for which no obstacle is known.
 
-    For a running VM, a node must also be able to give the VM its CPU. ``not_allowed_nodes`` has the reasons
-    in ``cpu_obstacles``.
+    ``not_allowed_nodes`` has each other node's ``obstacles``. ``warnings`` has, by node, what would trouble a
+    later start there, and ``unknown`` has what could not be checked. Each entry has a ``code``, a ``message``
+    and a ``remedy``.
 
     The answer also lists the VM's local volumes, and the host USB devices that are passed through to the VM.
     """
     manager, storages = ctx.service(GuestManager), ctx.service(Storages)
     config = manager.registry.config(p.vmid)
-    local, needed = [], set()
+    local = []
     for volume, ref in {ref.volume: ref for ref in volume_references(config) if not ref.snapshot}.items():
         entry, disk = storages.config().get(volume.storage), ref.disk
-        needed.add(volume.storage)
         if not entry.shared:
             unused = ref.key.startswith("unused")
             size = disk.size_bytes or 0
             local.append({"volid": str(volume), "cdrom": disk.is_cdrom, "is_unused": unused, "size": size})
-    allowed, refused = [], {}
-    for member in ctx.store.membership.members:
-        if member.name == ctx.store.node or not member.online:
-            continue
-        missing = sorted(name for name in needed if not _available(storages, name, member.name))
-        if missing:
-            refused[member.name] = {"unavailable_storages": missing}
-        else:
-            allowed.append(member.name)
-    if guest := manager.running(p.vmid):
-        for node, reasons in (await cpu_obstacles(manager, ctx.service(Peers), guest, allowed)).items():
-            allowed.remove(node)
-            refused[node] = {"unavailable_storages": [], "cpu_obstacles": reasons}
-    answer: dict[str, object] = {"running": guest is not None, "local_disks": local}
+    others = [m.name for m in ctx.store.membership.members if m.online and m.name != ctx.store.node]
+    by_node = await verdicts(manager, storages, config, others)
+    refused = {node: _refusal(verdict.obstacles) for node, verdict in by_node.items() if verdict.obstacles}
+    allowed = [node for node in others if node not in refused]
+    answer: dict[str, object] = {"running": manager.running(p.vmid) is not None, "local_disks": local}
     answer |= {
         "local_resources": [*config.host_usbs],
         "mapped-resources": [],
         "mapped-resource-info": {},
         "has-dbus-vmstate": False,
+        "warnings": {node: _rows(verdict.warnings) for node, verdict in by_node.items() if verdict.warnings},
+        "unknown": {node: _rows(verdict.unknown) for node, verdict in by_node.items() if verdict.unknown},
     }
     return {**answer, "allowed_nodes": allowed, "not_allowed_nodes": refused}
 
@@ -202,8 +197,13 @@ def _check_target_storages(ctx: Context, storages: Mapping[str, str]) -> None:
             ctx.require(f"/storage/{target}", "Datastore.AllocateSpace")
 
 
-def _available(storages: Storages, name: str, node: str) -> bool:
-    try:
-        return storages.config().get(name).available_on(node)
-    except StorageError:
-        return False
+def _refusal(obstacles: tuple[Finding, ...]) -> dict[str, object]:
+    storages = sorted(found.value for found in obstacles if found.code is Code.STORAGE)
+    refusal: dict[str, object] = {"unavailable_storages": storages, "obstacles": _rows(obstacles)}
+    if cpu := [str(found) for found in obstacles if found.code in _CPU_CODES]:
+        refusal["cpu_obstacles"] = cpu
+    return refusal
+
+
+def _rows(findings: Iterable[Finding]) -> list[dict[str, str]]:
+    return [{"code": str(f.code), "message": f.message, "remedy": f.remedy} for f in findings]

@@ -1,27 +1,21 @@
-"""Finds out what a running guest needs of a processor, and which nodes can't give it that.
-
-The module ``processors`` makes the decisions.
-"""
+"""Collects on a migration's source what ``guests.fit`` needs to know about a guest and its targets."""
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
-from collections.abc import Sequence
-
-import msgspec
+from collections.abc import Mapping, Sequence
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.features import KEPT_CPU
+from kvorum.guests.config import GuestConfig
+from kvorum.guests.fit import Guest, Node, Offer, Run, Verdict, Way, judge, offers
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.migration import processors
 from kvorum.guests.qemu.cpu import model_of
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.qemu.processor import EXPANSION, Processor, expanded_features, expansion_arguments
-from kvorum.interface import Peers
+from kvorum.storage import Storages
 from kvorum.store.node_versions import node_versions
-
-ASK_DEADLINE_S = 3.0
 
 
 async def needed_processor(manager: GuestManager, guest: RunningGuest) -> Processor | None:
@@ -36,37 +30,38 @@ async def needed_processor(manager: GuestManager, guest: RunningGuest) -> Proces
     return processors.needs(guest.config, record.cpu, features, own)
 
 
-def old_target_obstacle(manager: GuestManager, guest: RunningGuest, node: str) -> str:
-    """Returns why a node's version of Kvorum is too old for a running guest, or "" if it is not."""
-    record = guest.record
-    if not record.cpu or node_versions(manager.store).has(node, KEPT_CPU):
-        return ""
-    return processors.old_target_obstacle(guest.config, record.cpu, record.accelerator, node)
+def verdict_at_source(
+    manager: GuestManager, storages: Storages, config: GuestConfig, target: str, mapping: Mapping[str, str]
+) -> Verdict:
+    """Judges a migration by what its source knows for certain. The target then adds its own, fresh facts."""
+    guest = _guest(manager, storages, config, None)
+    node = Node(target, storages=mapping, keeps_cpu=node_versions(manager.store).has(target, KEPT_CPU))
+    return judge(guest, node, Way.LIVE if guest.run else Way.OFFLINE)
 
 
-async def cpu_obstacles(
-    manager: GuestManager, peers: Peers, guest: RunningGuest, nodes: Sequence[str]
-) -> dict[str, list[str]]:
-    """Returns those of the nodes that can't give a running guest its CPU, each with the reasons.
-
-    A node that does not answer is left out. The migration itself checks again.
-    """
-    needed, versions = None, node_versions(manager.store)
-    if guest.responsive.is_set():
+async def verdicts(
+    manager: GuestManager, storages: Storages, config: GuestConfig, nodes: Sequence[str]
+) -> dict[str, Verdict]:
+    """Judges a migration to each of the nodes, by the facts that they have published."""
+    running, needed = manager.running(config.vmid), None
+    if running is not None and running.responsive.is_set():
         with contextlib.suppress(KvorumError):
-            needed = await needed_processor(manager, guest)
+            needed = await needed_processor(manager, running)
+    guest = _guest(manager, storages, config, needed)
+    published, versions = offers.read(manager.store), node_versions(manager.store)
+    return {
+        name: judge(
+            guest,
+            Node(name, published.get(name, Offer()), keeps_cpu=versions.has(name, KEPT_CPU)),
+            Way.LIVE if guest.run else Way.OFFLINE,
+        )
+        for name in nodes
+    }
 
-    async def obstacles(node: str) -> list[str]:
-        if obstacle := old_target_obstacle(manager, guest, node):
-            return [obstacle]
-        if guest.record.accelerator != "kvm" or not versions.has(node, KEPT_CPU):
-            return []
-        path = f"/kvorum/nodes/{node}/incoming/{guest.vmid}/processor"
-        try:
-            offer = await peers.call(node, "GET", path, timeout=ASK_DEADLINE_S)
-        except KvorumError:
-            return []
-        return processors.obstacles(needed, node, msgspec.convert(offer, processors.Offer))
 
-    found = await asyncio.gather(*map(obstacles, nodes))
-    return {node: reasons for node, reasons in zip(nodes, found, strict=True) if reasons}
+def _guest(manager: GuestManager, storages: Storages, config: GuestConfig, needed: Processor | None) -> Guest:
+    run = None
+    if (running := manager.running(config.vmid)) is not None:
+        record = running.record
+        run = Run(record.accelerator, record.cpu, needed, record.machine, record.version)
+    return Guest(config, manager.store.node, {entry.id: entry for entry in storages.config().entries}, run)

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass
 
+from kvorum.guests.fit.model import target_storage
+
 
 @dataclass(frozen=True, slots=True)
 class MigrationOptions:
@@ -29,12 +31,3 @@ class MigrationOptions:
     def storage(self, source: str, *, shared: bool = False) -> str:
         """Returns the target node's storage for disks that are now on the storage named ``source``."""
         return target_storage(self.storages or {}, source, shared=shared)
-
-
-def target_storage(storages: Mapping[str, str], source: str, *, shared: bool) -> str:
-    """Returns the target node's storage for disks that are now on the storage named ``source``.
-
-    ``storages`` maps source storages to target storages. The key ``*`` gives the default for local storages.
-    Set ``shared`` if ``source`` is a shared storage. If no entry applies, the result is ``source``.
-    """
-    return storages.get(source, source if shared else storages.get("*", source))

@@ -14,14 +14,14 @@ from kvorum.guests.config.drives import is_cloudinit, is_disk_key, owner
 from kvorum.guests.errors import GuestError
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.migration import secret
-from kvorum.guests.migration.fit import needed_processor, old_target_obstacle
+from kvorum.guests.migration.fit import needed_processor, verdict_at_source
 from kvorum.guests.migration.options import MigrationOptions
 from kvorum.guests.migration.request import DiskRequest, Request, copied_attached, with_pending_volumes
 from kvorum.guests.qemu import block_nodes, locks
 from kvorum.guests.qemu.firmware import guest_visible_bytes
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.qemu.peripherals import TPM_BYTES
-from kvorum.guests.volumes.references import VolumeReference, check_own, volume_references
+from kvorum.guests.volumes.references import volume_references
 from kvorum.storage import Storages
 from kvorum.store.node_versions import node_versions
 
@@ -45,47 +45,20 @@ class Outgoing:
     async def check(self, config: GuestConfig, request: Request) -> None:
         """Raise ``GuestError`` if a disk, snapshot or device ties the guest to this node. Changes nothing."""
         options = self._options
-        check_own(config, f"can't migrate VM {options.vmid}", self._is_copied)
+        verdict = verdict_at_source(
+            self._manager, self._storages, config, options.target, options.storages or {}
+        )
+        if verdict.obstacles:
+            raise GuestError(f"can't migrate VM {options.vmid}: {verdict.obstacles[0]}")
         local = [d.volid for d in request.disks if not d.shared and not is_cloudinit(Disk.parse(d.volid))]
         if local and request.online and not options.with_local_disks:
             raise GuestError(
                 f"can't migrate VM {options.vmid} while it runs: it has local disks "
                 f"({', '.join(local)}); use --with-local-disks to copy them"
             )
-        if (usb_keys := config.host_usbs) and request.online:
-            raise GuestError(
-                f"can't migrate VM {options.vmid} while it runs: it uses devices of this node "
-                f"({', '.join(usb_keys)}); remove them first, or shut the VM down before you migrate it"
-            )
         await self._check_target_knows_locks()
         if config.template:
             await self._check_no_linked_clones(request)
-        with_snapshots = [
-            ref.volume
-            for ref in volume_references(config)
-            if ref.snapshot and ref.is_owned and self._is_copied(ref)
-        ]
-        if with_snapshots and self._storages.of(with_snapshots[0]).capabilities.shared:
-            raise GuestError(
-                f"can't migrate VM {options.vmid}: the snapshots of '{with_snapshots[0]}' can't be copied "
-                f"to another storage; delete them, or remove storage '{with_snapshots[0].storage}' from "
-                "--targetstorage"
-            )
-        if with_snapshots:
-            raise GuestError(
-                f"can't migrate VM {options.vmid}: its local disks have snapshots ('{with_snapshots[0]}'), "
-                "which a migration can't copy; delete the snapshots, or move the disks to a shared storage "
-                "first"
-            )
-        serial = [key for key, value in config.serials.items() if value != "socket"]
-        if serial and request.online:
-            raise GuestError(
-                f"can't migrate VM {options.vmid} while it runs: {serial[0]} is a device of this node; "
-                "remove it first, or shut the VM down before you migrate it"
-            )
-        guest = self._manager.running(options.vmid)
-        if guest and (obstacle := old_target_obstacle(self._manager, guest, options.target)):
-            raise GuestError(obstacle)
         await self.check_qemu_allows()
 
     async def check_qemu_allows(self) -> None:
@@ -207,12 +180,6 @@ class Outgoing:
         capabilities = self._storages.of(volume).capabilities
         stays_shared = capabilities.shared and self._target_storage(volume) == volume.storage
         return not stays_shared and (not disk.is_cdrom or is_cloudinit(disk))
-
-    def _is_copied(self, ref: VolumeReference) -> bool:
-        """Returns whether a migration would copy a volume's data. Always false for a cloud-init drive."""
-        if is_cloudinit(ref.disk):
-            return False
-        return self._needs_copy(ref.volume, ref.disk)
 
     def volumes_to_remove(self, request: Request) -> list[VolumeId]:
         """Returns the guest's own volumes that must be removed from this node after the migration."""

@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import socket
 
+import msgspec
 import psutil
 
 from kvorum.core import durable
@@ -16,6 +17,7 @@ from kvorum.guests.cloudinit import CloudInit
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import is_cloudinit
 from kvorum.guests.errors import GuestError, MigrationFailed
+from kvorum.guests.fit import Node, offers
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.migration import network, processors, secret
 from kvorum.guests.migration.request import (
@@ -46,31 +48,33 @@ class Preparation:
 
         ``already_incoming`` is true if another migration of the guest to this node is under way.
         """
-        errors, free, missing = {}, {}, []
+        errors, free, present = {}, {}, {}
         for disk in request.disks:
             if disk.storage not in errors:
                 errors[disk.storage], free[disk.storage] = await self._check_storage(disk.storage)
             if disk.shared and not errors[disk.storage]:
                 volume = VolumeId.parse(disk.volid)
                 path = self._storages.of(volume).path(volume)
-                if not await asyncio.to_thread(path.exists):
-                    missing.append(disk.volid)
+                present[disk.volid] = await asyncio.to_thread(path.exists)
         starter = self._manager.starter
         if request.accelerator == "kvm":
             await starter.check_kvm()
-        facts = TargetFacts(
-            node=self._manager.store.node,
-            version=starter.facts.version,
-            accelerator=starter.facts.accelerator,
-            reason=starter.facts.reason,
+        name, offer = self._manager.store.node, offers.own(starter)
+        if "cicustom" in request.config:
+            offer = msgspec.structs.replace(offer, files=await offers.local_files(name, self._storages))
+        node = Node(
+            name,
+            offer,
+            storage_errors=errors,
+            volumes=present,
+            qemu_version=starter.facts.version,
             machine_types=starter.facts.machine_types,
             has_spice=starter.facts.has_spice,
-            processor=starter.facts.processor,
-            storages=errors,
-            free_bytes=free,
-            missing=missing,
-            unshared=[entry.id for entry in self._storages.config().entries if not entry.shared],
-            bridges=[b for b in set(request.bridges.values()) if starter.resources.bridge_exists(b)],
+        )
+        facts = TargetFacts(
+            node=node,
+            storages={entry.id: entry for entry in self._storages.config().entries},
+            free_bytes={storage: size for storage, size in free.items() if not errors[storage]},
             busy=self._manager.running(request.vmid) is not None or already_incoming,
             owner=self._manager.registry.owner(request.vmid),
             memory_free_mib=psutil.virtual_memory().available >> 20,

@@ -6,15 +6,17 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
+from dataclasses import replace
 
 import msgspec
 
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import migrates_without_copy
-from kvorum.guests.migration import network, processors
-from kvorum.guests.qemu import spice
+from kvorum.guests.fit import Guest, Node, Run, Way, judge
+from kvorum.guests.migration import network
 from kvorum.guests.qemu.processor import Processor
 from kvorum.guests.volumes.references import renamed, volume_references
+from kvorum.storage import StorageEntry
 
 
 class DiskRequest(msgspec.Struct, frozen=True, kw_only=True):
@@ -129,23 +131,11 @@ class Answer(msgspec.Struct, frozen=True, kw_only=True):
 class TargetFacts(msgspec.Struct, frozen=True, kw_only=True):
     """The state of the target, against which a request is checked."""
 
-    node: str
-    version: str
-    accelerator: str
-    reason: str
-    machine_types: Collection[str]
-    storages: Mapping[str, str]
-    """Maps each requested storage to its error message, which is empty if the storage works."""
+    node: Node
+    storages: Mapping[str, StorageEntry]
+    """The cluster's storages by id."""
     free_bytes: Mapping[str, int]
-    missing: Collection[str] = ()
-    """The guest's volumes that the target can't find, such as an ISO image that only the source has.
-
-    Volumes that the migration copies are not listed.
-    """
-    unshared: Collection[str] = ()
-    """Storages that are not shared between the nodes."""
-    bridges: Collection[str]
-    """The bridges that the guest needs and that exist on the target."""
+    """The free space of each requested storage that works."""
     busy: bool = False
     """Whether the guest already has a QEMU process or another incoming migration on the target."""
     owner: str | None = None
@@ -153,77 +143,34 @@ class TargetFacts(msgspec.Struct, frozen=True, kw_only=True):
     memory_free_mib: int = 0
     addresses: Collection[str] = ()
     """The target's addresses in all its networks."""
-    has_spice: bool = True
-    """Whether the target's QEMU supports SPICE."""
-    processor: Processor = Processor()
 
 
 def problems(request: Request, facts: TargetFacts) -> list[str]:
     """Returns all reasons why the guest can't migrate to the target, each as a sentence."""
-    reasons: list[str] = []
+    name, reasons = facts.node.name, []
     if facts.busy:
-        reasons.append(f"a process of VM {request.vmid} already runs on node '{facts.node}'; stop it first")
+        reasons.append(f"a process of VM {request.vmid} already runs on node '{name}'; stop it first")
     if facts.owner != request.source:
         reasons.append(f"VM {request.vmid} belongs to node '{facts.owner}', not to '{request.source}'")
-    for storage in sorted({disk.storage for disk in request.disks}):
-        if problem := facts.storages.get(storage, "unknown"):
-            reasons.append(f"node '{facts.node}': {problem}")
-    for volid in sorted(facts.missing):
-        reasons.append(_missing_volume_message(request, facts, volid))
+    run = Run(request.accelerator, request.cpu, request.processor, request.machine, request.version)
+    guest = Guest(GuestConfig.parse(request.vmid, request.config), request.source, facts.storages, run)
+    node = replace(facts.node, storages={d.volid.partition(":")[0]: d.storage for d in request.disks})
+    reasons += map(str, judge(guest, node, Way.LIVE if request.online else Way.OFFLINE).obstacles)
     needed: dict[str, int] = {}
     for disk in request.disks:
         if not disk.shared and disk.key not in request.copies:
             needed[disk.storage] = needed.get(disk.storage, 0) + disk.size
     for storage, size in sorted(needed.items()):
-        free = facts.free_bytes.get(storage, 0)
-        if not facts.storages.get(storage, "unknown") and size > free:
+        if size > (free := facts.free_bytes.get(storage, size)):
             reasons.append(
-                f"storage '{storage}' on node '{facts.node}' has not enough space: {_gib(size)} needed, "
+                f"storage '{storage}' on node '{name}' has not enough space: {_gib(size)} needed, "
                 f"{_gib(free)} free"
             )
-    if request.network and (network_problem := network.problem(request.network, facts.addresses, facts.node)):
+    if request.network and (network_problem := network.problem(request.network, facts.addresses, name)):
         reasons.append(network_problem)
-    for key, bridge in sorted(request.bridges.items()):
-        if bridge not in facts.bridges:
-            reasons.append(f"{key}: bridge '{bridge}' does not exist on node '{facts.node}'; create it there")
-    if request.online:
-        reasons += _machine_problems(request, facts)
-    return reasons
-
-
-def _missing_volume_message(request: Request, facts: TargetFacts, volid: str) -> str:
-    """Returns the error message for a volume in ``TargetFacts.missing``, with advice on what to do."""
-    key = next((disk.key for disk in request.disks if disk.volid == volid), "")
-    storage = volid.partition(":")[0]
-    if storage in facts.unshared:
-        return (
-            f"{key}: '{volid}' is on node '{request.source}' only; eject it "
-            f"(qm set {request.vmid} --{key} none,media=cdrom) or copy it to node '{facts.node}'"
-        )
-    return (
-        f"{key}: '{volid}' does not exist on node '{facts.node}', although storage '{storage}' is "
-        "shared; run 'pvesm status' there to see whether it is mounted"
-    )
-
-
-def _machine_problems(request: Request, facts: TargetFacts) -> list[str]:
-    reasons = []
-    if request.machine not in facts.machine_types:
+    if request.online and request.memory_mib > facts.memory_free_mib:
         reasons.append(
-            f"QEMU {facts.version} on node '{facts.node}' does not support the machine type "
-            f"'{request.machine}' (this node has QEMU {request.version}); upgrade QEMU there"
-        )
-    if request.accelerator == "kvm":
-        offer = processors.Offer(facts.accelerator, facts.reason, facts.processor)
-        reasons += processors.obstacles(request.processor, facts.node, offer)
-    if spice.wanted(GuestConfig.parse(request.vmid, request.config)) and not facts.has_spice:
-        reasons.append(
-            f"the VM has a SPICE display, which QEMU on node '{facts.node}' does not support; install "
-            f"{spice.PACKAGE} there and restart pvedaemon"
-        )
-    if request.memory_mib > facts.memory_free_mib:
-        reasons.append(
-            f"node '{facts.node}' has only {facts.memory_free_mib} MiB of free memory; the VM needs "
+            f"node '{name}' has only {facts.memory_free_mib} MiB of free memory; the VM needs "
             f"{request.memory_mib} MiB"
         )
     return reasons

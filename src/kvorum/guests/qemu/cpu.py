@@ -133,6 +133,18 @@ def without_enforce(argument: str) -> str:
     return ",".join(word for word in argument.split(",") if word != "enforce")
 
 
+def level_features(cpu: Cpu) -> frozenset[str] | None:
+    """Returns the features that a type such as ``x86-64-v3`` needs, or ``None`` for any other type."""
+    if cpu.type not in _LEVELS:
+        return None
+    removed = {_spelled(flag[1:]) for flag in cpu.flags if flag[0] == "-"}
+    return frozenset(flag[1:] for flag in _LEVELS[cpu.type] if _spelled(flag[1:]) not in removed)
+
+
+def _spelled(feature: str) -> str:
+    return feature.replace("_", "-").replace(".", "-")  # QEMU accepts sse4.1, sse4_1 and sse4-1
+
+
 def best_level(processor: Processor) -> str:
     """Returns the highest type from ``x86-64-v2`` upwards that a processor can run, or else ``host``."""
     fitting = [name for name, flags in _LEVELS.items() if {flag[1:] for flag in flags} <= processor.features]

@@ -81,8 +81,13 @@ class HostResources(ABC):
         """Returns the user that runs the guest's QEMU, or ``None`` if QEMU runs as the daemon's user."""
 
     @abstractmethod
+    def bridges(self) -> frozenset[str] | None:
+        """Returns the bridges that a guest's network card can use, or ``None`` if cards need no bridge."""
+
     def bridge_exists(self, bridge: str) -> bool:
         """Returns whether a guest's network card can use this bridge on this node."""
+        bridges = self.bridges()
+        return bridges is None or bridge in bridges
 
     @abstractmethod
     async def open_link(self, vmid: int, key: str, nic: Nic) -> Link:
@@ -168,8 +173,8 @@ class PlainHostResources(HostResources):
     def identity(self, vmid: int) -> Identity | None:
         return None
 
-    def bridge_exists(self, bridge: str) -> bool:
-        return True
+    def bridges(self) -> frozenset[str] | None:
+        return None
 
     async def open_link(self, vmid: int, key: str, nic: Nic) -> Link:
         self._refuse_vlans(key, nic)
@@ -209,8 +214,8 @@ class SystemHostResources(HostResources):
         uids = find_by_uid_range(UID_BASE, UID_BASE + UID_COUNT - 1, PROGRAM)
         return {_vmid_of(uid, control_groups(pid)): pid for pid, uid in uids.items()}
 
-    def bridge_exists(self, bridge: str) -> bool:
-        return tap.bridge_exists(bridge)
+    def bridges(self) -> frozenset[str] | None:
+        return tap.bridges()
 
     async def open_link(self, vmid: int, key: str, nic: Nic) -> Link:
         if nic.bridge is None:

@@ -214,7 +214,8 @@ class Crm:
         lost = {name for name, state in stored.status.nodes.items() if state is NodeState.FENCE}
         self._power.reconcile(stored.records, lost)
         nodes = self._nodes(stored)
-        inputs, now = (store.version, nodes, self._facts.replicas.coverage()), time.time()
+        inputs = store.version, nodes, self._facts.replicas.coverage(), self._facts.fits.cluster()
+        now = time.time()
         if inputs == self._last_inputs and (self._again_at is None or now < self._again_at):
             return bool(stored.status.resources or stored.records)
         orders = [order for order in map(_order, _lines(orders_file)) if order is not None]
@@ -329,7 +330,10 @@ class Crm:
         configs = self._facts.configs(transaction.owner_versions)
         for decision in decisions.takeovers:
             if decision.sid in configs and decision.point is None:
-                operations += takeover.operations(configs[decision.sid][1], decision)
+                guest_file = configs[decision.sid][1]
+                verdict = self._facts.fits.failover(vmid_of(decision.sid), guest_file, decision.target)
+                operations += takeover.operations(guest_file, decision, verdict)
+                events += takeover.losses(decision, verdict)
             elif decision.sid in configs:
                 replica_operations, record = self._facts.replicas.takeover(
                     configs[decision.sid][1],

@@ -16,6 +16,7 @@ from kvorum.ha import config
 from kvorum.ha.agent import Policy
 from kvorum.ha.changes import read_file
 from kvorum.ha.config import GROUPS, RESOURCES
+from kvorum.ha.daemons.fit import FitFacts
 from kvorum.ha.daemons.replicas import ReplicaFacts
 from kvorum.ha.model import NOTHING, Resource, Usage, sid_of, vmid_of
 from kvorum.ha.placement import Scheduler
@@ -32,17 +33,20 @@ class GuestFacts:
         self._store = store
         self._sizes: MemoEach[int, File, Usage] = MemoEach(_size)
         self.replicas = ReplicaFacts(store)
+        self.fits = FitFacts(store, self.replicas)
 
     def resources(self, *, measured: bool = False) -> dict[str, Resource]:
         """Returns the resources of ha/resources.cfg by id. ``measured`` adds their CPU and memory usage."""
         configured = config.resources(read_file(self._store, RESOURCES)).entries
         groups = config.groups(read_file(self._store, GROUPS)).entries
         resources = {sid: obey_group(resource, groups) for sid, resource in configured.items()}
+        cluster = self.fits.cluster()
         for sid, (node, file) in self.configs(resources).items():
             size = self._sizes.of(vmid_of(sid), file)
             copies = self.replicas.copies(vmid_of(sid), file)
+            fit = self.fits.fit(vmid_of(sid), file, cluster)
             resources[sid] = replace(
-                resources[sid], node=node, lock=lock_of(file.text), size=size, copies=copies
+                resources[sid], node=node, lock=lock_of(file.text), size=size, copies=copies, fit=fit
             )
         for records in read_records(self._store).values() if measured else ():
             for record in records:

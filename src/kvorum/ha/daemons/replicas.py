@@ -18,11 +18,13 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.memo import Memo, MemoEach
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.document import Document
+from kvorum.guests.fit import ReplicaDisk
 from kvorum.guests.registry import config_path, lock_of
 from kvorum.ha.model import Event, sid_of, vmid_of
 from kvorum.ha.round import Lock, Takeover
 from kvorum.replication import failover
 from kvorum.replication.failover import Copy, Failover, Needs
+from kvorum.replication.replica import same_guest
 from kvorum.store import Delete, File, Operation, Rename, Store, Write
 
 STORAGES = "storage.cfg"
@@ -71,6 +73,23 @@ class ReplicaFacts:
         else:
             times.pop(file.path.split("/")[1], None)  # the guest's own node has the disks, not a replica
         return times
+
+    def disks(self, vmid: int, file: File) -> dict[str, dict[str, ReplicaDisk]]:
+        """Returns, for each node with a replica of the guest, which of the guest's local disks it has.
+
+        The nodes don't publish the names of their volumes, so each disk keeps the name of its original.
+        """
+        needs, by_node = self.needs(vmid, file), {}
+        for node, copies in self._read().get(vmid, {}).items():
+            if needs is None:
+                break
+            contents = (
+                {key: ReplicaDisk(volume) for key, volume in needs.disks.items() & copy.disks.items()}
+                for copy in copies
+                if same_guest(copy, needs)
+            )
+            by_node[node] = max(contents, key=len, default={})
+        return by_node
 
     def needs(self, vmid: int, file: File) -> Needs | None:
         """Returns what a replica of the guest must contain, or ``None`` if all nodes can access its disks."""

@@ -4,29 +4,39 @@ from __future__ import annotations
 
 from kvorum.core.features import FILE_SERVER_LOCKS
 from kvorum.guests.config.document import Document
+from kvorum.guests.fit import Verdict
 from kvorum.guests.lifecycle.stale_locks import fenced_record
 from kvorum.guests.registry import config_path
-from kvorum.ha.model import vmid_of
+from kvorum.ha.model import Event, vmid_of
 from kvorum.ha.round import Lock, Takeover
 from kvorum.ha.status_file import FILE
 from kvorum.store import Expect, File, Operation, Rename, Store, Write
 from kvorum.store.node_versions import node_versions
 
 
-def operations(file: File, takeover: Takeover) -> list[Operation]:
+def operations(file: File, takeover: Takeover, verdict: Verdict) -> list[Operation]:
     """Returns the store operations that move a guest's configuration ``file`` to the guest's new node.
 
     The guest may still be locked, because its node failed in the middle of a task. If that task leaves
     nothing to repair, as with a backup, the lock is removed. Any other lock stays. For example, if a snapshot
     was interrupted, the new node sees the lock and completes or undoes the snapshot. Only then does it start
     the guest.
+
+    ``verdict`` judges the failover to the new node. The guest leaves behind what the verdict lists as lost.
     """
     target = config_path(takeover.target, vmid_of(takeover.sid))
     result: list[Operation] = [Rename(file.path, target)]
+    changed = bool(losses(takeover, verdict))
+    document = verdict.config.document if changed else Document.parse(file.text)
     if takeover.lock is Lock.REMOVE:
-        unlocked = Document.parse(file.text).edit({}, frozenset({"lock"}))
-        result.append(Write.of(target, unlocked.render()))
-    return result
+        document, changed = document.edit({}, frozenset({"lock"})), True
+    return [*result, Write.of(target, document.render())] if changed else result
+
+
+def losses(takeover: Takeover, verdict: Verdict) -> list[Event]:
+    """Returns a log event for each thing that the guest leaves behind. On its own node, it loses nothing."""
+    lost = verdict.lost if takeover.target != takeover.source else ()
+    return [Event("left_behind", {"service": takeover.sid, "loss": str(loss)}) for loss in lost]
 
 
 def permit(takeover: Takeover) -> Operation:

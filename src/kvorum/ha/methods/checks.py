@@ -6,26 +6,26 @@ from kvorum.cluster.quorum import Device, Shape, Voter, cautions
 from kvorum.core.errors import KvorumError
 from kvorum.corosync import Configuration
 from kvorum.guests import GuestConfig, config_path
-from kvorum.guests.config.drives import is_cloudinit
-from kvorum.guests.volumes.references import volume_references
+from kvorum.guests.fit import Verdict
+from kvorum.ha import preconditions
 from kvorum.ha.ballots import Ballots
 from kvorum.ha.changes import Draft
 from kvorum.ha.config import members
 from kvorum.ha.daemons import late_resets
 from kvorum.ha.daemons.cluster import ballot_of
+from kvorum.ha.daemons.fit import FitFacts
 from kvorum.ha.daemons.replicas import ReplicaFacts
 from kvorum.ha.model import vmid_of
 from kvorum.ha.overview import late_reset_message, no_watchdog_message
-from kvorum.ha.preconditions import Volume, contradictions, obstacles, targets
+from kvorum.ha.preconditions import contradictions, obstacles, targets
 from kvorum.ha.reports import daemons_run, lrm_reports
 from kvorum.ha.timing import Timing
 from kvorum.replication.jobs import jobs
-from kvorum.storage import StorageConfig
 from kvorum.store import Store
 from kvorum.store.group.qdevice_settling import failure_detection_seconds, of_configuration
 
 
-def refusals(store: Store, storages: StorageConfig, files: Draft, sid: str, owner: str) -> list[str]:
+def refusals(store: Store, files: Draft, sid: str, owner: str) -> list[str]:
     """Returns a message for each problem that would keep HA from starting a guest on another node."""
     nodes, vmid = store.membership.nodes, int(sid.partition(":")[2])
     rules = files.constraints(nodes)
@@ -39,12 +39,7 @@ def refusals(store: Store, storages: StorageConfig, files: Draft, sid: str, owne
         return [f"VM {vmid} is a template and can't be started."]
     if (report := lrm_reports(store).get(owner)) is not None and report.watchdog.problem:
         return [no_watchdog_message(owner, report), "See 'ha-manager watchdog-list' there."]
-    replicated = frozenset(
-        job.target for job in jobs(store).values() if job.vmid == vmid and not (job.disabled or job.removing)
-    )
-    return obstacles(
-        sid, volumes(config, storages, owner, replicated), owner, targets(sid, owner, rules, nodes)
-    )
+    return obstacles(sid, _verdicts(store, files, sid, owner), owner)
 
 
 def check_rules(store: Store, before: Draft, after: Draft) -> None:
@@ -68,6 +63,10 @@ def warnings(store: Store, files: Draft, sid: str, owner: str) -> list[str]:
             f"HA can't start {sid} on another node until a replica is complete. "
             f"See 'pvesr status' on {owner}."
         )
+    messages += preconditions.cautions(_verdicts(store, files, sid, owner))
+    fits = FitFacts(store, ReplicaFacts(store))
+    if file is not None and (pinned := fits.fit(vmid_of(sid), file, fits.cluster()).pinned):
+        messages.append(f"HA can't migrate {sid} while it runs. {pinned}")
     by_node = sorted(lrm_reports(store).items())
     messages += [no_watchdog_message(node, report) for node, report in by_node if report.watchdog.problem]
     messages += [late_reset_message(node, late) for node, late in late_resets.read(store, nodes).items()]
@@ -76,40 +75,19 @@ def warnings(store: Store, files: Draft, sid: str, owner: str) -> list[str]:
     return messages
 
 
-def volumes(
-    config: GuestConfig, storages: StorageConfig, owner: str, replicated: frozenset[str] = frozenset()
-) -> list[Volume]:
-    """Returns the volumes that a guest needs to start.
-
-    The cloud-init drive is left out, because it is generated at each start. ``replicated`` contains the
-    target nodes of the guest's replication jobs.
-    """
-    entries = {entry.id: entry for entry in storages.entries}
-    by_drive = {}
-    for key, disk in config.disks.items():
-        if disk.file.startswith("/"):
-            by_drive[key] = Volume(key, disk.file, "", frozenset({owner}), shared=False, disc=disk.is_cdrom)
-    for reference in volume_references(config):
-        if reference.snapshot or reference.key.startswith("unused") or is_cloudinit(reference.disk):
-            continue
-        entry = entries.get(reference.volume.storage)
-        shared = entry is None or entry.shared
-        storage_nodes = (
-            (entry.nodes or None) if entry is not None and not entry.disabled else frozenset[str]()
-        )
-        excluded = not reference.disk.flag("replicate", True)
-        copied = frozenset[str]() if reference.is_cd or excluded else replicated
-        nodes = storage_nodes if shared else copied | {owner}
-        by_drive[reference.key] = Volume(
-            reference.key,
-            str(reference.volume),
-            reference.volume.storage,
-            nodes,
-            shared,
-            reference.is_cd,
-            excluded,
-        )
-    return list(by_drive.values())
+def _verdicts(store: Store, files: Draft, sid: str, owner: str) -> dict[str, Verdict]:
+    """Judges a failover to each node that may run a guest, once its replication jobs have run."""
+    nodes, vmid = store.membership.nodes, vmid_of(sid)
+    file, fits = store.read(config_path(owner, vmid)), FitFacts(store, ReplicaFacts(store))
+    if file is None:
+        return {}
+    replicated = {
+        job.target for job in jobs(store).values() if job.vmid == vmid and not (job.disabled or job.removing)
+    }
+    return {
+        node: fits.failover(vmid, file, node, replicated=node in replicated)
+        for node in targets(sid, owner, files.constraints(nodes), nodes)
+    }
 
 
 def _quorum_warnings(store: Store) -> list[str]:

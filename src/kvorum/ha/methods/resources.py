@@ -31,7 +31,6 @@ from kvorum.ha.methods.models import (
     settings,
 )
 from kvorum.interface import Boolean, Command, Context, NoParameters, Parameters, method
-from kvorum.storage import Storages
 from kvorum.store.node_versions import need_feature
 
 _PATH = "/cluster/ha/resources/{sid}"
@@ -139,7 +138,7 @@ async def create(ctx: Context, p: Create) -> Added | None:
     def edit(files: Draft) -> None:
         _check_group(files, p.group)
         files.resources = files.resources.added(type, id, options)
-        if messages := refusals(store, ctx.service(Storages).config(), files, p.sid, owner):
+        if messages := refusals(store, files, p.sid, owner):
             raise KvorumError(f"HA can't manage {p.sid}: {' '.join(messages)}")
 
     await change(store, edit, who=ctx.identity.name)

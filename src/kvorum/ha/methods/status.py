@@ -77,6 +77,8 @@ class GuestFate(TypedDict):
     """A code such as ``memory`` that says why the guest stays off or does not fit on its target node."""
     reason: NotRequired[str]
     """The cause as a sentence."""
+    remarks: NotRequired[list[str]]
+    """What the guest would lose on its target node, and what is not known about that node."""
 
 
 class NodeOutlook(TypedDict):
@@ -106,6 +108,8 @@ async def outlook(ctx: Context, p: NoParameters) -> list[NodeOutlook]:
     prospects = _prospects(ctx)
     by_node = {prediction.node: prediction for prediction in prospects.outlooks()}
     running, situation = prospects.running(), prospects.situation()
+    targets = {sid: target for prediction in by_node.values() for sid, target in prediction.moves.items()}
+    remarks = prospects.remarks(situation, targets)
     shape, _ = await present_shape(ctx.store)
     return [
         _to_node_outlook(
@@ -115,7 +119,8 @@ async def outlook(ctx: Context, p: NoParameters) -> list[NodeOutlook]:
                 running.get(name, ()),
                 situation,
                 quorate=majority_without(shape, name),
-            )
+            ),
+            remarks,
         )
         for name in ctx.store.membership.nodes
     ]
@@ -130,12 +135,14 @@ def majority_without(shape: Shape, node: str) -> bool:
     return has_quorum(plain, plain.present_nodes - {node}, device=plain.device_present)
 
 
-def _to_node_outlook(loss: Loss) -> NodeOutlook:
+def _to_node_outlook(loss: Loss, remarks: dict[str, list[str]]) -> NodeOutlook:
     guests = []
     for guest in loss.guests:
         fate = GuestFate(vmid=guest.vmid)
         if guest.target:
             fate["target"] = guest.target
+            if sentences := remarks.get(sid_of(guest.vmid)):
+                fate["remarks"] = sentences
         if guest.cause:
             fate["cause"], fate["reason"] = guest.cause, guest.message
         guests.append(fate)

@@ -31,6 +31,11 @@ def bridge_exists(name: str) -> bool:
     return Path(f"/sys/class/net/{name}/bridge").is_dir()
 
 
+def bridges() -> frozenset[str]:
+    """Returns the names of this node's bridges."""
+    return frozenset(path.parent.name for path in Path("/sys/class/net").glob("*/bridge"))
+
+
 def tap_name(vmid: int, number: int) -> str:
     """Returns the name of the tap for a guest's card ``netNUMBER``."""
     return f"tap{vmid}i{number}"

@@ -1,0 +1,15 @@
+"""Answers one question for the whole product: can this VM run on that node, and what would be lost?
+
+    verdict = judge(Guest(config, "n1", storages), Node("n2", offer), Way.FAILOVER)
+    if verdict.obstacles:
+        raise GuestError(str(verdict.obstacles[0]))
+    start(verdict.config)
+
+Migration, its dialog, ``ha-manager add``, HA's outlook and placement, and the failover all ask ``judge``.
+They differ only in how much they know about the node. ``offers`` publishes a node's facts to the cluster.
+"""
+
+from kvorum.guests.fit.model import Code, Finding, Guest, Node, Offer, ReplicaDisk, Run, Verdict, Way
+from kvorum.guests.fit.rules import judge
+
+__all__ = ["Code", "Finding", "Guest", "Node", "Offer", "ReplicaDisk", "Run", "Verdict", "Way", "judge"]

@@ -1,0 +1,261 @@
+"""Defines the input and the result of ``judge``. Does no I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass, field
+from enum import Enum, StrEnum, auto
+from functools import cached_property
+from typing import NamedTuple
+
+import msgspec
+
+from kvorum.core.ids import VolumeId
+from kvorum.guests.config import Cpu, Disk, GuestConfig
+from kvorum.guests.config.cloud import custom
+from kvorum.guests.config.drives import is_cloudinit
+from kvorum.guests.qemu.processor import Processor
+from kvorum.guests.volumes.references import VolumeReference, volume_references
+from kvorum.storage import StorageEntry
+
+
+class Way(Enum):
+    """How the guest gets to the node."""
+
+    LIVE = auto()
+    """The running guest migrates with its memory."""
+    OFFLINE = auto()
+    """The stopped guest migrates."""
+    FAILOVER = auto()
+    """The guest's node is lost, so nothing can be copied from it. The guest boots on the new node."""
+
+
+class Code(StrEnum):
+    """What a ``Finding`` is about. The API publishes these values, so they may only be added."""
+
+    STORAGE = "storage"
+    VOLUME = "volume"
+    """A disk on a shared storage."""
+    FOREIGN = "foreign-volume"
+    REPLICA = "replica"
+    """A local disk that the node has no replica of."""
+    EXCLUDED = "not-replicated"
+    """A local disk with ``replicate=0``."""
+    UNUSED = "unused"
+    PENDING = "pending"
+    SNAPSHOT = "snapshot"
+    MEMORY = "saved-memory"
+    CD = "cd"
+    SNIPPET = "snippet"
+    BRIDGE = "bridge"
+    DEVICE = "device"
+    """A USB device or a serial port of the node."""
+    PATH = "path"
+    """A drive that is a file or a device of the node, outside of any storage."""
+    ACCELERATOR = "accelerator"
+    PROCESSOR = "processor"
+    VERSION = "version"
+    """The node's version of Kvorum."""
+    QEMU = "qemu"
+
+
+@dataclass(frozen=True, slots=True)
+class Finding:
+    """One obstacle, loss, warning or unknown fact. ``str`` joins the message and the remedy."""
+
+    code: Code
+    message: str
+    """One clause that says what is the matter, in the style of an error message."""
+    remedy: str
+    key: str = ""
+    """The setting that the finding is about, such as ``scsi0``."""
+    value: str = ""
+    """The volume, storage, bridge or snapshot that the finding is about."""
+
+    def __str__(self) -> str:
+        return f"{self.message}; {self.remedy}"
+
+    @property
+    def sentence(self) -> str:
+        """The message and the remedy as a sentence that can stand among others."""
+        text = str(self)
+        return f"{text}." if self.key and text.startswith(self.key) else f"{text[0].upper()}{text[1:]}."
+
+
+@dataclass(frozen=True, slots=True)
+class Verdict:
+    """The answer of ``judge``. The guest is known to fit only if ``obstacles`` and ``unknown`` are empty."""
+
+    config: GuestConfig
+    """The configuration that would run on the node, without everything in ``lost``.
+
+    A migration's target chooses the names of the copied volumes, so they keep their old names here.
+    """
+    obstacles: tuple[Finding, ...] = ()
+    """The reasons why the guest can't get to the node in this way."""
+    lost: tuple[Finding, ...] = ()
+    warnings: tuple[Finding, ...] = ()
+    """The guest gets to the node, but runs slowly there, or can't start there later."""
+    unknown: tuple[Finding, ...] = ()
+    """What the guest needs, but the node's facts don't tell. These are never a reason to refuse."""
+
+
+class Offer(msgspec.Struct, frozen=True):
+    """What a node offers to guests. An empty ``accelerator`` and ``None`` mean that a fact is unknown.
+
+    Nodes send this record to each other, so fields may only be added.
+    """
+
+    accelerator: str = ""
+    reason: str = ""
+    """Why KVM does not work."""
+    processor: Processor = Processor()
+    bridges: frozenset[str] | None = None
+    files: Mapping[str, frozenset[str]] = {}
+    """Maps a storage to the names of its ISO images and snippets, such as ``iso/debian.iso``.
+
+    The names ``iso/`` and ``snippets/`` say that the list covers that type of content.
+    """
+
+
+class ReplicaDisk(NamedTuple):
+    """A volume on the node that replaces one of the guest's local disks."""
+
+    volume: str
+    size_bytes: int = 0
+    """0 keeps the size in the guest's configuration."""
+
+
+@dataclass(frozen=True, slots=True)
+class Node:
+    """What is known about the node that the guest would go to. ``None`` means that a fact is unknown."""
+
+    name: str
+    offer: Offer = field(default_factory=Offer)
+    replica: Mapping[str, ReplicaDisk] = field(default_factory=dict)
+    """The disks in the node's replica of the guest, by key."""
+    storages: Mapping[str, str] = field(default_factory=dict)
+    """Maps a storage to the one that receives its disks in a migration. ``*`` stands for local storages."""
+    storage_errors: Mapping[str, str] = field(default_factory=dict)
+    """The error message of each storage that does not work on the node."""
+    volumes: Mapping[str, bool] = field(default_factory=dict)
+    """Whether a volume exists on the node, for the volumes that the caller has looked for."""
+    keeps_cpu: bool = True
+    """Whether the node's version of Kvorum gives a migrating guest the CPU that it runs with."""
+    qemu_version: str = ""
+    machine_types: Collection[str] | None = None
+    has_spice: bool | None = None
+
+    def has(self, volume: VolumeId) -> bool | None:
+        """Returns whether the node has an ISO image or a snippet, or ``None`` if that is unknown."""
+        if (found := self.volumes.get(str(volume))) is not None:
+            return found
+        names, (folder, _, file) = self.offer.files.get(volume.storage, ()), volume.name.partition("/")
+        return volume.name in names if f"{folder}/" in names and "/" not in file else None
+
+
+@dataclass(frozen=True, slots=True)
+class Run:
+    """The virtual hardware of a running guest, which a live migration must keep."""
+
+    accelerator: str
+    cpu: str = ""
+    """The ``-cpu`` argument; empty if it is unknown."""
+    processor: Processor | None = None
+    """What the guest needs of a processor under KVM; ``None`` if that is unknown."""
+    machine: str = ""
+    qemu_version: str = ""
+
+
+@dataclass(frozen=True)
+class Guest:
+    """A guest on its present node. The object caches what it parses, so reuse it to judge several nodes."""
+
+    config: GuestConfig
+    node: str
+    storages: Mapping[str, StorageEntry]
+    """The cluster's storages by id. A storage that is not listed counts as local."""
+    run: Run | None = None
+
+    def is_shared(self, storage: str) -> bool:
+        """Returns whether all nodes that have the storage see the same data."""
+        return storage in self._shared
+
+    @cached_property
+    def _shared(self) -> frozenset[str]:
+        return frozenset(name for name, entry in self.storages.items() if entry.shared)
+
+    @cached_property
+    def local_disks(self) -> dict[str, Disk]:
+        """The disks that a replica must contain, by key."""
+        return local_disks(self.config, self._shared)
+
+    @cached_property
+    def references(self) -> list[VolumeReference]:
+        """Every reference to a volume, also in pending changes and snapshots."""
+        return volume_references(self.config)
+
+    @cached_property
+    def now(self) -> Needs:
+        """What the guest needs with its current settings."""
+        return Needs.of(self.config)
+
+    @cached_property
+    def at_boot(self) -> Needs:
+        """What the guest needs at its next start, which applies the pending changes."""
+        return Needs.of(self.config.applied()) if self.config.pending else self.now
+
+
+@dataclass(frozen=True, slots=True)
+class Needs:
+    """What a configuration needs of a node, apart from its drives' volumes. The mappings are by key."""
+
+    bridges: Mapping[str, str]
+    snippets: tuple[tuple[str, VolumeId], ...]
+    devices: tuple[str, ...]
+    paths: Mapping[str, str]
+    files: frozenset[str]
+    """The volumes of the attached drives."""
+    cpu: Cpu
+    allows_kvm: bool
+
+    @classmethod
+    def of(cls, config: GuestConfig) -> Needs:
+        """Reads the needs from the current settings. Pending changes are not applied."""
+        disks, snippets = config.disks, []
+        if "cicustom" in config.settings and any(map(is_cloudinit, disks.values())):
+            snippets += [("cicustom", volume) for volume in custom(config.text("cicustom")).values()]
+        if "hookscript" in config.settings:
+            snippets.append(("hookscript", VolumeId.parse(config.text("hookscript"))))
+        return cls(
+            {key: nic.bridge for key, nic in config.nics.items() if nic.bridge},
+            tuple(snippets),
+            (*config.host_usbs, *(key for key, value in config.serials.items() if value != "socket")),
+            {key: disk.file for key, disk in disks.items() if disk.file.startswith("/")},
+            frozenset(disk.file for disk in disks.values()),
+            config.cpu,
+            config.flag("kvm", True),
+        )
+
+
+def local_disks(config: GuestConfig, shared: Collection[str]) -> dict[str, Disk]:
+    """Returns the guest's disks on local storages, except for CDs and cloud-init drives.
+
+    ``shared`` contains the storages that all nodes share.
+    """
+    return {
+        key: disk
+        for key, disk in config.disks.items()
+        if disk.volume is not None
+        and disk.volume.storage not in shared
+        and not (disk.is_cdrom or is_cloudinit(disk))
+    }
+
+
+def target_storage(storages: Mapping[str, str], source: str, *, shared: bool) -> str:
+    """Returns the target node's storage for disks that are now on the storage named ``source``.
+
+    ``storages`` maps source storages to target storages. The key ``*`` gives the default for local storages.
+    Set ``shared`` if ``source`` is a shared storage. If no entry applies, the result is ``source``.
+    """
+    return storages.get(source, source if shared else storages.get("*", source))

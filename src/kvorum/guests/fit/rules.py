@@ -1,0 +1,363 @@
+"""Decides whether a guest can run on a node, and what it would lose on the way. Does no I/O.
+
+Three rules hold for every finding:
+
+- Only a known fact is an obstacle. A fact that the caller does not know goes to ``Verdict.unknown``.
+- A migration loses nothing. It is refused for what it can't carry, and warns about what only a later start
+  needs.
+- A failover leaves behind what the guest can boot without, such as a CD, a pending disk or a snapshot.
+  Everything else that the boot needs is an obstacle.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from kvorum.core.ids import VolumeId
+from kvorum.guests.config import Disk, GuestConfig
+from kvorum.guests.config.drives import is_cloudinit, owner
+from kvorum.guests.fit.model import Code, Finding, Guest, Needs, Node, Run, Verdict, Way, target_storage
+from kvorum.guests.hibernate.state import awake
+from kvorum.guests.qemu import cpu, spice
+from kvorum.guests.qemu.processor import Processor
+from kvorum.guests.snapshots import tree
+from kvorum.guests.volumes.references import VolumeReference, volume_references
+
+_EMPTY_DRIVE = "none,media=cdrom"
+_SHUT_DOWN = "shut the VM down before you migrate it"
+_PORTABLE_TYPES = frozenset({"host", "max", "kvm32", "kvm64", "qemu32", "qemu64"})
+"""The CPU types that boot on every processor."""
+
+
+def judge(guest: Guest, node: Node, way: Way) -> Verdict:
+    """Returns whether ``guest`` can get to ``node`` in this way, and how it would run there. Never raises."""
+    case = _Case(guest, node)
+    config = guest.config
+    if way is Way.FAILOVER:
+        config = case.without_lost_node()
+        case.check_boot(case.obstacles)
+    else:
+        case.check_copy()
+        case.check_bridges(guest.now, case.obstacles)
+        case.check_cloudinit_snippets()
+        if way is Way.LIVE:
+            case.check_live(guest.run or Run(""))
+        case.check_boot(case.warnings)
+    obstacles = tuple(dict.fromkeys(case.obstacles))
+    settled = {(finding.code, finding.key, finding.value) for finding in obstacles}
+
+    def others(findings: list[Finding]) -> tuple[Finding, ...]:
+        return tuple(f for f in dict.fromkeys(findings) if (f.code, f.key, f.value) not in settled)
+
+    return Verdict(config, obstacles, tuple(case.lost), others(case.warnings), others(case.unknown))
+
+
+class _Case:
+    """Collects the findings about one guest and one node."""
+
+    def __init__(self, guest: Guest, node: Node) -> None:
+        self._guest, self._node, self._vmid = guest, node, guest.config.vmid
+        self.obstacles: list[Finding] = []
+        self.lost: list[Finding] = []
+        self.warnings: list[Finding] = []
+        self.unknown: list[Finding] = []
+
+    # Volumes in a migration
+
+    def check_copy(self) -> None:
+        """Check that a migration can copy each volume to the node, or finds it there."""
+        for ref in sorted(self._guest.references, key=lambda ref: not ref.is_foreign):
+            storage = self._target_storage(ref.volume)
+            stays = ref.is_cd or (self._is_shared(ref.volume) and storage == ref.volume.storage)
+            if not stays and not is_cloudinit(ref.disk):
+                self._check_copied(ref)
+            if ref.snapshot or ref.key == "vmstate":
+                continue
+            if finding := self._storage_obstacle(ref.volume.storage if ref.is_cd else storage):
+                self.obstacles.append(finding)
+            elif stays:
+                self._check_present(ref)
+
+    def _check_copied(self, ref: VolumeReference) -> None:
+        volume = ref.volume
+        if ref.is_foreign:
+            vmid = owner(volume)
+            ownership = "is not the disk of a VM" if vmid is None else f"belongs to another VM ({vmid})"
+            message = f"{ref.location} is '{volume}', which {ownership}"
+            self.obstacles.append(Finding(Code.FOREIGN, message, f"{ref.remedy} first", ref.key, str(volume)))
+        elif ref.snapshot and ref.is_owned and all(f.code is not Code.SNAPSHOT for f in self.obstacles):
+            message = f"its local disks have snapshots ('{volume}'), which a migration can't copy"
+            remedy = "delete the snapshots, or move the disks to a shared storage first"
+            if self._is_shared(volume):
+                message = f"the snapshots of '{volume}' can't be copied to another storage"
+                remedy = f"delete them, or remove storage '{volume.storage}' from --targetstorage"
+            self.obstacles.append(Finding(Code.SNAPSHOT, message, remedy, ref.key, str(volume)))
+
+    def _check_present(self, ref: VolumeReference) -> None:
+        """Check a volume that the node must already have: a CD, or a disk on a shared storage."""
+        volume, key, name = ref.volume, ref.key, self._node.name
+        code, found = Code.CD if ref.is_cd else Code.VOLUME, self._has(volume)
+        remedy = f"eject it (qm set {self._vmid} --{key} {_EMPTY_DRIVE}) or copy it to node '{name}'"
+        if found is None:
+            self._not_known(code, f"has '{volume}'", remedy, key, str(volume))
+        elif not found:
+            message = f"{key}: '{volume}' is on node '{self._guest.node}' only"
+            if self._is_shared(volume):
+                message = (
+                    f"{key}: '{volume}' does not exist on node '{name}', although storage "
+                    f"'{volume.storage}' is shared"
+                )
+                remedy = "run 'pvesm status' there to see whether it is mounted"
+            self.obstacles.append(Finding(code, message, remedy, key, str(volume)))
+
+    def check_cloudinit_snippets(self) -> None:
+        """Check the snippets from which a migration's target generates a copied cloud-init drive."""
+        drives = [r.volume for r in self._guest.references if not r.section and is_cloudinit(r.disk)]
+        if any(not self._is_shared(v) or self._target_storage(v) != v.storage for v in drives):
+            for key, volume in self._guest.now.snippets:
+                if key == "cicustom":
+                    self._check_snippet(key, volume, self.obstacles)
+
+    # Volumes in a failover
+
+    def without_lost_node(self) -> GuestConfig:
+        """Returns the configuration without what only the guest's own node has, and checks the rest."""
+        guest, config = self._guest, self._guest.config
+        references = guest.references
+        if guest.local_disks:
+            config = self._without_saved_states(config)
+            references = volume_references(config)
+        replicas = {
+            disk.file: self._node.replica[key]
+            for key, disk in guest.local_disks.items()
+            if key in self._node.replica
+        }
+        for ref in references:
+            if ref.snapshot:
+                continue
+            value: str | None
+            if (replica := replicas.get(ref.disk.file)) is not None:
+                volume = VolumeId.parse(replica.volume)
+                disk = ref.disk.with_volume(volume, replica.size_bytes or ref.disk.size_bytes or 0)
+                value = str(Disk(replica.volume, {}) if ref.key.startswith("unused") else disk)
+                self._check_storage_at_boot(ref, volume)
+            elif ref.is_cd:
+                if self._has_disc(ref):
+                    continue
+                value = _EMPTY_DRIVE
+            elif self._is_shared(ref.volume) or is_cloudinit(ref.disk):
+                self._check_storage_at_boot(ref, ref.volume)
+                continue
+            elif ref.key == "vmstate":
+                message = f"the saved memory '{ref.volume}' is on node '{guest.node}' only"
+                self.obstacles.append(Finding(Code.MEMORY, message, "resume the VM there", ref.key))
+                continue
+            elif ref.key.startswith("unused") and not guest.local_disks:
+                continue  # the entry is of use again when the guest returns
+            else:
+                self._leave_behind(ref)
+                value = None
+            config = _with_drive(config, ref, value)
+        return config
+
+    def _without_saved_states(self, config: GuestConfig) -> GuestConfig:
+        """Returns the configuration without its lock, snapshots and saved memory, which a replica lacks."""
+        remedy = "use a backup to go back to an earlier state"
+        if "vmstate" in config.settings:
+            message = "the saved memory does not match the replica, so the VM boots"
+            self.lost.append(Finding(Code.MEMORY, message, "check its file systems", "vmstate"))
+        config = awake(config)
+        for name in tree.snapshots(config):
+            config = tree.deleted(config, name)
+            message = f"snapshot '{name}' is not in the replica and is removed from the configuration"
+            self.lost.append(Finding(Code.SNAPSHOT, message, remedy, value=name))
+        return config
+
+    def _has_disc(self, ref: VolumeReference) -> bool:
+        """Returns whether the node is known to have a CD. An empty drive is better than a failed start."""
+        volume, name = ref.volume, self._node.name
+        found = False if self._storage_obstacle(volume.storage) else self._has(volume)
+        if not found:
+            lacks = "may not have" if found is None else "does not have"
+            message = f"{ref.key}: node '{name}' {lacks} '{volume}', so the drive is emptied"
+            remedy = "keep the image on a shared storage if the VM needs it"
+            self.lost.append(Finding(Code.CD, message, remedy, ref.key, str(volume)))
+        return bool(found)
+
+    def _leave_behind(self, ref: VolumeReference) -> None:
+        """Record a local volume that the node has no replica of. Only an attached disk is an obstacle."""
+        key, volume, vmid, name = ref.key, str(ref.volume), self._vmid, self._node.name
+        code = Code.PENDING if ref.pending else Code.UNUSED
+        if not ref.pending and not key.startswith("unused"):
+            code = Code.REPLICA if ref.disk.flag("replicate", True) else Code.EXCLUDED
+            remedy = "replicate the VM there" if code is Code.REPLICA else "remove replicate=0 from the disk"
+            if self._node.replica:
+                remedy += f", or start the VM without this disk by 'pvesr take-over' on node '{name}'"
+            message = f"{key}: node '{name}' has no replica of '{volume}'"
+            self.obstacles.append(Finding(code, message, remedy, key, volume))
+        message = (
+            f"{key}: '{volume}' was not replicated and is removed from the "
+            f"{'pending changes' if ref.pending else 'configuration'}"
+        )
+        remedy = (
+            f"it stays on node '{self._guest.node}', where 'qm disk rescan --vmid {vmid}' finds it once the "
+            "VM is back"
+        )
+        self.lost.append(Finding(code, message, remedy, key, volume))
+
+    def _check_storage_at_boot(self, ref: VolumeReference, volume: VolumeId) -> None:
+        if ref.disk.file in self._guest.at_boot.files and (finding := self._storage_obstacle(volume.storage)):
+            self.obstacles.append(finding)
+
+    # What a start needs
+
+    def check_boot(self, failures: list[Finding]) -> None:
+        """Check the guest's next start on the node. Adds to ``failures`` what would make that start fail."""
+        needs = self._guest.at_boot
+        self.check_bridges(needs, failures)
+        for key, volume in needs.snippets:
+            self._check_snippet(key, volume, failures)
+        for key in needs.devices:
+            self._not_known(Code.DEVICE, "has this device", "connect one there, or remove the setting", key)
+        for key, path in needs.paths.items():
+            self._not_known(Code.PATH, f"has '{path}'", "move the data to a storage", key, path)
+        if needs.allows_kvm:
+            self._check_cpu_type(needs, failures)
+
+    def check_bridges(self, needs: Needs, failures: list[Finding]) -> None:
+        """Check that the node has each network card's bridge."""
+        bridges = self._node.offer.bridges
+        for key, bridge in needs.bridges.items():
+            if bridges is None:
+                self._not_known(Code.BRIDGE, f"has bridge '{bridge}'", "check its network", key, bridge)
+            elif bridge not in bridges:
+                message = f"{key}: bridge '{bridge}' does not exist on node '{self._node.name}'"
+                failures.append(Finding(Code.BRIDGE, message, "create it there", key, bridge))
+
+    def _check_snippet(self, key: str, volume: VolumeId, failures: list[Finding]) -> None:
+        found = False if self._storage_obstacle(volume.storage) else self._has(volume)
+        remedy = "copy it there, or keep it on a shared storage"
+        if found is None:
+            self._not_known(Code.SNIPPET, f"has '{volume}'", remedy, key, str(volume))
+        elif not found:
+            message = f"{key}: '{volume}' does not exist on node '{self._node.name}'"
+            failures.append(Finding(Code.SNIPPET, message, remedy, key, str(volume)))
+
+    def _check_cpu_type(self, needs: Needs, failures: list[Finding]) -> None:
+        offer, name, type = self._node.offer, self._node.name, needs.cpu.type
+        if offer.accelerator not in ("", "kvm"):
+            message = f"node '{name}' can't use KVM ({offer.reason}), so a VM that starts there is emulated"
+            self.warnings.append(Finding(Code.ACCELERATOR, message, "see 'pvenode problems' there"))
+            return
+        level, features = cpu.level_features(needs.cpu), offer.processor.features
+        if offer.accelerator and (missing := (level or frozenset()) - features):
+            message = (
+                f"the processor of node '{name}' lacks features of the CPU type {type} "
+                f"({', '.join(sorted(missing))})"
+            )
+            failures.append(
+                Finding(Code.PROCESSOR, message, f"choose the CPU type {cpu.best_level(offer.processor)}")
+            )
+            return
+        # Only QEMU knows the features of a named model, and the other names of a flag.
+        added = {flag[1:] for flag in needs.cpu.flags if flag[0] == "+"}
+        known = type in _PORTABLE_TYPES or (level is not None and bool(offer.accelerator))
+        if not known or (added - features and type not in ("host", "max")):
+            self._not_known(Code.PROCESSOR, f"can run the CPU type {type}", "try a start there")
+
+    # What a running guest needs
+
+    def check_live(self, run: Run) -> None:
+        """Check that the node can give the running guest its virtual hardware."""
+        node, config = self._node, self._guest.config
+        for key in self._guest.now.devices:
+            message = f"{key} is a device of node '{self._guest.node}'"
+            self.obstacles.append(Finding(Code.DEVICE, message, f"remove it first, or {_SHUT_DOWN}", key))
+        if run.cpu and not node.keeps_cpu and not _is_old_cpu(config, run):
+            message = (
+                f"node '{node.name}' has a version of Kvorum before 0.3, which can't give the VM the CPU "
+                "that it runs with"
+            )
+            self.obstacles.append(Finding(Code.VERSION, message, f"upgrade that node, or {_SHUT_DOWN}"))
+        if run.accelerator == "kvm":
+            self._check_processor(run.processor)
+        if node.machine_types is None:
+            self._not_known(Code.QEMU, "has a QEMU that can take the VM", "the migration checks that")
+        elif run.machine not in node.machine_types:
+            message = (
+                f"QEMU {node.qemu_version} on node '{node.name}' does not support the machine type "
+                f"'{run.machine}' (this node has QEMU {run.qemu_version})"
+            )
+            self.obstacles.append(Finding(Code.QEMU, message, "upgrade QEMU there"))
+        if node.has_spice is False and spice.wanted(config):
+            message = f"the VM has a SPICE display, which QEMU on node '{node.name}' does not support"
+            remedy = f"install {spice.PACKAGE} there and restart pvedaemon"
+            self.obstacles.append(Finding(Code.QEMU, message, remedy))
+
+    def _check_processor(self, needed: Processor | None) -> None:
+        offer, name = self._node.offer, self._node.name
+        if offer.accelerator not in ("", "kvm"):
+            message = f"the VM runs with KVM, which node '{name}' does not support: {offer.reason}"
+            self.obstacles.append(Finding(Code.ACCELERATOR, message, f"repair KVM there, or {_SHUT_DOWN}"))
+            return
+        if needed is None or not offer.accelerator:
+            self._not_known(Code.PROCESSOR, "can give the VM its CPU", "the migration checks that")
+            return
+        lacks, offered = [], offer.processor
+        if missing := needed.features - offered.features:
+            lacks.append(f"lacks features that the VM uses ({', '.join(sorted(missing))})")
+        other = f"the CPU type {cpu.best_level(offered)}" if missing else "a CPU type"
+        if needed.address_bits > offered.address_bits:
+            lacks.append(f"has {offered.address_bits} address bits, but the VM uses {needed.address_bits}")
+            other += f" with phys-bits={offered.address_bits}"
+        if lacks:
+            message = f"the processor of node '{name}' {' and '.join(lacks)}"
+            self.obstacles.append(
+                Finding(Code.PROCESSOR, message, f"{_SHUT_DOWN}, or restart it with {other}")
+            )
+
+    # Facts
+
+    def _is_shared(self, volume: VolumeId) -> bool:
+        return self._guest.is_shared(volume.storage)
+
+    def _target_storage(self, volume: VolumeId) -> str:
+        return target_storage(self._node.storages, volume.storage, shared=self._is_shared(volume))
+
+    def _has(self, volume: VolumeId) -> bool | None:
+        """Returns whether the node has a volume. It has those of a shared storage, unless it says no."""
+        found = self._node.has(volume)
+        return True if found is None and self._is_shared(volume) else found
+
+    def _storage_obstacle(self, storage: str) -> Finding | None:
+        name, entry = self._node.name, self._guest.storages.get(storage)
+        if error := self._node.storage_errors.get(storage):
+            message, _, remedy = f"node '{name}': {error}".partition("; ")
+            return Finding(Code.STORAGE, message, remedy or "run 'pvesm status' there", value=storage)
+        if entry is None or entry.available_on(name):
+            return None
+        remedy = f"add the node to it (pvesm set {storage} --nodes)"
+        if entry.disabled:
+            remedy = f"enable it (pvesm set {storage} --disable 0)"
+        message = f"storage '{storage}' is not available on node '{name}'"
+        return Finding(Code.STORAGE, message, remedy, value=storage)
+
+    def _not_known(self, code: Code, fact: str, remedy: str, key: str = "", value: str = "") -> None:
+        message = f"{f'{key}: ' if key else ''}it is not known whether node '{self._node.name}' {fact}"
+        self.unknown.append(Finding(code, message, remedy, key, value))
+
+
+def _is_old_cpu(config: GuestConfig, run: Run) -> bool:
+    """Returns whether Kvorum 0.2 gives the guest the same CPU. It builds its own and compares nothing."""
+    follows_host = run.accelerator == "kvm" and cpu.follows_host(run.cpu)
+    return run.cpu == cpu.old_cpu_argument(config, run.accelerator) and not follows_host
+
+
+def _with_drive(config: GuestConfig, ref: VolumeReference, value: str | None) -> GuestConfig:
+    """Returns the configuration with a drive or its pending change set to ``value``, or else removed."""
+    if not ref.pending:
+        return config.edit({}, frozenset({ref.key})) if value is None else config.edit({ref.key: value})
+    pending = config.pending
+    if value is None:
+        return config.with_pending(pending.revert([ref.key]))
+    return config.with_pending(replace(pending, changes={**pending.changes, ref.key: value}))

@@ -1,0 +1,187 @@
+"""Tests that ``ha-manager add``, the outlook, the failover and a migration agree about a guest and a node."""
+
+from __future__ import annotations
+
+import random
+import time
+from collections.abc import Mapping
+from pathlib import Path
+
+import msgspec
+import pytest
+
+from kvorum.guests import GuestConfig, config_path
+from kvorum.guests.fit import Node as Target
+from kvorum.guests.fit import Offer, offers
+from kvorum.guests.migration.request import Request, TargetFacts, problems
+from kvorum.guests.qemu.processor import Processor
+from kvorum.ha import changes
+from kvorum.ha.crm import Transaction
+from kvorum.ha.daemons.crm import Crm
+from kvorum.ha.manager import decide
+from kvorum.ha.methods.checks import refusals
+from kvorum.ha.model import ManagerStatus, Mode, Node, NodeState, State, Status
+from kvorum.ha.placement import Board, Prefer, Scheduler
+from kvorum.ha.prospects import Prospects
+from kvorum.ha.reports import LRM, LrmReport, encode
+from kvorum.ha.round import Decisions, Facts
+from kvorum.ha.rules import Constraints
+from kvorum.ha.sentences import sentence
+from kvorum.replication import failover
+from kvorum.replication.failover import Copy
+from kvorum.store import MakeDirectory, Member, Membership
+from kvorum.store.memory import MemoryStore
+
+NODES, SID = ("n1", "n2", "n3"), "vm:100"
+STORAGES = "dir: local\n\tpath /a\n\ndir: nas\n\tpath /b\n\tshared 1\n"
+V2 = frozenset({"cx16", "lahf-lm", "popcnt", "pni", "sse4.1", "sse4.2", "ssse3", "aes"})
+V3 = V2 | {"avx", "avx2", "bmi1", "bmi2", "f16c", "fma", "abm", "movbe", "xsave"}
+SHARED, LOCAL = "scsi0: nas:100/vm-100-disk-0.raw\n", "scsi0: local:100/vm-100-disk-0.raw\n"
+NIC, CD = "net0: virtio=BC:24:11:00:00:01,bridge=vmbr1\n", "ide2: local:iso/a.iso,media=cdrom\n"
+HOOK, NEW_CPU = "hookscript: local:snippets/hook\n", "cpu: x86-64-v3\n"
+NEW_DISK = "ide1: local:100/vm-100-disk-1.raw\n"
+
+
+def offer(*lacks: str) -> Offer:
+    """Returns the offer of a node that has everything, except what the settings in ``lacks`` need."""
+    names = {"iso/", "snippets/"} | {
+        n for s, n in ((CD, "iso/a.iso"), (HOOK, "snippets/hook")) if s not in lacks
+    }
+    bridges = frozenset(() if NIC in lacks else {"vmbr1"})
+    return Offer("kvm", "", Processor(V2 if NEW_CPU in lacks else V3), bridges, {"local": frozenset(names)})
+
+
+class Cluster(MemoryStore):
+    """Three nodes, with VM 100 under HA on n1."""
+
+    def __init__(self) -> None:
+        members = tuple(Member(name, id, f"192.0.2.{id}", True, 1) for id, name in enumerate(NODES, 1))
+        super().__init__("n2", Membership("home", members, True, 1))
+        self.values: dict[str, dict[str, bytes]] = {}
+        self.crm, self.log = Crm(self, Path("unused")), ""
+
+    def published(self, key: str) -> Mapping[str, bytes]:
+        return self.values.get(key, {})
+
+    async def set_up(self, text: str, offered: Mapping[str, Offer], replicas: tuple[str, ...] = ()) -> None:
+        await self.transact([MakeDirectory(f"nodes/{node}/qemu-server") for node in ("n2", "n3")])
+        await self.write(config_path("n1", 100), text)
+        await self.write("storage.cfg", STORAGES)
+        await self.write("ha/resources.cfg", "vm: 100\n")
+        jobs = (f"local: 100-{number}\n\ttarget {node}\n\n" for number, node in enumerate(replicas))
+        await self.write("replication.cfg", "".join(jobs))
+        self.values[LRM] = dict.fromkeys(NODES, encode(LrmReport("active", Mode.ACTIVE, 1)))
+        self.values[offers.KEY] = {node: offers.encode(each) for node, each in offered.items()}
+        disks = {"scsi0": "local:100/vm-100-disk-0.raw"}
+        identity = failover.identity(GuestConfig.parse(100, text))
+        copy = Copy(job="100-0", vmid=100, guest=identity, at=time.time(), disks=disks)
+        self.values[failover.KEY] = dict.fromkeys(replicas, failover.encode([copy]))
+
+    def outlook(self) -> str | None:
+        return next(each for each in Prospects(self).outlooks() if each.node == "n1").moves.get(SID)
+
+    async def lose_n1(self) -> Decisions:
+        record = ManagerStatus({SID: Status(State.FENCE, "n1", seen=True)}, {"n1": NodeState.FENCE})
+        nodes = {name: Node(name) for name in NODES} | {"n1": Node("n1", False, silent=True, fenced=True)}
+        decisions = decide(record, Facts(nodes, self.crm._facts.resources()))
+        transaction = Transaction(decisions.status, owner_versions={SID: 1})
+        operations, expect, events = self.crm._operations(transaction, decisions, None)
+        await self.transact(operations, expect)
+        self.log = "\n".join(map(sentence, events))
+        return decisions
+
+    def booted_on(self, node: str) -> GuestConfig:
+        file = self.read(config_path(node, 100))
+        assert file is not None
+        return GuestConfig.parse(100, file.text).applied()
+
+
+@pytest.mark.parametrize("seed", range(150))
+async def test_all_callers_agree(seed: int) -> None:
+    chance, cluster = random.Random(seed), Cluster()
+
+    def some(*items: str) -> list[str]:
+        return [item for item in items if chance.random() < 0.5]
+
+    disk, needs = chance.choice([SHARED, LOCAL]), some(NIC, CD, HOOK, NEW_CPU)
+    pending = some(*needs, NEW_DISK)
+    text = "".join([disk, *(need for need in needs if need not in pending), "[PENDING]\n", *pending])
+    lacks = {node: some(NIC, CD, HOOK, NEW_CPU) for node in ("n2", "n3") if chance.random() < 0.8}
+    offered = {node: offer(*each) for node, each in lacks.items()}
+    replicas = tuple(some("n2", "n3")) if disk == LOCAL else ()
+    await cluster.set_up(text, offered, replicas)
+    with_disks = replicas if disk == LOCAL else ("n2", "n3")
+    able = {node for node in with_disks if not set(lacks.get(node, ())) & set(needs) - {CD}}
+    keeps_cd = {node for node in lacks if CD not in lacks[node]}
+
+    refused = refusals(cluster, changes.read(cluster), SID, "n1")
+    assert bool(refused) == (not able or (CD in needs and len(keeps_cd) < 2)), refused
+    for node, each in offered.items():
+        facts = TargetFacts(
+            node=Target(node, each), storages=failover.storage_entries(STORAGES), free_bytes={}, owner="n1"
+        )
+        reasons = problems(Request(vmid=100, source="n1", token="", config=text, online=False), facts)
+        assert bool(reasons) == bool(set(lacks[node]) & set(needs) & ({CD, NIC} - ({NIC} & set(pending))))
+    promised = cluster.outlook()
+    decisions = await cluster.lose_n1()
+    assert [takeover.target for takeover in decisions.takeovers] == ([promised] if promised else [])
+    assert promised in able if able else promised is None and SID in decisions.waiting
+    if promised and disk == SHARED:
+        files = {drive.file for drive in cluster.booted_on(promised).disks.values()}
+        on_local = {file for file in files if file.startswith("local:")}
+        assert on_local == ({"local:iso/a.iso"} if CD in needs and promised in keeps_cd else set())
+
+
+async def test_a_local_cd_is_announced_as_lost_and_is_ejected() -> None:
+    cluster = Cluster()
+    await cluster.set_up(SHARED + CD, dict.fromkeys(NODES, offer(CD)))
+    prospects = Prospects(cluster)
+    (remark,) = prospects.remarks(prospects.situation(), {SID: "n2"})[SID]
+    await cluster.lose_n1()
+    assert cluster.booted_on("n2").disks["ide2"].file == "none"
+    assert "so the drive is emptied" in remark and "so the drive is emptied" in cluster.log
+
+
+async def test_a_guest_waits_for_a_missing_bridge_and_starts_when_it_appears() -> None:
+    cluster = Cluster()
+    await cluster.set_up(SHARED + NIC, dict.fromkeys(NODES, offer(NIC)))
+    prospects = Prospects(cluster)
+    assert "bridge 'vmbr1' does not exist on node 'n2'" in prospects.failover_shortages()[SID].message
+    assert "bridge 'vmbr1' does not exist on node 'n2'" in (await cluster.lose_n1()).waiting[SID].sentence
+    cluster.values[offers.KEY]["n3"] = offers.encode(offer())
+    assert not prospects.failover_shortages()
+    assert (await cluster.lose_n1()).takeovers[0].target == "n3"
+
+
+async def test_a_guest_that_waits_for_a_new_disk_is_told_how_to_start_without_it() -> None:
+    cluster = Cluster()
+    await cluster.set_up(LOCAL + NEW_DISK, {}, ("n2",))
+    reason = (await cluster.lose_n1()).waiting[SID].sentence
+    assert "ide1: node 'n2' has no replica" in reason and "'pvesr take-over' on node 'n2'" in reason
+
+
+async def test_the_outlook_says_that_a_snapshot_keeps_a_guest_from_migrating_at_a_shutdown() -> None:
+    cluster = Cluster()
+    await cluster.set_up(f"{LOCAL}[a]\n{LOCAL}", dict.fromkeys(NODES, offer()), ("n2",))
+    await cluster.write("datacenter.cfg", "ha: shutdown_policy=migrate\n")
+    prospects = Prospects(cluster)
+    lost, pinned = prospects.remarks(prospects.situation(), {SID: "n2"})[SID]
+    assert lost.startswith("Snapshot 'a' is not in the replica")
+    assert pinned.startswith("It can't migrate before a shutdown. Its local disks have snapshots")
+
+
+@pytest.mark.parametrize(
+    ("n2", "prefer", "chosen"),
+    [
+        (offer(NEW_CPU), Prefer.CURRENT, "n3"),
+        (offer(NEW_CPU), Prefer.BEST, "n2"),
+        (msgspec.structs.replace(offer(), accelerator="tcg"), Prefer.BEST, "n3"),
+    ],
+)
+async def test_a_lesser_processor_is_the_second_choice(n2: Offer, prefer: Prefer, chosen: str) -> None:
+    cluster = Cluster()
+    await cluster.set_up(f"{SHARED}cpu: host\n", {"n1": offer(), "n2": n2, "n3": offer()})
+    resources, status = cluster.crm._facts.resources(), Status(State.STARTED, "n1", running=True)
+    board = Board([Node("n2"), Node("n3")], resources, Constraints(), Scheduler())
+    assert board.choose(SID, status, prefer) == chosen
+    assert board.without("n3").choose(SID, status, prefer) == "n2"
