@@ -221,5 +221,6 @@ def _lab_factory(directory: Path, failed: Callable[[], bool] = lambda: False) ->
 def _print_journals(lab: Lab, names: list[str]) -> None:
     for name in names:
         with suppress(LabError):
-            result = lab.exec(name, ["journalctl", "--no-pager", "-n", "200", "-o", "short-precise"])
-            print(f"{name}'s journal:\n{result.stdout}")
+            result = lab.exec(name, ["journalctl", "--no-pager", "-n", "5000", "-o", "short-precise"])
+            lines = [line for line in result.stdout.splitlines() if " qemu-ga[" not in line]
+            print(f"{name}'s journal:", *lines[-200:], sep="\n")

@@ -21,7 +21,7 @@ class Ticking:
 
     async def read_clock(self):
         self.seconds += 0 if self.held else self.speed
-        return START + timedelta(seconds=int(self.seconds)) if self.on else None
+        return START + timedelta(seconds=self.seconds) if self.on else None
 
     async def hold(self, held):
         self.held = held
@@ -29,14 +29,24 @@ class Ticking:
 
 async def test_an_idle_server_waits_for_a_busy_one_but_not_for_one_that_is_off(monkeypatch):
     monkeypatch.setattr(clocks, "POLL_S", 0)
-    idle, busy, off = Ticking(0.5), Ticking(0.03125), Ticking(0, on=False)
+    idle, busy, off = Ticking(0.0625), Ticking(0.015625), Ticking(0, on=False)
     clock = clocks.SharedClock()
     task = asyncio.create_task(clock.keep_in_step([idle, busy, off]))
     while busy.seconds < 10.5:
         await asyncio.sleep(0)
-        assert abs(idle.seconds - busy.seconds) <= 1
+        assert abs(idle.seconds - busy.seconds) <= 0.1
     task.cancel()
-    assert clock.now() == START + timedelta(seconds=10)
+    assert (clock.now() - START).total_seconds() == pytest.approx(10.5, abs=0.02)
+
+
+@pytest.mark.parametrize("seconds", [0.0, 0.99, 4.68, 4.69, 9.37, 9.38, 86400.25])
+def test_the_acpi_timer_adds_the_fraction_of_a_second(seconds):
+    timer = int(seconds * 3_579_545) % 2**24
+    for shown in (int(seconds), int(seconds) - 1):  # the clock may be read just before it ticks
+        assert clocks.uptime(timedelta(seconds=shown), timer).total_seconds() == pytest.approx(
+            seconds, abs=1e-5
+        )
+    assert clocks.uptime(timedelta(seconds=int(seconds)), 0xFFFFFFFF).total_seconds() == int(seconds)
 
 
 def test_the_largest_lab_gives_each_machine_its_own_name_and_address():

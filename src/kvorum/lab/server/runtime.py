@@ -24,10 +24,12 @@ from kvorum.lab import kernel, machine_files, plan
 from kvorum.lab.cgroup import Cgroup
 from kvorum.lab.machine import run
 from kvorum.lab.server import setup
-from kvorum.lab.server.clocks import SharedClock
+from kvorum.lab.server.clocks import SharedClock, uptime
 from kvorum.lab.server.programs import Programs
 
 _DISK_S = 600.0
+_READ_TIMER = {"command-line": "i /w 0x608"}
+"""Reads the ACPI timer, from the port where SeaBIOS puts it."""
 _EVENTS_S = 1.0
 """How long the last events of a QEMU that has ended may take to arrive."""
 
@@ -60,6 +62,7 @@ class ServerRuntime:
         self._clock = clock
         self._monitor: QMPClient | None = None
         self._held = True
+        self._switched_on = clock.now()
         self._frozen_for = timedelta()
         self._life: asyncio.Task[None] | None = None
         self._changed = asyncio.Condition()
@@ -140,7 +143,7 @@ class ServerRuntime:
     async def freeze(self, frozen: bool) -> None:
         """Stop or continue the server's processor. Its clock and its watchdog stop too, as in a paused VM."""
         if not frozen and (own_time := await self._read_hardware_clock()):
-            self._frozen_for = self._clock.now().replace(microsecond=0) - own_time
+            self._frozen_for = self._clock.now() - own_time
         await self._enter("frozen" if frozen else "running")
         await self.hold(frozen)
 
@@ -153,14 +156,17 @@ class ServerRuntime:
         return own_time and own_time + self._frozen_for
 
     async def _read_hardware_clock(self) -> datetime | None:
-        if self._monitor is None:
+        if (monitor := self._monitor) is None:
             return None
         try:
-            tm: Any = await self._monitor.execute("qom-get", {"path": "/machine", "property": "rtc-time"})
+            tm: Any = await monitor.execute("qom-get", {"path": "/machine", "property": "rtc-time"})
+            port = await monitor.execute("human-monitor-command", _READ_TIMER)
         except QMPError:  # the server went down just now
             return None
         day = (tm["tm_year"] + 1900, tm["tm_mon"] + 1, tm["tm_mday"])
-        return datetime(*day, tm["tm_hour"], tm["tm_min"], tm["tm_sec"], tzinfo=UTC)
+        shown = datetime(*day, tm["tm_hour"], tm["tm_min"], tm["tm_sec"], tzinfo=UTC)
+        timer = int(str(port).partition("=")[2], 16)
+        return self._switched_on + uptime(shown - self._switched_on, timer)
 
     async def hold(self, held: bool) -> None:
         """Pause the server, or let it continue unless it is frozen."""
@@ -183,7 +189,8 @@ class ServerRuntime:
     async def _run_qemu(self) -> str:
         """Run QEMU until it ends, and return its reason, such as ``guest-reset``."""
         ours, theirs = socket.socketpair()
-        argv = setup.qemu_argv(self.machine, self._places, self._emulator, self._clock.now())
+        self._switched_on = self._clock.now().replace(microsecond=0)
+        argv = setup.qemu_argv(self.machine, self._places, self._emulator, self._switched_on)
         argv += ["-chardev", f"socket,id=monitor,fd={theirs.fileno()}", "-mon", "monitor,mode=control"]
         self._cgroup.create()
         with theirs, self._own.console.open("ab") as console:
