@@ -38,6 +38,7 @@ def test_the_steps_for_a_server_give_a_network_and_a_guest_that_survive_a_reboot
     shutil.copy(find_deb(os.environ.get("KVORUM_LAB_DEB", "auto")), server.lab.places.shared)
     (server.lab.places.shared / "debian.iso").write_bytes(bootable(1))
     server.shell("cp /mnt/shared/*.deb /root")
+    server.until("ip -4 route | grep -q default")  # the card appears after the boot has ended
 
     _, installation, _, problems = (type_over_ssh(server, line) for line in install)
     assert f"https://{server.address}:8006" in installation
