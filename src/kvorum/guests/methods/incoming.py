@@ -11,7 +11,6 @@ import msgspec
 from pydantic import Field
 
 from kvorum.guests.errors import GuestError
-from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.methods.parameters import GuestPath
 from kvorum.guests.migration.request import Request
 from kvorum.interface import Context, NodeOnly, Where, method
@@ -40,14 +39,6 @@ def _incoming(ctx: Context) -> Incoming:
 async def incoming_check(ctx: Context, p: RequestParameters) -> list[str]:
     """List all reasons why a guest can't migrate to this node."""
     return await _incoming(ctx).check(_request(p))
-
-
-@method("GET", f"{_INCOMING}/processor", permission=NodeOnly(), where=Where.NODE, protected=True)
-async def incoming_processor(ctx: Context, p: GuestPath) -> dict[str, object]:
-    """Describe the accelerator and the processor that this node offers to a migrating guest."""
-    facts = ctx.service(GuestManager).starter.facts
-    processor = msgspec.to_builtins(facts.processor)
-    return {"accelerator": facts.accelerator, "reason": facts.reason, "processor": processor}
 
 
 @method("POST", f"{_INCOMING}/prepare", permission=NodeOnly(), where=Where.NODE, protected=True)
