@@ -15,13 +15,13 @@ from dataclasses import replace
 
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import Disk, GuestConfig
-from kvorum.guests.config.drives import is_cloudinit, owner
+from kvorum.guests.config.drives import is_cloudinit
 from kvorum.guests.fit.model import Code, Finding, Guest, Needs, Node, Run, Verdict, Way, target_storage
 from kvorum.guests.hibernate.state import awake
 from kvorum.guests.qemu import cpu, spice
 from kvorum.guests.qemu.processor import Processor
 from kvorum.guests.snapshots import tree
-from kvorum.guests.volumes.references import VolumeReference, volume_references
+from kvorum.guests.volumes.references import VolumeReference, foreign_message, volume_references
 
 _EMPTY_DRIVE = "none,media=cdrom"
 _SHUT_DOWN = "shut the VM down before you migrate it"
@@ -81,9 +81,7 @@ class _Case:
     def _check_copied(self, ref: VolumeReference) -> None:
         volume = ref.volume
         if ref.is_foreign:
-            vmid = owner(volume)
-            ownership = "is not the disk of a VM" if vmid is None else f"belongs to another VM ({vmid})"
-            message = f"{ref.location} is '{volume}', which {ownership}"
+            message = foreign_message(ref)
             self.obstacles.append(Finding(Code.FOREIGN, message, f"{ref.remedy} first", ref.key, str(volume)))
         elif ref.snapshot and ref.is_owned and all(f.code is not Code.SNAPSHOT for f in self.obstacles):
             message = f"its local disks have snapshots ('{volume}'), which a migration can't copy"

@@ -103,15 +103,18 @@ def check_own(config: GuestConfig, prefix: str, is_affected: Callable[[VolumeRef
     """Raise ``GuestError`` if an operation would affect a volume that the guest does not own.
 
     ``is_affected`` returns whether the operation affects a given reference to a volume. ``prefix`` begins the
-    error message, for example "can't migrate VM 100".
+    error message, for example "can't move a disk of VM 100".
     """
     for ref in volume_references(config):
         if ref.is_foreign and is_affected(ref):
-            vmid = owner(ref.volume)
-            ownership = "is not the disk of a VM" if vmid is None else f"belongs to another VM ({vmid})"
-            raise GuestError(
-                f"{prefix}: {ref.location} is '{ref.volume}', which {ownership}; {ref.remedy} first"
-            )
+            raise GuestError(f"{prefix}: {foreign_message(ref)}; {ref.remedy} first")
+
+
+def foreign_message(ref: VolumeReference) -> str:
+    """Returns a clause that says where the guest uses a volume that it does not own, and whose it is."""
+    vmid = owner(ref.volume)
+    ownership = "is not the disk of a VM" if vmid is None else f"belongs to another VM ({vmid})"
+    return f"{ref.location} is '{ref.volume}', which {ownership}"
 
 
 def renamed(config: GuestConfig, names: Mapping[str, str]) -> GuestConfig:
