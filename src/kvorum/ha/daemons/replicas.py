@@ -79,10 +79,10 @@ class ReplicaFacts:
 
         The nodes don't publish the names of their volumes, so each disk keeps the name of its original.
         """
-        needs, by_node = self.needs(vmid, file), {}
+        if (needs := self.needs(vmid, file)) is None:
+            return {}
+        by_node = {}
         for node, copies in self._read().get(vmid, {}).items():
-            if needs is None:
-                break
             contents = (
                 {key: ReplicaDisk(volume) for key, volume in needs.disks.items() & copy.disks.items()}
                 for copy in copies
