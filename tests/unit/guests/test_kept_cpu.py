@@ -92,8 +92,18 @@ async def test_the_dialog_gets_typed_obstacles_from_the_offer_that_a_node_publis
     assert obstacle["code"] == "cd" and obstacle["remedy"].startswith("eject it (qm set 100 --ide2")
 
 
-async def test_a_cpu_that_an_old_node_cannot_build_waits_for_its_upgrade(world: World) -> None:
+async def test_a_guest_that_boots_beside_an_old_node_migrates_to_it(world: World) -> None:
     await begin(world, extra="cpu: kvm64\n")
+    assert hardware(world.nodes["n1"].manager.require_running(100)) == ("tcg", "kvm64")
+    await world.migration().run()
+    await assert_at_target(world)
+    assert hardware(world.nodes["n2"].manager.require_running(100)) == ("tcg", "kvm64")
+
+
+async def test_a_cpu_that_an_old_node_cannot_build_waits_for_its_upgrade(world: World) -> None:
+    await upgrade(world, "n2")
+    await begin(world, extra="cpu: kvm64\n")
+    await world.nodes["n2"].store.publish(features.NODE_RECORD_KEY, b"")  # as if an old node had joined
     assert "before 0.3" in await foreseen_obstacle(world)
     with pytest.raises(MigrationFailed, match=r"node 'n2' has a version of Kvorum before 0\.3"):
         await world.migration().run()

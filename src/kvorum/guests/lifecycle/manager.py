@@ -20,6 +20,7 @@ from collections.abc import Awaitable, Callable
 import msgspec
 
 from kvorum.core.errors import DeadlineExceeded, KvorumError, NoQuorum
+from kvorum.core.features import KEPT_CPU
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.errors import GuestError, GuestLocked
 from kvorum.guests.hibernate.state import SUSPENDED
@@ -40,6 +41,7 @@ from kvorum.guests.registry import Registry
 from kvorum.guests.status.records import Records
 from kvorum.guests.status.statistics import GuestRecord
 from kvorum.store import Store
+from kvorum.store.node_versions import node_versions
 
 log = logging.getLogger(__name__)
 
@@ -62,6 +64,7 @@ class GuestManager:
         self._records = Records(self.registry, self._running, self._is_migrating_away)
         self._strays = StrayQemus(store)
         starter.on_begin = self._strays.check_none
+        starter.has_old_nodes = lambda: not node_versions(store).all_have(KEPT_CPU)
         self.stale_locks = StaleLocks(self.registry, starter, self._running.__contains__)
         self._agents: dict[int, AgentChannel] = {}
         self._publisher = Publisher(store, self._records, lambda text: self._report_crash(text))

@@ -33,7 +33,7 @@ from kvorum.guests.qemu.commandline import (
     machine_type,
     socket_names,
 )
-from kvorum.guests.qemu.cpu import accelerator_of, cpu_argument, without_enforce
+from kvorum.guests.qemu.cpu import accelerator_of, compatible_cpu_argument, cpu_argument, without_enforce
 from kvorum.guests.qemu.disks import Drive
 from kvorum.guests.qemu.firmware import check_installed, guest_visible_bytes
 from kvorum.guests.qemu.guest import RunningGuest
@@ -92,6 +92,8 @@ class QemuStarter:
         It gets the guest's id and the source node of a migration (empty for a normal start). The callback
         raises ``KvorumError`` if the guest must not be started.
         """
+        self.has_old_nodes: Callable[[], bool] = lambda: False
+        """Returns whether the cluster has a node that can't take a migrating guest's ``-cpu`` argument."""
 
     async def check_kvm(self, *, load_module: bool = True) -> NodeFacts:
         """Find out whether KVM works at the moment. Returns the updated ``facts``."""
@@ -176,7 +178,8 @@ class QemuStarter:
                 f"VM {config.vmid}: its memory comes from a run with KVM, which this node can't use: "
                 f"{facts.reason}; {facts.remedy}"
             )
-        return accel, cpu or cpu_argument(config, accel, facts.processor.address_bits)
+        build = compatible_cpu_argument if self.has_old_nodes() else cpu_argument
+        return accel, cpu or build(config, accel, facts.processor.address_bits)
 
     async def _launch(
         self,
