@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import shutil
 from collections.abc import Iterator
@@ -11,7 +12,9 @@ import pytest
 from command_lines import FACTS
 from guests_world import World
 
+from kvorum.core.errors import Conflict
 from kvorum.guests.cloudinit import drive
+from kvorum.guests.config import GuestConfig
 from kvorum.guests.errors import GuestError
 from kvorum.guests.lifecycle.recalls import wards
 from kvorum.guests.lifecycle.stale_locks import fenced_record
@@ -75,6 +78,39 @@ async def test_fencing_does_not_pass_the_lock_of_a_disk_with_two_guests(world: W
     await world.shared.transact([RECORD, Write.of("nodes/n2/qemu-server/200.conf", CONFIG)])
     await world.nodes["n1"].manager.stale_locks.settle()
     assert lock_generations.current(disk) == 0
+
+
+async def test_two_guests_with_one_disk_never_start_at_the_same_time(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await world.shared.write("nodes/n2/qemu-server/200.conf", CONFIG)
+    events: list[str] = []
+    has_begun, may_end, hold = asyncio.Event(), asyncio.Event(), world.shared.hold
+
+    async def start(config: GuestConfig) -> None:
+        events.append(f"begin {config.vmid}")
+        has_begun.set()
+        if config.vmid == 100:
+            await may_end.wait()
+        may_end.set()
+        events.append(f"end {config.vmid}")
+        raise GuestError("no QEMU in this test")
+
+    async def hold_and_tell(name: str, owner: str, seconds: float) -> float:
+        try:
+            return await hold(name, owner, seconds)
+        except Conflict:
+            may_end.set()
+            raise
+
+    monkeypatch.setattr(world.shared, "hold", hold_and_tell)
+    for node in world.nodes.values():
+        monkeypatch.setattr(node.manager.starter, "start", start)
+    async with asyncio.timeout(50):
+        first = asyncio.create_task(world.nodes["n1"].manager.start(100))
+        await has_begun.wait()
+        await asyncio.gather(first, world.nodes["n2"].manager.start(200), return_exceptions=True)
+    assert events == ["begin 100", "end 100", "begin 200", "end 200"]
 
 
 @pytest.mark.parametrize("by_manager", [True, False])

@@ -29,6 +29,7 @@ from kvorum.guests.lifecycle.holds import GuestMutexes, locked
 from kvorum.guests.lifecycle.hooks import Phase
 from kvorum.guests.lifecycle.publisher import Publisher
 from kvorum.guests.lifecycle.stale_locks import StaleLocks
+from kvorum.guests.lifecycle.start_turns import turn
 from kvorum.guests.lifecycle.stray_qemus import StrayQemus
 from kvorum.guests.qemu import crash
 from kvorum.guests.qemu.agent import AgentChannel
@@ -231,7 +232,7 @@ class GuestManager:
             await self.stale_locks.pass_if_fenced(vmid, log_line)
             config = self.registry.config(vmid)
             if hibernated and self._wake is not None:
-                async with self.stale_locks.explaining():
+                async with self.stale_locks.explaining(), turn(self.store, self.starter.storages, config):
                     await self._wake(config, log_line)
                 return
             config = await next_start.applied(self.registry, self.starter.storages, config, log_line)
@@ -239,7 +240,7 @@ class GuestManager:
                 log_line(iothread_warning)
             await hooks.run(self.starter.storages, config, Phase.PRE_START, log_line)
             config = await next_start.with_cloudinit(self.registry, self.starter.storages, config)
-            async with self.stale_locks.explaining():
+            async with self.stale_locks.explaining(), turn(self.store, self.starter.storages, config):
                 guest = await self.starter.start(config)
             self.adopt(guest)
             try:
