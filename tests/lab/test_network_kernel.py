@@ -77,3 +77,15 @@ def test_guests_get_their_bridges_and_vlans_back(real_kernel) -> None:
     before, disconnected, after = json.loads(real_kernel.python(RECONNECT, config, DISCONNECT, timeout_s=400))
     assert disconnected["links"]["tap100i1"] == [None, False] and "tap100i1" not in disconnected["vlans"]
     assert after == before
+
+
+def test_the_bridge_of_a_vlan_follows_its_bridge_to_another_card(real_kernel) -> None:
+    real_kernel.shell(
+        "modprobe -a dummy bridge 8021q tun; ip link add vmbr2 up type bridge\n"
+        "ip link add eno3 up master vmbr2 type dummy; ip link add eno4 up type dummy"
+    )
+    config = "net0: virtio=BC:24:11:00:00:01,bridge=vmbr2,tag=7\n"
+    move = "ip link set eno3 nomaster; ip link set eno4 master vmbr2"
+    before, _, after = json.loads(real_kernel.python(RECONNECT, config, move, timeout_s=400))
+    assert before["links"]["eno3.7"] == after["links"]["eno4.7"] == ["vmbr2v7", True]
+    assert "eno3.7" not in after["links"] and after["links"]["tap100i0"] == ["vmbr2v7", True]

@@ -162,12 +162,14 @@ class NetworkChange:
             await self._host.run(steps, log, keep_going=back)
         except KvorumError:
             if back:  # nothing follows a rollback that has failed
-                await self._reconnect_guests((now, before), log)
+                await self._reconnect_guests((now, before), new_file.names(), log)
             raise
-        await self._reconnect_guests((now, before), log)
+        await self._reconnect_guests((now, before), new_file.names(), log)
 
-    async def _reconnect_guests(self, history: tuple[Running, ...], log: TaskLog) -> None:
-        steps, cut_off = network_taps.reconnect(history, await self._host.running())
+    async def _reconnect_guests(
+        self, history: tuple[Running, ...], configured: tuple[str, ...], log: TaskLog
+    ) -> None:
+        steps, cut_off = network_taps.reconnect(history, await self._host.running(), configured)
         if steps:
             await self._host.run(steps, log, keep_going=True)
         for tap, bridge in cut_off.items():

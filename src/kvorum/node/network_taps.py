@@ -2,12 +2,13 @@
 
 ``ifreload`` removes each port that a bridge's stanza neither names nor condones, and the kernel then forgets
 the port's VLANs. A rollback may create a bridge again. A bond that is created again has lost the VLAN devices
-that connect bridges such as ``vmbr0v5``.
+that connect bridges such as ``vmbr0v5``. These devices must also follow when ``vmbr0`` gets other ports.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+import re
+from collections.abc import Collection, Iterator, Sequence
 
 from kvorum.core.errors import Conflict
 from kvorum.node.interfaces import Interfaces
@@ -17,6 +18,7 @@ from kvorum.node.network_steps import Attach, Running
 
 _DEFAULT_VLAN = 1
 """The untagged VLAN of a new bridge port."""
+_VLAN_BRIDGE = re.compile(r"(.+)v([1-9][0-9]{0,3})")
 
 
 def check(new: Interfaces, now: Running) -> None:
@@ -36,12 +38,15 @@ def check(new: Interfaces, now: Running) -> None:
             )
 
 
-def reconnect(history: Sequence[Running], now: Running) -> tuple[list[Attach], dict[str, str]]:
+def reconnect(
+    history: Sequence[Running], now: Running, configured: Collection[str] = ()
+) -> tuple[list[Attach], dict[str, str]]:
     """Returns the steps that reconnect the guests, and maps each tap that stays cut off to its former bridge.
 
     ``history`` holds earlier states, the newest first, because a guest may have changed its bridge meanwhile.
+    ``configured`` names the interfaces in the interfaces file, which belong to the administrator.
     """
-    steps, cut_off = list(_carrier_steps(history, now)), {}
+    steps, cut_off = list(_carrier_steps(history, now, configured)), {}
     for tap in now.links.values():
         if tap.master is not None or not is_guest_interface(tap.name):
             continue
@@ -71,19 +76,35 @@ def _tap_commands(tap: Link, bridge: Link) -> Iterator[tuple[str, ...]]:
     yield ("ip", "link", "set", "dev", tap.name, "up")
 
 
-def _carrier_steps(history: Sequence[Running], now: Running) -> Iterator[Attach]:
-    """Yields the steps that restore the VLAN devices of bridges such as ``vmbr0v5``."""
-    carriers = {
-        link.name: (link.vlan, state.master(link.name))
-        for state in reversed(history)
-        for link in state.links.values()
-        if link.kind == "vlan" and link.name not in now.links
-    }
-    for name, (vlan, bridge) in carriers.items():
-        parent = name.removesuffix(f".{vlan}")
-        if bridge == f"{now.master(parent)}v{vlan}" and bridge in now.links:
-            create = ("ip", "link", "add", "link", parent, "name", name, "type", "vlan", "id", str(vlan))
-            yield Attach(name, (create, ("ip", "link", "set", "dev", name, "master", bridge, "up")))
+def _carrier_steps(history: Sequence[Running], now: Running, configured: Collection[str]) -> Iterator[Attach]:
+    """Yields the steps that give each bridge such as ``vmbr0v5`` a VLAN device on each port of ``vmbr0``."""
+    for bridge in now.links.values():
+        match = _VLAN_BRIDGE.fullmatch(bridge.name)
+        if not match or bridge.kind != "bridge" or bridge.name in configured:
+            continue
+        base, vlan = match.groups()
+        ports = _cards(now, base)
+        for port in sorted(set().union(*(_cards(state, base) for state in history)) - ports):
+            if now.master(name := f"{port}.{vlan}") == bridge.name:
+                remove = ("set", "dev", name, "nomaster") if name in configured else ("delete", "dev", name)
+                yield Attach(name, (("ip", "link", *remove),))
+        # A VLAN device would take the VLAN's frames away from a bridge that has become VLAN aware.
+        has_guests = any(now.master(name) == bridge.name for name in filter(is_guest_interface, now.links))
+        if ports and now.links[base].vlan_aware and not has_guests:
+            continue
+        for port in sorted(ports):
+            name = f"{port}.{vlan}"
+            attach = ("ip", "link", "set", "dev", name, "master", bridge.name, "up")
+            if name not in now.links:
+                create = ("ip", "link", "add", "link", port, "name", name, "type", "vlan", "id", vlan)
+                yield Attach(name, (create, attach))
+            elif not now.master(name) and not now.links[name].addresses and name not in configured:
+                yield Attach(name, (attach,))
+
+
+def _cards(state: Running, bridge: str) -> set[str]:
+    """Returns the ports of a bridge, without the guests' taps."""
+    return {name for name in state.links if not is_guest_interface(name) and state.master(name) == bridge}
 
 
 def _has_tag(tap: Link) -> bool:

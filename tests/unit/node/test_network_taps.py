@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from network_world import BRIDGE, BRIDGED, PORT, TAP, running
+from network_world import BRIDGE, BRIDGED, PORT, SPARE, TAP, running
 
 from kvorum.core.errors import Conflict
 from kvorum.node.interfaces import Interfaces
@@ -18,8 +18,8 @@ TAGGED = replace(TAP, untagged=20, tagged=((30, 30), (40, 42)))
 LOOSE = replace(TAP, master=None, up=False)
 
 
-def commands(now: Running, *history: Running) -> list[str]:
-    steps, cut_off = reconnect(history, now)
+def commands(now: Running, *history: Running, configured: tuple[str, ...] = ()) -> list[str]:
+    steps, cut_off = reconnect(history, now, configured)
     assert cut_off == {}
     return [" ".join(argv) for step in steps for argv in step.commands]
 
@@ -68,6 +68,43 @@ def test_the_bridge_of_a_vlan_gets_its_device_back_after_a_bond_was_created_agai
         "ip link add link bond0 name bond0.5 type vlan id 5",
         "ip link set dev bond0.5 master vmbr0v5 up",
     ]
+
+
+VLAN_BRIDGE, CARRIER = Link(6, "vmbr0v5", "bridge"), Link(7, "eno1.5", "vlan", master=6, vlan=5)
+ON_ENO1 = running(BRIDGE, PORT, SPARE, VLAN_BRIDGE, CARRIER, TAP)
+ON_ENO2 = running(BRIDGE, replace(PORT, master=None), replace(SPARE, master=4), VLAN_BRIDGE, CARRIER, TAP)
+ADD_ENO2 = ["ip link add link eno2 name eno2.5 type vlan id 5", "ip link set dev eno2.5 master vmbr0v5 up"]
+
+
+def test_the_bridge_of_a_vlan_follows_its_bridge_to_another_card() -> None:
+    assert commands(ON_ENO1, ON_ENO1) == []
+    assert commands(ON_ENO2, ON_ENO1) == ["ip link delete dev eno1.5", *ADD_ENO2]
+
+
+def test_the_bridge_of_a_vlan_gets_a_device_on_an_added_card() -> None:
+    assert commands(running(*ON_ENO2.links.values(), PORT), ON_ENO1) == ADD_ENO2
+
+
+def test_a_rollback_takes_the_bridge_of_a_vlan_back_to_the_old_card() -> None:
+    moved = (VLAN_BRIDGE, Link(8, "eno2.5", "vlan", master=6, vlan=5))
+    tried = running(BRIDGE, replace(PORT, master=None), replace(SPARE, master=4), *moved)
+    assert commands(running(BRIDGE, PORT, SPARE, *moved), tried, ON_ENO1) == [
+        "ip link delete dev eno2.5",
+        "ip link add link eno1 name eno1.5 type vlan id 5",
+        "ip link set dev eno1.5 master vmbr0v5 up",
+    ]
+
+
+def test_the_administrators_own_vlan_interfaces_are_not_deleted_or_taken() -> None:
+    assert commands(ON_ENO2, ON_ENO1, configured=("vmbr0v5",)) == []
+    assert commands(ON_ENO2, ON_ENO1, configured=("eno1.5",)) == [
+        "ip link set dev eno1.5 nomaster",
+        *ADD_ENO2,
+    ]
+    used = running(
+        *ON_ENO2.links.values(), Link(12, "vmbr1", "bridge"), Link(8, "eno2.5", "vlan", master=12, vlan=5)
+    )
+    assert commands(used, ON_ENO1) == ["ip link delete dev eno1.5"]
 
 
 def test_a_bridge_must_stay_vlan_aware_while_a_guest_has_a_tag_on_it() -> None:
