@@ -208,6 +208,12 @@ class Interfaces:
             changed[id(block)] = new if block is self.blocks[-1] else _add_blank_line_if_needed(new)
         return Interfaces(tuple(changed.get(id(block), block) for block in self.blocks))
 
+    def with_command(self, name: str, key: str, command: str) -> Interfaces:
+        """Returns a copy in which an interface's first stanza has one more command, such as ``up``."""
+        first = self.stanzas(name)[0]
+        new = _changed_stanza(first, first.method, {"": (key, command)}, (), None)  # "" replaces no option
+        return Interfaces(tuple(new if block is first else block for block in self.blocks))
+
     def without_stanza(self, name: str, family: str) -> Interfaces:
         """Returns a copy without the interface's stanza for the given address family."""
         return self._drop([block for block in self.stanzas(name) if block.family == family])

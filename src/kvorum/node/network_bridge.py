@@ -14,7 +14,7 @@ from kvorum.core.errors import Conflict, ParameterError
 from kvorum.core.plain_text import line_ending
 from kvorum.node.interfaces import Block, Interfaces, key_of
 from kvorum.node.network import Link
-from kvorum.node.network_config import KEEP_TAPS, bridge_identity
+from kvorum.node.network_config import KEEP_TAPS, accept_routers, bridge_identity
 from kvorum.node.network_rules import member_devices, options_of
 from kvorum.node.network_sources import Sourced
 from kvorum.node.network_steps import Running
@@ -161,9 +161,8 @@ def _with_bridge(file: Interfaces, bridge: str, link: Link) -> Interfaces:
         **KEEP_TAPS,
         **bridge_identity(link.mac, [] if is_virtual else [card]),
     }
-    # ifupdown2 turns on forwarding for a bridge with a static address, and the kernel then ignores routers.
     if link.has_dynamic_ipv6 and "address" in options:
-        bridge_options["up"] = f"echo 2 > /proc/sys/net/ipv6/conf/{bridge}/accept_ra || true"
+        bridge_options["up"] = accept_routers(bridge)
     # ifupdown creates the bridge with the stanza that has the ports, so that stanza comes first.
     first, *others = sorted(stanzas, key=lambda block: block.family != "inet")
     paragraphs = [

@@ -111,6 +111,30 @@ def with_port_identity(old: Interfaces, new: Interfaces, name: str, links: Itera
     return new.with_stanza(name, "inet", method, settings, ("bridge-waitport", "bridge-hw", "hwaddress"))
 
 
+def accept_routers(bridge: str) -> str:
+    """Returns the command with which a bridge keeps listening to IPv6 routers.
+
+    ifupdown2 turns on forwarding for a bridge with a static address, and the kernel then ignores routers.
+    """
+    return f"echo 2 > /proc/sys/net/ipv6/conf/{bridge}/accept_ra || true"
+
+
+def with_ipv6_routers(old: Interfaces, new: Interfaces, name: str, links: Iterable[Link]) -> Interfaces:
+    """Returns ``new`` with ``accept_routers`` for a static bridge that takes over an address from a router.
+
+    Only a bridge that becomes static or gets other ports is changed, and only if it does not set the option.
+    """
+    old_options, options = options_of(old, name), options_of(new, name)
+    ports = member_devices(options)
+    is_unchanged = "address" in old_options and ports == member_devices(old_options)
+    if "bridge-ports" not in options or "address" not in options or is_unchanged:
+        return new
+    is_set = any("accept-ra" in key_of(key) or "accept_ra" in value for _, key, value in _settings(new, name))
+    if is_set or not any(link.has_dynamic_ipv6 for link in links if link.name in (name, *ports)):
+        return new
+    return new.with_command(name, "up", accept_routers(name))
+
+
 def _change_family(
     file: Interfaces,
     name: str,

@@ -15,7 +15,9 @@ from stand_ins import Lines
 from kvorum.core.errors import Conflict, KvorumError, ParameterError
 from kvorum.guests.high_availability import HighAvailability
 from kvorum.interface import Context, Identity, Services
+from kvorum.node import network_config
 from kvorum.node.host_files import HostFiles
+from kvorum.node.interfaces import Interfaces
 from kvorum.node.methods import network
 from kvorum.node.methods.network import Apply, Interface, NewBridge
 from kvorum.node.network import Address, Link
@@ -109,6 +111,36 @@ async def test_a_bridge_from_the_api_refuses_a_port_with_dhcp_and_gets_the_mac_o
         )
     await network.create(node.ctx, Interface(node="n1", iface="vmbr0", type="bridge", bridge_ports="eno2"))
     assert f"\thwaddress {SPARE.mac}\n" in node.files.read(PENDING) and MAC not in node.files.read(PENDING)
+
+
+FROM_ROUTER = (Address(ip_interface("2001:db8::5054:ff:fe00:2/64"), permanent=False),)
+ACCEPT_RA = "\tup echo 2 > /proc/sys/net/ipv6/conf/vmbr0/accept_ra || true\n"
+
+
+@pytest.mark.parametrize(
+    ("addresses", "cidr", "count"),
+    [(FROM_ROUTER, "192.0.2.5/24", 1), ((), "192.0.2.5/24", 0), (FROM_ROUTER, None, 0)],
+)
+async def test_a_static_bridge_from_the_api_keeps_listening_to_the_ipv6_routers_of_its_card(
+    tmp_path: Path, addresses: tuple[Address, ...], cidr: str | None, count: int
+) -> None:
+    node = Node(tmp_path, "iface eno1 inet manual\n", replace(CARD, addresses=addresses), SPARE)
+    bridge = Interface(node="n1", iface="vmbr0", type="bridge", bridge_ports="eno1", cidr=cidr)
+    await network.create(node.ctx, bridge)
+    assert node.files.read(PENDING).count(ACCEPT_RA) == count
+
+
+def test_a_bridge_that_becomes_static_keeps_its_routers_and_its_own_commands() -> None:
+    old = Interfaces.parse(
+        "iface vmbr0 inet dhcp\n\tbridge-ports eno1\n\tup true\n\niface eno1 inet manual\n"
+    )
+    links = [PORT, SPARE, replace(BRIDGE, addresses=FROM_ROUTER)]
+    static = network_config.change(old, "vmbr0", {"cidr": "192.0.2.5/24"})
+    new = network_config.with_ipv6_routers(old, static, "vmbr0", links)
+    assert ACCEPT_RA in new.render() and new.render().replace(ACCEPT_RA, "") == static.render()
+    assert network_config.with_ipv6_routers(static, static, "vmbr0", links) == static
+    moved = network_config.change(new, "vmbr0", {"bridge_ports": "eno2"})
+    assert network_config.with_ipv6_routers(new, moved, "vmbr0", links) == moved
 
 
 @pytest.mark.parametrize("tools", [ONE, TWO])

@@ -520,6 +520,7 @@ async def _stage(
     existing.update(name for source in included for name in source.file.names())
     check(new, p.iface, p.type, existing)
     new = network_config.with_port_identity(old, new, p.iface, links)
+    new = network_config.with_ipv6_routers(old, new, p.iface, links)
     await durable.in_thread(ctx.service(HostFiles).write, PENDING, new.render())
 
 
