@@ -28,8 +28,8 @@ from store_face import MountedStore, mounted_store
 
 from kvorum.lab import Lab, LabError, needs
 from kvorum.lab.plan import Plan
-from kvorum.lab.vm import PROGRAM, Vm
-from kvorum.lab.vm_image import VmImage, build
+from kvorum.lab.vm import PROGRAM, Vm, image_of
+from kvorum.lab.vm_image import VmImage
 
 
 def pytest_configure() -> None:
@@ -197,7 +197,7 @@ def _kernel_image(*, zfs: bool) -> VmImage:
         pytest.skip("booting a test kernel needs QEMU: run `apt-get install qemu-system-x86`")
     if os.geteuid() != 0:
         pytest.skip("a test kernel boots the lab's root file system, which only root can build")
-    return build(roots_of(Plan(1))["node"], zfs=zfs)
+    return image_of(roots_of(Plan(1))["node"], zfs=zfs)
 
 
 @contextmanager

@@ -12,8 +12,7 @@ import pytest
 from lab_cluster import roots_of
 
 from kvorum.lab.plan import Plan
-from kvorum.lab.vm import Vm
-from kvorum.lab.vm_image import build
+from kvorum.lab.vm import Vm, image_of
 
 pytestmark = [
     pytest.mark.timeout(1200),
@@ -70,7 +69,7 @@ def machine(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Vm]:
     if os.geteuid() != 0:
         pytest.skip("a test kernel boots the lab's root file system, which only root can build")
     options = ("-cpu", "max,la57=off,phys-bits=39")
-    with Vm(build(roots_of(Plan(1))["node"]), tmp_path_factory.mktemp("vm"), 2048, options) as vm:
+    with Vm(image_of(roots_of(Plan(1))["node"]), tmp_path_factory.mktemp("vm"), 2048, options) as vm:
         yield vm
 
 

@@ -14,8 +14,7 @@ import pytest
 from lab_cluster import roots_of
 
 from kvorum.lab.plan import Plan
-from kvorum.lab.vm import PYTHON, Vm
-from kvorum.lab.vm_image import build
+from kvorum.lab.vm import PYTHON, Vm, image_of
 
 pytestmark = [
     pytest.mark.timeout(1200),
@@ -124,7 +123,7 @@ CASES = [
 
 @pytest.fixture
 def machine(lab_host: None, tmp_path: Path) -> Iterator[Vm]:
-    with Vm(build(roots_of(Plan(1))["node"], full=True), tmp_path, options=OPTIONS, boot_s=600) as machine:
+    with Vm(image_of(roots_of(Plan(1))["node"], full=True), tmp_path, options=OPTIONS, boot_s=600) as machine:
         yield machine
 
 

@@ -1,6 +1,6 @@
 """Runs a virtual machine for tests that need their own kernel. (The lab's nodes share the host's kernel.)
 
-    with Vm(build(root), folder) as vm:
+    with Vm(image_of(root), folder) as vm:
         vm.run("modprobe", "softdog")
         vm.python("import kvorum; print(kvorum.__file__)")
 
@@ -26,6 +26,8 @@ from typing import IO, Any, Self
 from kvorum.core.errors import KvorumError
 from kvorum.guests.errors import AgentAbsent, GuestError
 from kvorum.guests.qemu.agent import DEADLINE_S, AgentChannel
+from kvorum.lab import vm_image
+from kvorum.lab.cache import cache_dir, exclusive_lock
 from kvorum.lab.vm_image import VmImage
 
 PROGRAM = "qemu-system-x86_64"
@@ -38,6 +40,16 @@ _KERNEL_ARGUMENTS = (
     "console=ttyS0 quiet mitigations=off nokaslr cryptomgr.notests random.trust_cpu=on "
     "modprobe.blacklist=kvm_amd,kvm_intel"
 )
+
+
+def image_of(root: Path, *, zfs: bool = False, full: bool = False) -> VmImage:
+    """Returns the image from ``vm_image.build``. Several processes may call this function at once.
+
+    Each call of ``build`` rewrites the sources of an apt that all builds share, even if its image is cached.
+    So the calls take turns. The lock is here because each change of ``vm_image`` discards the cached images.
+    """
+    with exclusive_lock(cache_dir() / "images" / "apt", lambda line: None):
+        return vm_image.build(root, zfs=zfs, full=full)
 
 
 class VmError(KvorumError):
