@@ -64,7 +64,6 @@ from kvorum.backup.vzdump.guest import GuestBackups
 from kvorum.backup.vzdump.hold import Holds
 from kvorum.backup.vzdump.job import BackupJob, BackupJobs
 from kvorum.backup.vzdump.options import BackupOptions
-from kvorum.guests.point_in_time import PointsInTime
 from kvorum.guests.restoring import RestoreOptions
 
 MIB, THREADS = 1 << 20, 2
@@ -93,7 +92,7 @@ class Bench:
     def __init__(self, world: World) -> None:
         self.world = world
         self.node = node = world.nodes["n1"]
-        self.points = PointsInTime(node.manager, node.storages, world.root / "scratch")
+        self.points = node.points
         holds = Holds(node.manager, node.storages, node.paths.state / "backups")
         backups = GuestBackups(node.manager, node.storages, self.points, holds)
         self.jobs = BackupJobs(node.manager, backups, News())  # type: ignore[arg-type]
@@ -141,9 +140,7 @@ class Bench:
 
     async def restore(self, archive: Path, format: str) -> None:
         """Restores an archive like ``qmrestore``, to a disk of this format."""
-        restores = Restores(
-            self.node.manager, self.node.storages, self.node.unfinished, self.world.root / "scratch"
-        )
+        restores = self.node.services.get(Restores)
         prepared = await restores.prepare(RestoreOptions(RESTORED, "", force=True), str(archive))
         targets = {key: (kind, format) for key, (kind, _) in prepared.targets.items()}
         prepared = dataclasses.replace(prepared, targets=targets)

@@ -62,7 +62,7 @@ async def one_round(bench: Bench, storage: ResticStorage, data_mib: int, seed: i
         figures[f"{name}_added_mib"] = backup.used / MIB
 
     async def restore() -> None:
-        restores = Restores(node.manager, node.storages, node.unfinished, root / "scratch")
+        restores = node.services.get(Restores)
         snapshot = await storage.snapshot_of(VolumeId.parse(backup.volid))
         prepared = await restores.prepare(RestoreOptions(RESTORED, "", force=True), snapshot)
         await restores.restore(prepared, who="root@pam", log=Lines())

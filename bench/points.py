@@ -23,7 +23,6 @@ sys.path.insert(0, str(Path(__file__).parents[1] / "tests" / "shared"))
 
 from guests_world import Lines, World, qemu_facts
 
-from kvorum.guests.point_in_time import PointsInTime
 from kvorum.guests.qemu.qmp import Monitor, Subscription
 
 ROUNDS, SIZE_MIB = 50, 1024
@@ -52,7 +51,7 @@ async def measure(root: Path) -> None:
     volumes = [await node.storages.get("local").allocate(100, SIZE_MIB << 20, "qcow2") for _ in KEYS]
     disks = "".join(f"{key}: {volume}\n" for key, volume in zip(KEYS, volumes, strict=True))
     await world.shared.write("nodes/n1/qemu-server/100.conf", f"memory: 64\nvga: none\n{disks}")
-    points = PointsInTime(node.manager, node.storages, root / "scratch")
+    points = node.points
     await node.manager.start(100)
     monitor = node.manager.require_running(100).monitor
     figures: dict[str, list[float]] = {"pause": [], "baseline": [], "take": [], "end": []}

@@ -28,12 +28,10 @@ from kvorum.guests.change import Changes, ConfigChange
 from kvorum.guests.clone.plan import CloneOptions
 from kvorum.guests.disk_move.move import Mover
 from kvorum.guests.disk_move.options import DiskMoveOptions
-from kvorum.guests.disk_move.reconcile import DiskReconciler
 from kvorum.guests.lifecycle.recalls import Recalls
 from kvorum.guests.migration.departure import until_gone
 from kvorum.guests.migration.options import MigrationOptions
 from kvorum.guests.migration.source import Migration, Services
-from kvorum.guests.point_in_time import PointsInTime
 from kvorum.guests.qemu import starter
 from kvorum.guests.qemu.host_resources import PlainHostResources
 from kvorum.guests.qemu.process import Identity
@@ -84,7 +82,6 @@ class Client(guests_world.Node):
         Storages.__init__(self.storages, self.store, self.paths, own_mounts)
         self.manager.starter.resources = OwnUids()
         self.changes = Changes(self.manager, self.storages, self.unfinished)
-        self.points = PointsInTime(self.manager, self.storages, self.paths.state / "scratch")
 
     def _with_own_path(self, path: str) -> File | None:
         file = self._read(path)
@@ -322,7 +319,6 @@ async def a_migration_and_a_second_failure(cluster: Cluster, n2: Client, n3: Cli
 
 async def disks_move(n2: Client) -> None:
     mover = Mover(n2.manager, n2.storages, n2.unfinished)
-    n2.unfinished.before_removing(DiskReconciler(n2.manager, n2.storages).restore)
     for key in ("scsi0", "efidisk0"):
         old = n2.volume(100, key)
         format = "qcow2" if old.name.endswith(".raw") else "raw"

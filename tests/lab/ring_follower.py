@@ -45,7 +45,7 @@ async def main(name: str, root: Path, peers: Mapping[str, Path]) -> None:
         running_store(paths, node=name, fuse=True, corosync=True),
         StoreClient(paths.store_socket) as store,
     ):
-        cluster = cluster_on(store, paths)
+        cluster = cluster_on(store, paths, lambda: None)
 
         async def restart() -> None:
             print("restart", flush=True)

@@ -11,9 +11,10 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from built import Nobody
 
+from kvorum.cluster.config_sync import CorosyncConfiguration
 from kvorum.cluster.create_join import cluster_on
-from kvorum.cluster.service import CorosyncConfiguration
 from kvorum.cluster.status import explain_view, nodes_block, read_cluster_view, status_block
 from kvorum.core.paths import Paths
 from kvorum.corosync import Configuration
@@ -79,7 +80,7 @@ async def test_new_votes_in_the_store_reach_every_corosync(ring: object, tmp_pat
         paths.corosync.symlink_to(node.directory / "etc")
         store = MemoryStore(node.name)
         await store.write("corosync.conf", new.text)
-        follower = CorosyncConfiguration(store, cluster_on(store, paths).host)
+        follower = CorosyncConfiguration.of(cluster_on(store, paths, lambda: None), Nobody(), print)
         with ring.inside(number):
             assert follower.apply()
     async with asyncio.timeout(20):

@@ -58,7 +58,8 @@ async def run():
     global starter
     kvm_test = KvmTest(BINARY, Path("/run/accelerator.json"))
     facts = await find_facts(kvm_test)
-    starter = QemuStarter(Resources(), None, RunFiles(Path("/run/guests")), facts, kvm_test.find)
+    files, alone = RunFiles(Path("/run/guests")), lambda vmid, source: asyncio.sleep(0)
+    starter = QemuStarter(Resources(), None, files, facts, kvm_test.find, alone, lambda: False)
     print(json.dumps(await main()))
 """
 HOTPLUG = "numa: 1; hotplug: memory"

@@ -5,19 +5,19 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
-from functools import partial
 from pathlib import Path
 from typing import Any
 
 import guests_world
+from built import substitute
 
 from kvorum.core.errors import Unreachable
 from kvorum.guests.high_availability import HaRequest, HighAvailability
-from kvorum.guests.lifecycle.manager import GuestManager
-from kvorum.interface import Caller, Identity, Peers, Router, Services, Work
+from kvorum.ha.managed import ManagedGuests
+from kvorum.interface import Caller, Identity, Peers, Router, Work
 from kvorum.server import packages
+from kvorum.store.memory import MemoryStore
 from kvorum.tasks import TaskRunner
-from kvorum.tasks.archive import Archive
 
 SMALL = "memory: 32\nvga: none\n"
 ROUTER = Router(packages.methods())
@@ -37,10 +37,11 @@ class Rights:
         return frozenset()
 
 
-class Ha(HighAvailability):
+class Ha(ManagedGuests):
     """Records the requests for the guests in ``managed``, and carries none of them out."""
 
     def __init__(self) -> None:
+        super().__init__(MemoryStore())
         self.managed, self.asked = set[int](), list[tuple[str, int, str]]()
 
     def work(self, request: HaRequest) -> Work | None:
@@ -53,20 +54,17 @@ class Ha(HighAvailability):
 class Daemons(Peers):
     """The daemons of two nodes, which call each other. The nodes in ``away`` don't answer."""
 
-    def __init__(self, world: Any, root: Path) -> None:
+    def __init__(self, world: Any) -> None:
         self.world, self.away = world, set[str]()
         self.ha = Ha()
         self.runners: dict[str, TaskRunner] = {}
         self.callers: dict[str, Caller] = {}
         for name, node in world.nodes.items():
-            archive = Archive(root / f"{name}-tasks")
-            archive.prepare()
-            services = Services()
-            services.add(GuestManager, node.manager)
-            self.runners[name] = TaskRunner(partial(str, name), archive)
-            services.add(TaskRunner, self.runners[name])
-            services.add(Peers, self)
-            services.add(HighAvailability, self.ha)
+            services = node.services
+            self.runners[name] = services.get(TaskRunner)
+            self.runners[name].recover()
+            substitute(services, Peers, self)
+            substitute(services, HighAvailability, self.ha)
             self.callers[name] = Caller(node.store, services, Rights(), self.runners[name])
 
     async def call(
@@ -124,7 +122,7 @@ async def two_daemons(tmp_path: Path) -> AsyncIterator[Daemons]:
     for node in world.nodes.values():
         node.publisher = asyncio.create_task(node.manager.publish_forever())
     await asyncio.sleep(0)
-    yield Daemons(world, tmp_path)
+    yield Daemons(world)
     for node in world.nodes.values():
         node.publisher.cancel()
         await asyncio.gather(node.publisher, return_exceptions=True)

@@ -11,6 +11,7 @@ from pathlib import Path
 import msgspec
 import pytest
 import stand_ins
+from built import Nobody, daemon_in
 from command_lines import FACTS
 
 from kvorum.core.errors import Unreachable
@@ -19,16 +20,14 @@ from kvorum.guests.clone.clone import Clones
 from kvorum.guests.clone.template import Templates
 from kvorum.guests.hibernate.hibernation import Hibernator
 from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.migration.copies import Copies
 from kvorum.guests.migration.options import MigrationOptions
 from kvorum.guests.migration.request import Request
 from kvorum.guests.migration.source import Migration, Services
 from kvorum.guests.migration.target import Incoming
-from kvorum.guests.qemu.accelerator import Accelerator
+from kvorum.guests.point_in_time import PointsInTime
 from kvorum.guests.qemu.capabilities import _query_features
 from kvorum.guests.qemu.commandline import NodeFacts
-from kvorum.guests.qemu.host_resources import PlainHostResources
-from kvorum.guests.qemu.runtime import RunFiles
-from kvorum.guests.qemu.starter import QemuStarter
 from kvorum.guests.snapshots.snapshots import Snapshots
 from kvorum.guests.volumes.unfinished import Unfinished
 from kvorum.interface import Peers
@@ -44,10 +43,6 @@ async def qemu_facts() -> NodeFacts:
     """Returns the installed QEMU's capabilities. The accelerator is always TCG."""
     version, machines, types, has_spice = await _query_features(QEMU)
     return NodeFacts(QEMU, version, "tcg", machines, "a test", types, has_spice)
-
-
-async def _accelerator_of(facts: NodeFacts) -> Accelerator:
-    return Accelerator(facts.accelerator, facts.reason, facts.remedy, facts.processor)
 
 
 async def spice_facts() -> NodeFacts:
@@ -135,27 +130,31 @@ class NodeView(Store):
         await self._shared.adopt()
 
 
-class Node:
-    """The services of one node."""
+class Node(Peers):
+    """The services of one node, without its background work. Its calls to other nodes go to ``peers``."""
 
     def __init__(self, name: str, root: Path, shared: MemoryStore, facts: NodeFacts | None) -> None:
-        self.paths = Paths.under(root)
+        self._root, self.paths = root, Paths.under(root)
         self.store = NodeView(name, shared)
-        self.storages = Storages(self.store, self.paths)
-        starter = QemuStarter(
-            PlainHostResources(),
-            self.storages,
-            RunFiles(self.paths.guests_run),
-            facts or FACTS,
-            lambda load_module: _accelerator_of(starter.facts),
-        )
-        self.manager = GuestManager(self.store, starter)
-        self.incoming = Incoming(self.manager, self.storages, self.paths.state)
-        self.unfinished = Unfinished(self.manager, self.storages, self.paths.state / "unfinished")
-        self.clones = Clones(self.manager, self.storages, self.unfinished)
-        self.templates = Templates(self.manager, self.storages, self.paths.state / "templates")
-        self.snapshots = Snapshots(self.manager, self.storages, self.unfinished)
-        self.hibernator = Hibernator(self.manager, self.storages, self.unfinished)
+        self.peers: Peers = Nobody()
+        self._build(facts or FACTS)
+
+    def rebuild(self) -> None:
+        """Replace all services by those of a new daemon, which has not attached to the guests yet."""
+        self._build(self.manager.starter.facts)
+
+    def _build(self, facts: NodeFacts) -> None:
+        self.services = daemon_in(self._root, self.store, facts, self).services
+        get = self.services.get
+        self.storages, self.manager, self.incoming = get(Storages), get(GuestManager), get(Incoming)
+        self.unfinished, self.clones, self.templates = get(Unfinished), get(Clones), get(Templates)
+        self.snapshots, self.hibernator, self.points = get(Snapshots), get(Hibernator), get(PointsInTime)
+
+    async def call(
+        self, node: str, verb: str, path: str, parameters: Mapping[str, object] | None = None,
+        *, timeout: float = 10.0,
+    ) -> object:  # fmt: skip
+        return await self.peers.call(node, verb, path, parameters, timeout=timeout)
 
     async def close(self) -> None:
         """Stops the node's guests and detaches its manager."""
@@ -221,6 +220,8 @@ class World:
         self.shared = MemoryStore("n1", Membership(cluster="c", members=members, quorate=True, version=1))
         self.nodes = {name: Node(name, root / name, self.shared, facts) for name in ("n1", "n2")}
         self.peers = DirectPeers(self.nodes)
+        for node in self.nodes.values():
+            node.peers = self.peers
         self.log = Lines()
         self.root = root
 
@@ -233,7 +234,9 @@ class World:
         self, vmid: int = 100, source: str = "n1", target: str = "n2", **options: object
     ) -> Migration:
         node = self.nodes[source]
-        services = Services(node.manager, node.storages, self.peers, node.unfinished)
+        services = Services(
+            node.manager, node.storages, self.peers, node.unfinished, node.services.get(Copies)
+        )
         settings = MigrationOptions(vmid=vmid, target=target, online=True, **options)
         return Migration(services, settings, self.log)
 

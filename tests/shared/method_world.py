@@ -11,9 +11,7 @@ from guests_world import Lines, MemoryStore, Node
 from stand_ins import Everything
 
 from kvorum.guests.config import GuestConfig
-from kvorum.guests.volumes.unfinished import Unfinished
-from kvorum.interface import Context, Identity, Services, Work
-from kvorum.storage import Storages
+from kvorum.interface import Context, Identity, Work
 
 CONF = "nodes/n1/qemu-server/100.conf"
 FACTS: Any = None
@@ -29,14 +27,7 @@ class World:
         self.store = MemoryStore("n1")
         self.node = Node("n1", root / "node", self.store, FACTS)
         self.log = Lines()
-        services = Services()
-        for kind, service in (
-            (type(self.node.manager), self.node.manager),
-            (Storages, self.node.storages),
-            (Unfinished, self.node.unfinished),
-        ):
-            services.add(kind, service)
-        self.context = Context(self.node.store, services, Identity("root@pam"), Everything())
+        self.context = Context(self.node.store, self.node.services, Identity("root@pam"), Everything())
 
     async def setup(self) -> None:
         text = f"dir: local\n\tpath {self.root}/vz\n\tcontent images\n"

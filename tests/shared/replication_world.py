@@ -13,13 +13,10 @@ import kvorum
 from kvorum.core.errors import Unreachable
 from kvorum.core.features import own_advertised, render_version_file, version_file_path
 from kvorum.core.ids import VolumeId
-from kvorum.guests.point_in_time import PointsInTime
 from kvorum.interface import Peers, plain, to_json
 from kvorum.replication.jobs import jobs
 from kvorum.replication.replica import Replica
-from kvorum.replication.replicas import Replicas
 from kvorum.replication.source import Sender, Sent
-from kvorum.replication.storages import StorageVolumes
 from kvorum.replication.takeover import take_over
 from kvorum.replication.target import Receiver, Request
 
@@ -69,15 +66,10 @@ class Replication:
     def __init__(self, world: World) -> None:
         self.world = world
         self.source, target = world.nodes["n1"], world.nodes["n2"]
-        self.replicas = Replicas(
-            StorageVolumes(target.storages, target.store), target.paths.state / "replicas"
-        )
-        self.receiver = Receiver(target.store, target.storages, self.replicas, world.root / "r2")
-        self.peers = DirectPeers(self.receiver)
-        self.points = PointsInTime(self.source.manager, self.source.storages, world.root / "scratch")
-        self.sender = Sender(
-            self.source.manager, self.source.storages, self.points, self.peers, world.root / "r1"
-        )
+        self.receiver = target.services.get(Receiver)
+        self.replicas = self.receiver.replicas
+        self.peers = self.source.peers = DirectPeers(self.receiver)
+        self.points, self.sender = self.source.points, self.source.services.get(Sender)
         self.log = Lines()
 
     async def setup(self) -> None:

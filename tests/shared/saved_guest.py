@@ -18,7 +18,6 @@ from kvorum.backup.vzdump.job import BackupJob, BackupJobs
 from kvorum.backup.vzdump.notice import Result
 from kvorum.backup.vzdump.options import BackupOptions
 from kvorum.guests import GuestConfig
-from kvorum.guests.point_in_time import PointsInTime
 from kvorum.guests.restoring import RestoreOptions
 
 MIB = 1 << 20
@@ -50,10 +49,9 @@ class Saved:
         self.log = Lines()
         self.dump = world.root / "shared/dump"
         node = self.node
-        self.holds = Holds(node.manager, node.storages, node.paths.state / "backups")
-        points = PointsInTime(node.manager, node.storages, world.root / "scratch")
+        self.holds = node.services.get(Holds)
         self.news = News()
-        backups = GuestBackups(node.manager, node.storages, points, self.holds)
+        backups = node.services.get(GuestBackups)
         self.jobs = BackupJobs(node.manager, backups, self.news)  # type: ignore[arg-type]
 
     async def setup(self) -> None:
@@ -81,9 +79,7 @@ class Saved:
 
     async def restored(self, archive: Path) -> GuestConfig:
         """Restores a backup as VM 101 and returns its configuration."""
-        restores = Restores(
-            self.node.manager, self.node.storages, self.node.unfinished, self.world.root / "scratch"
-        )
+        restores = self.node.services.get(Restores)
         prepared = await restores.prepare(RestoreOptions(101, ""), str(archive))
         await restores.restore(prepared, who="root@pam", log=self.log)
         return self.node.manager.registry.config(101)

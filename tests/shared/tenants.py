@@ -8,12 +8,8 @@ from pathlib import Path
 from command_lines import FACTS
 from guests_world import MemoryStore, Node
 
-from kvorum.guests.clone.clone import Clones
-from kvorum.guests.lifecycle.manager import GuestManager
-from kvorum.guests.volumes.unfinished import Unfinished
-from kvorum.interface import Context, Identity, Services
+from kvorum.interface import Context, Identity
 from kvorum.server import packages
-from kvorum.storage import Storages
 
 MINE, THEIRS, TEMPLATE = 100, 200, 300
 
@@ -56,13 +52,9 @@ class Tenants:
 
         Returns the method's result. If that is a task, the task has not been started.
         """
-        services = Services()
         node = self.node
-        for kind, service in ((GuestManager, node.manager), (Storages, node.storages),
-                              (Unfinished, node.unfinished), (Clones, node.clones)):  # fmt: skip
-            services.add(kind, service)
         method = next(m for m in packages.methods() if f"{m.verb} {m.path}" == name)
-        ctx = Context(node.store, services, Identity("owner@pve"), Rights(privileges))
+        ctx = Context(node.store, node.services, Identity("owner@pve"), Rights(privileges))
         vmid = {} if "vmid" in parameters else {"vmid": MINE}
         return await method.handler(
             ctx, method.parameters.model_validate({"node": "n1", **vmid, **parameters})

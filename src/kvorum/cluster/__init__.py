@@ -11,7 +11,6 @@ if TYPE_CHECKING:
     from kvorum.cluster.certificates import fingerprint
     from kvorum.cluster.node_files import ensure_node_files, local_addresses, node_fingerprint
     from kvorum.cluster.quorum import Explanation, Voter, explain
-    from kvorum.cluster.service import running
     from kvorum.cluster.status import nodes_text, status_text
 
 __all__ = [
@@ -23,7 +22,6 @@ __all__ = [
     "local_addresses",
     "node_fingerprint",
     "nodes_text",
-    "running",
     "status_text",
 ]
 
@@ -33,7 +31,6 @@ __getattr__ = lazy_getattr(
         "certificates": "fingerprint",
         "node_files": "ensure_node_files local_addresses node_fingerprint",
         "quorum": "Explanation Voter explain",
-        "service": "running",
         "status": "nodes_text status_text",
     },
 )

@@ -48,7 +48,7 @@ class CatchingUp:
         store: Store,
         host: Host,
         corosync: LocalCorosync,
-        peers: Peers | None,
+        peers: Peers,
         is_changing: Callable[[], bool],
         local: LocalConfiguration,
     ) -> None:
@@ -104,7 +104,7 @@ class CatchingUp:
         - Corosync runs but has no quorum. A newer corosync.conf may give this node a different address.
         """
         cut_off = self._is_cut_off()
-        if self._peers is None or not self._host.authkey.exists() or self._is_changing():
+        if not self._host.authkey.exists() or self._is_changing():
             return
         is_running = await asyncio.to_thread(self._corosync.version) is not None
         if is_running and (not cut_off or (await asyncio.to_thread(self._corosync.read_state)).quorate):

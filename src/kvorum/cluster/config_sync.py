@@ -67,10 +67,10 @@ class CorosyncConfiguration:
         self,
         store: Store,
         host: Host,
-        journal: Path | None = None,
-        peers: Peers | None = None,
-        log: Callable[[str], None] = lambda _: None,
-        is_changing: Callable[[], bool] = lambda: False,
+        journal: Path,
+        peers: Peers,
+        log: Callable[[str], None],
+        is_changing: Callable[[], bool],
         corosync: LocalCorosync | None = None,
     ) -> None:
         """Resume the trial of a new corosync.conf, if a restart has interrupted one.
@@ -86,7 +86,6 @@ class CorosyncConfiguration:
         self._host = host
         self._auto_versions = OwnVersions(store, log)
         self._corosync = corosync or LocalCorosync()
-        journal = journal or host.configuration.with_name("corosync-trial.json")
         self._local = LocalConfiguration(store, host, self._corosync, journal)
         self.catching_up = CatchingUp(store, host, self._corosync, peers, is_changing, self._local)
         self.manual_edits = ManualEdits(store, host, self._corosync, self._local, self._auto_versions, log)
@@ -97,8 +96,8 @@ class CorosyncConfiguration:
     def of(
         cls,
         cluster: Cluster,
-        peers: Peers | None,
-        log: Callable[[str], None] = lambda _: None,
+        peers: Peers,
+        log: Callable[[str], None],
         corosync: LocalCorosync | None = None,
     ) -> CorosyncConfiguration:
         """Returns an instance that uses the store, host and state directory of ``cluster``."""

@@ -67,7 +67,7 @@ class Cluster:
     host: Host
     journal: Journal
     withdrawals: Withdrawals
-    on_database_replaced: Callable[[], None] = lambda: None
+    on_database_replaced: Callable[[], None]
     """Called just before a join or a leave replaces the store's database."""
     change_lock: asyncio.Lock = field(default_factory=asyncio.Lock)
     """Held while this node runs or recovers a cluster change.
@@ -88,11 +88,13 @@ class Cluster:
         self.host.set_database_aside(backup)
 
 
-def cluster_on(store: Store, paths: Paths, host: Host | None = None) -> Cluster:
+def cluster_on(
+    store: Store, paths: Paths, on_database_replaced: Callable[[], None], host: Host | None = None
+) -> Cluster:
     """Returns this node's ``Cluster``, which keeps its records in the state directory."""
     journal = Journal(paths.state / "cluster-change.json")
     withdrawals = Withdrawals(paths.state / "cluster-withdrawals.json")
-    return Cluster(store, paths, host or Host(store, paths), journal, withdrawals)
+    return Cluster(store, paths, host or Host(store, paths), journal, withdrawals, on_database_replaced)
 
 
 def check_no_cluster_change(cluster: Cluster) -> None:

@@ -7,36 +7,27 @@ import logging
 import time
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
-from dataclasses import asdict, replace
+from dataclasses import asdict
 
-from kvorum.access import Authentication
-from kvorum.cluster.config_followed import wait_until_applied
-from kvorum.cluster.config_sync import VERSION_KEY, CorosyncConfiguration
-from kvorum.cluster.create_join import Cluster, cluster_on, recover
+from kvorum.cluster.config_sync import CorosyncConfiguration
+from kvorum.cluster.create_join import Cluster, recover
 from kvorum.cluster.leave.returned import watch_for_removal
 from kvorum.cluster.leave.steps import recover_leave
 from kvorum.cluster.links.changer import Relinker
-from kvorum.cluster.local_corosync import running_version
 from kvorum.cluster.node_files import ensure_node_files
 from kvorum.cluster.qdevice.changer import Changer
-from kvorum.cluster.qdevice.corosync import CorosyncVote
 from kvorum.cluster.qdevice.follower import DeviceFollower
-from kvorum.cluster.qdevice.local import LocalDevice
 from kvorum.cluster.qdevice.recovery import recover as recover_device
-from kvorum.cluster.rename.local import LocalName
 from kvorum.cluster.rename.restart_daemon import restart_daemon
 from kvorum.cluster.rename.steps import Renaming, recover_rename
-from kvorum.cluster.saga import Journal, SequenceFailed
+from kvorum.cluster.saga import SequenceFailed
 from kvorum.cluster.watch.watcher import Watcher
 from kvorum.cluster.withdrawal import Withdrawal
 from kvorum.core.background import cancelled_on_exit, keep_running
 from kvorum.core.errors import KvorumError
 from kvorum.core.paths import Paths
 from kvorum.core.recovery import Recovery
-from kvorum.interface import Peers, Services
-from kvorum.store import ClusterLog, Membership, Severity, Store
-
-__all__ = ["VERSION_KEY", "CorosyncConfiguration", "running"]
+from kvorum.store import Membership, Store
 
 RENEW_EVERY_S = 43_200.0
 RETRY_S = 10.0
@@ -45,29 +36,17 @@ _logger = logging.getLogger(__name__)
 
 
 @asynccontextmanager
-async def running(services: Services, store: Store, paths: Paths) -> AsyncIterator[None]:
-    """Register the services of ``kvorum.cluster``, and run their background work during the context."""
-    cluster = cluster_on(store, paths)
-    if (authentication := services.find(Authentication)) is not None:
-        cluster = replace(cluster, on_database_replaced=authentication.keep_root_logout)
-    services.add(Cluster, cluster)
-    cluster_log = services.find(ClusterLog)
-
-    def warn(message: str) -> None:
-        if cluster_log is not None:
-            cluster_log.note("root@pam", message, Severity.WARNING)
-
-    def warn_about_config(reason: str) -> None:
-        warn(f"corosync.conf: {reason}")
-
-    follower = CorosyncConfiguration.of(cluster, services.find(Peers), warn_about_config)
-    services.add(CorosyncConfiguration, follower)
-    renaming = Renaming(cluster, LocalName(paths, cluster.host), services.find(Peers))
-    services.add(Renaming, renaming)
-    device = LocalDevice(paths)
-    services.add(LocalDevice, device)
-    qdevice = DeviceFollower(store, device, running_version)
-    services.add(DeviceFollower, qdevice)
+async def running(
+    cluster: Cluster,
+    follower: CorosyncConfiguration,
+    qdevice: DeviceFollower,
+    watcher: Watcher,
+    renaming: Renaming,
+    changer: Changer,
+    relinker: Relinker,
+) -> AsyncIterator[None]:
+    """Run the background work of ``kvorum.cluster`` while the context is open."""
+    store, paths = cluster.store, cluster.paths
 
     async def finish_changes() -> None:
         if await finish(cluster, renaming):
@@ -77,22 +56,16 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
     recovery.register(
         "changes of the cluster", finish_changes, cluster.change_ended, interval_without_quorum_s=RETRY_S
     )
+    recovery.register("change of the QDevice", lambda: finish_device(changer), changer.change_ended)
     work = [
         keep_running("apply corosync.conf", follower.follow),
         keep_running("watch for this node's removal", lambda: watch_for_removal(cluster)),
         keep_running("renew this node's certificate", lambda: renew(store, paths)),
         keep_running("apply the QDevice's settings", qdevice.follow),
-        keep_running("watch links and clocks", Watcher(store, warn).watch),
+        keep_running("watch links and clocks", watcher.watch),
+        keep_running("recovery of link changes", lambda: relinker.run_recovery(_warn)),
+        keep_running("recovery of cluster changes", recovery.run),
     ]
-    if (peers := services.find(Peers)) is not None:
-        vote = CorosyncVote(lambda version: wait_until_applied(store, version))
-        changer = Changer(store, peers, Journal(paths.state / "qdevice-change.json"), vote)
-        services.add(Changer, changer)
-        recovery.register("change of the QDevice", lambda: finish_device(changer), changer.change_ended)
-        relinker = Relinker(store, peers, lambda version: wait_until_applied(store, version))
-        services.add(Relinker, relinker)
-        work.append(keep_running("recovery of link changes", lambda: relinker.run_recovery(_warn)))
-    work.append(keep_running("recovery of cluster changes", recovery.run))
     async with cancelled_on_exit(*work):
         yield
 
@@ -101,7 +74,7 @@ def _warn(line: str) -> None:
     _logger.warning("%s", line)
 
 
-async def finish(cluster: Cluster, renaming: Renaming | None = None) -> bool:
+async def finish(cluster: Cluster, renaming: Renaming) -> bool:
     """Finish or undo an interrupted create, join, leave or rename. Returns whether another attempt is needed.
 
     Also withdraws failed joins, because the cluster may still list this node.
@@ -110,7 +83,7 @@ async def finish(cluster: Cluster, renaming: Renaming | None = None) -> bool:
         try:
             await recover_leave(cluster, _warn)
             await recover(cluster, _warn)
-            if renaming is not None and await recover_rename(renaming, _warn):
+            if await recover_rename(renaming, _warn):
                 restart_daemon(0.0, cluster.change_lock)
         except (KvorumError, OSError) as error:
             _logger.error("%s", error)

@@ -1,6 +1,6 @@
 """Defines the entries of the list of problems, which answers "what needs the administrator?". Does no I/O.
 
-A package adds a *check* in its ``service.py``. A check is an async function that returns all the problems of
+``server/build.py`` adds each *check*. A check is an async function that returns all the problems of
 its subject that exist right now::
 
     async def check_bridge() -> list[Problem]:

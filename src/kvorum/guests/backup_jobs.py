@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+from abc import ABC, abstractmethod
+
 from kvorum.interface import Context
 
 
-class GuestBackupJobs:
-    """The interface to backup jobs. This default implementation knows no jobs."""
+class GuestBackupJobs(ABC):
+    """The interface to backup jobs."""
 
+    @abstractmethod
     async def forget(self, vmid: int, who: str) -> None:
         """Remove a destroyed guest from all backup jobs. A job that is left without guests is removed too."""
 
 
 def guest_backup_jobs(ctx: Context) -> GuestBackupJobs:
-    """Returns the registered ``GuestBackupJobs`` service, or a default that does nothing."""
-    return ctx.services.find(GuestBackupJobs) or GuestBackupJobs()
+    """Returns the daemon's ``GuestBackupJobs`` service."""
+    return ctx.service(GuestBackupJobs)

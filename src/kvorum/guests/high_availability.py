@@ -5,12 +5,13 @@ An API method uses it like this::
     if (work := high_availability(ctx).work(HaRequest("start", p.vmid, ctx.identity.name))) is not None:
         return work
 
-``kvorum.ha`` registers the ``HighAvailability`` service. If the service is not registered, or if HA does not
-manage the guest, the API method carries out the request itself.
+``kvorum.ha`` implements the service. If HA does not manage the guest, the API method carries out the request
+itself.
 """
 
 from __future__ import annotations
 
+from abc import ABC, abstractmethod
 from collections.abc import Collection
 from dataclasses import dataclass
 from typing import Literal
@@ -32,20 +33,21 @@ class HaRequest:
     """The target node of a migration."""
 
 
-class HighAvailability:
-    """The interface to HA. This default implementation manages no guest; ``kvorum.ha`` overrides it."""
+class HighAvailability(ABC):
+    """The interface to HA."""
 
+    @abstractmethod
     def work(self, request: HaRequest) -> Work | None:
         """Returns the task that passes the request to HA, or ``None`` if HA does not manage the guest.
 
         Raises ``KvorumError`` if HA can't carry out the request.
         """
-        return None
 
+    @abstractmethod
     def status(self, vmid: int) -> dict[str, object]:
         """Returns the ``ha`` field of a guest's status in the API, such as ``{"managed": 0}``."""
-        return {"managed": 0}
 
+    @abstractmethod
     def armed(self) -> bool:
         """Returns whether HA is armed, which means that it may fence nodes and restart their guests.
 
@@ -54,12 +56,12 @@ class HighAvailability:
         - HA has no resources.
         - An administrator has disarmed HA, the disarming is complete, and nobody has asked to arm HA again.
         """
-        return False
 
+    @abstractmethod
     async def starting_at_boot(self, vmids: Collection[int]) -> frozenset[int]:
         """Returns the guests among ``vmids`` that HA itself starts when the host boots."""
-        return frozenset()
 
+    @abstractmethod
     def check_destroy(self, vmid: int, *, purge: bool) -> None:
         """Check that HA allows destroying a guest.
 
@@ -77,10 +79,11 @@ class HighAvailability:
                 f"(ha-manager remove vm:{vmid})"
             )
 
+    @abstractmethod
     async def forget(self, vmid: int, who: str) -> None:
         """Remove a destroyed guest from HA."""
 
 
 def high_availability(ctx: Context) -> HighAvailability:
-    """Returns the registered ``HighAvailability`` service, or a default that manages no guest."""
-    return ctx.services.find(HighAvailability) or HighAvailability()
+    """Returns the daemon's ``HighAvailability`` service."""
+    return ctx.service(HighAvailability)

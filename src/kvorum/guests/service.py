@@ -4,25 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import os
-from collections.abc import AsyncIterator, Awaitable, Iterable
+from collections.abc import AsyncIterator, Awaitable, Iterable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 
 from kvorum.core.background import cancelled_on_exit, keep_running
 from kvorum.core.errors import KvorumError
-from kvorum.core.paths import Paths
 from kvorum.core.recovery import Recovery
-from kvorum.guests import emulation
-from kvorum.guests.change import Changes
-from kvorum.guests.clone.clone import Clones
 from kvorum.guests.clone.running import cancel_stale_clone_jobs
-from kvorum.guests.clone.template import Templates
-from kvorum.guests.console import SerialPorts
-from kvorum.guests.console.spice import SpiceSessions
-from kvorum.guests.disk_move.reconcile import DiskReconciler
 from kvorum.guests.fit import offers
 from kvorum.guests.hibernate.hibernation import Hibernator
-from kvorum.guests.high_availability import HighAvailability
 from kvorum.guests.lifecycle.attach import attach_all, stop_if_half_started
 from kvorum.guests.lifecycle.host_boot import HostGuests
 from kvorum.guests.lifecycle.manager import GuestManager
@@ -30,24 +20,12 @@ from kvorum.guests.lifecycle.recalls import Recalls
 from kvorum.guests.migration.recovery import recover_source, recover_stopped
 from kvorum.guests.migration.target import Incoming
 from kvorum.guests.point_in_time import PointsInTime
-from kvorum.guests.qemu.accelerator import KvmTest
-from kvorum.guests.qemu.capabilities import BINARY, find_facts
-from kvorum.guests.qemu.commandline import NodeFacts
 from kvorum.guests.qemu.guest import RunningGuest
-from kvorum.guests.qemu.host_resources import HostResources, PlainHostResources, SystemHostResources
+from kvorum.guests.qemu.host_resources import SystemHostResources
 from kvorum.guests.qemu.late_removals import LateRemovals
 from kvorum.guests.qemu.process import end, left_over
-from kvorum.guests.qemu.runtime import RunFiles
-from kvorum.guests.qemu.starter import QemuStarter
-from kvorum.guests.snapshots.snapshots import Snapshots
-from kvorum.guests.volumes.leftovers import Leftovers
 from kvorum.guests.volumes.settling import Recoverer
-from kvorum.guests.volumes.unfinished import Unfinished
-from kvorum.interface import Services
-from kvorum.storage import IncompleteVolumes, Storages
-from kvorum.store import ClusterLog, Severity, Store
-from kvorum.systemd import Systemd
-from kvorum.tasks import TaskRunner
+from kvorum.storage import IncompleteVolumes
 
 log = logging.getLogger(__name__)
 
@@ -56,55 +34,29 @@ _STOPPED_MIGRATIONS = "interrupted migrations of stopped guests"
 
 
 @asynccontextmanager
-async def running(services: Services, store: Store, paths: Paths) -> AsyncIterator[None]:
-    """Run the guest services for the duration of the ``async with`` block.
+async def running(
+    manager: GuestManager,
+    host: HostGuests,
+    incoming: Incoming,
+    late_removals: LateRemovals,
+    hibernator: Hibernator,
+    points: PointsInTime,
+    incomplete: IncompleteVolumes,
+    recoverers: Sequence[Recoverer],
+) -> AsyncIterator[None]:
+    """Attach to the running guests, and publish the guests' status while the context is open.
 
-    Attaches to running guests, registers ``GuestManager``, ``Incoming`` and the other services, and publishes
-    the guests' status. Guests continue to run after the block.
-
-    If the daemon runs as root on an installed node, each guest's QEMU gets its own uid and a systemd scope.
-    Otherwise QEMU runs as the same user as the daemon.
+    Guests continue to run after the context has ended.
     """
+    store, storages = manager.store, manager.starter.storages
     async with AsyncExitStack() as stack:
-        resources: HostResources = PlainHostResources()
-        if paths == Paths.system() and os.geteuid() == 0:
-            resources = SystemHostResources(await stack.enter_async_context(Systemd()))
-        storages = services.get(Storages)
-        kvm_test = KvmTest(BINARY, paths.run / "accelerator.json")
-        facts = await _facts(kvm_test)
-        starter = QemuStarter(resources, storages, RunFiles(paths.guests_run), facts, kvm_test.find)
-        starter.files.prepare()
-        manager = GuestManager(store, starter)
-        cluster_log = services.get(ClusterLog)
-        manager.on_crash(lambda text: cluster_log.note("root@pam", text, Severity.ERROR))
-        incoming = Incoming(manager, storages, paths.state)
-        services.add(GuestManager, manager)
-        services.checks.add("kvm", lambda: emulation.check_kvm(manager), every_s=emulation.CHECK_EVERY_S)
-        services.add(Incoming, incoming)
-        services.add(SerialPorts, SerialPorts(manager))
-        services.add(SpiceSessions, SpiceSessions())
-        unfinished = Unfinished(manager, storages, paths.state / "unfinished")
-        services.add(Unfinished, unfinished)
-        late_removals = LateRemovals(manager, Changes(manager, storages, unfinished))
+        manager.starter.files.prepare()
+        late_removals.start()
         stack.push_async_callback(late_removals.close)
-        unfinished.before_removing(DiskReconciler(manager, storages).restore)
-        snapshots = Snapshots(manager, storages, unfinished)
-        services.add(Snapshots, snapshots)
-        hibernator = Hibernator(manager, storages, unfinished)
-        services.add(Hibernator, hibernator)
-        points = PointsInTime(manager, storages, paths.state / "scratch")
-        services.add(PointsInTime, points)
-        services.add(Clones, Clones(manager, storages, unfinished))
-        templates = Templates(manager, storages, paths.state / "templates")
-        services.add(Templates, templates)
-        incomplete = services.get(IncompleteVolumes)
-        incomplete.check_name = unfinished.check_name
-        recoverers = (unfinished, snapshots, hibernator, templates)
-        services.add(Leftovers, Leftovers(manager, storages, unfinished, incomplete, recoverers))
         await manager.registry.read_all()
         waiting = await attach_all(manager)
         await _end_earlier_operations(manager, hibernator, points)
-        if isinstance(resources, SystemHostResources):
+        if isinstance(manager.starter.resources, SystemHostResources):
             await asyncio.to_thread(_kill_leftover_processes)
         await _log_errors("interrupted volume operations", incomplete.remove_leftovers(), SETTLE_DEADLINE_S)
         if store.membership.quorate:
@@ -119,18 +71,6 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
             recovery.register(recoverer.label, recoverer.recover_interrupted, recoverer.needs_recovery)
         stack.push_async_callback(manager.detach)
         stack.push_async_callback(incoming.close)
-
-        async def recover_at_boot() -> None:
-            await _recover_operations(recoverers)
-            await _log_errors(_STOPPED_MIGRATIONS, recover_stopped(manager), SETTLE_DEADLINE_S)
-
-        def ha() -> HighAvailability:
-            return services.find(HighAvailability) or HighAvailability()
-
-        host = HostGuests(
-            manager, services.get(TaskRunner), paths.run / "guests-at-boot", recover_at_boot, ha
-        )
-        services.add(HostGuests, host)
         stack.callback(host.mark_exiting)
         attached = [guest for guest in manager.all_running() if not guest.record.incoming]
         recoveries = {
@@ -150,7 +90,14 @@ async def running(services: Services, store: Store, paths: Paths) -> AsyncIterat
             ),
         ]
         async with cancelled_on_exit(*tasks):
+            host.resume()
             yield
+
+
+async def recover_at_boot(manager: GuestManager, recoverers: Iterable[Recoverer]) -> None:
+    """Finish or undo the operations that a power failure has interrupted."""
+    await _recover_operations(recoverers)
+    await _log_errors(_STOPPED_MIGRATIONS, recover_stopped(manager), SETTLE_DEADLINE_S)
 
 
 async def _end_earlier_operations(
@@ -208,15 +155,3 @@ async def _log_errors(label: str, work: Awaitable[None], deadline_s: float | Non
         log.error("%s: clean-up after the restart takes longer than %g s", label, deadline_s)
     except Exception:
         log.exception("%s: clean-up after the restart failed", label)
-
-
-async def _facts(kvm_test: KvmTest) -> NodeFacts:
-    """Find out what QEMU supports. Without QEMU the daemon still runs, but starting a guest fails."""
-    try:
-        facts = await find_facts(kvm_test)
-    except KvorumError as error:
-        log.error("guests can't run on this node: %s", error)
-        return NodeFacts(BINARY, "", "tcg", {}, str(error), remedy="install qemu-system-x86")
-    reason = f": {facts.reason}" if facts.reason else ""
-    log.info("guests run with %s under QEMU %s%s", facts.accelerator, facts.version, reason)
-    return facts

@@ -159,10 +159,11 @@ class Services:
         self.checks = Checks()
         """The checks that fill the list of problems (see ``core.problems``)."""
 
-    def add(self, kind: type[S], service: S) -> None:
-        """Register a service under its type. Each type can only be registered once."""
+    def add(self, kind: type[S], service: S) -> S:
+        """Register a service under its type, and return it. Each type can only be registered once."""
         assert kind not in self._by_type, f"{kind.__name__} registered twice"
         self._by_type[kind] = service
+        return service
 
     def get(self, kind: type[S]) -> S:
         """Returns the service of this type. Raises ``KvorumError`` if this daemon does not provide it."""
@@ -170,10 +171,6 @@ class Services:
             return self._by_type[kind]  # type: ignore[return-value]  # keyed by its own type
         except KeyError:
             raise KvorumError(f"this daemon does not provide {kind.__name__}") from None
-
-    def find(self, kind: type[S]) -> S | None:
-        """Returns the service of this type, or ``None`` if this daemon does not provide it."""
-        return self._by_type.get(kind)  # type: ignore[return-value]  # keyed by its own type
 
 
 class Upload(Protocol):

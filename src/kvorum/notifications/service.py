@@ -9,38 +9,21 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 from kvorum.core.background import cancelled_on_exit, keep_running
-from kvorum.core.paths import Paths
-from kvorum.interface import Services
 from kvorum.notifications import cluster_state
 from kvorum.notifications.conditions import INTERVAL_S, Conditions
 from kvorum.notifications.delivery import Deliveries
 from kvorum.notifications.notifier import Notifier
-from kvorum.notifications.senders import Senders
-from kvorum.notifications.waiting import Waiting
 from kvorum.storage import read_records
-from kvorum.store import ClusterLog, Severity, Store
+from kvorum.store import Store
 
 HOSTS = Path("/etc/hosts")
 
 
 @asynccontextmanager
-async def running(services: Services, store: Store, paths: Paths) -> AsyncIterator[None]:
-    """Register the ``Notifier``, and deliver notifications while the block runs."""
-    cluster_log = services.get(ClusterLog)
-
-    async def send(waiting: Waiting) -> None:
-        await notifier.send(waiting)
-
-    deliveries = Deliveries(
-        paths.state / "notifications",
-        send,
-        lambda message: cluster_log.note("root@pam", message, Severity.WARNING),
-    )
-    senders = Senders(store, await asyncio.to_thread(full_name, store.node))
-    notifier = Notifier(store, senders, deliveries)
-    services.add(Notifier, notifier)
-    conditions = Conditions(store, notifier.notify)
-    services.add(Conditions, conditions)
+async def running(
+    store: Store, notifier: Notifier, deliveries: Deliveries, conditions: Conditions
+) -> AsyncIterator[None]:
+    """Watch the cluster and deliver notifications while the context is open."""
     lost = cluster_state.LostNodes()
     _register(conditions, store, lost)
     tasks = [

@@ -8,10 +8,8 @@ from functools import partial
 
 from kvorum.cluster.qdevice.local import LocalDevice
 from kvorum.core.background import cancelled_on_exit, keep_running
-from kvorum.core.paths import Paths
 from kvorum.core.problems import Checks
 from kvorum.guests import GuestManager
-from kvorum.interface import Services
 from kvorum.problems.checks import clock, host_name, packages, ports, storages
 from kvorum.problems.checks.port_listener import PortListener
 from kvorum.problems.runner import Runner
@@ -28,22 +26,25 @@ _CHECK_OF_FILE = {
 """Maps a file in the store to the check that runs when the file changes."""
 
 
-@asynccontextmanager
-async def running(services: Services, store: Store, paths: Paths) -> AsyncIterator[None]:
-    """Register the ``Runner``, and run the checks while the context is open."""
-    checks = services.checks
-    checks.add("storages", partial(storages.check, services.get(Storages), store.node), every_s=15)
-    checks.add(
-        "packages", partial(packages.check, store, services.get(GuestManager), services.get(LocalDevice))
-    )
-    runner = Runner(checks, store)
-    services.add(Runner, runner)
-    tasks = [keep_running("checks after changes", lambda: _follow_files(store, checks))]
-    if paths == Paths.system():  # ``kvorum serve`` does not own the host's name, clock and ports
+def add_checks(
+    checks: Checks, node_storages: Storages, manager: GuestManager, device: LocalDevice, *, installed: bool
+) -> None:
+    """Add the node's own checks. Only an ``installed`` node owns the host's name, clock and ports."""
+    store = manager.store
+    checks.add("storages", partial(storages.check, node_storages, store.node), every_s=15)
+    checks.add("packages", partial(packages.check, store, manager, device))
+    if installed:
         checks.add("host-name", partial(host_name.check, store), every_s=30)
         checks.add("clock", partial(clock.check, store.node), every_s=30)
         checks.add("ports", partial(ports.check, store), every_s=20)
         checks.add("migration-network", partial(ports.check_networks, store), every_s=30)
+
+
+@asynccontextmanager
+async def running(store: Store, checks: Checks, runner: Runner, *, installed: bool) -> AsyncIterator[None]:
+    """Run the checks while the context is open."""
+    tasks = [keep_running("checks after changes", lambda: _follow_files(store, checks))]
+    if installed:
         tasks.append(keep_running("test port for migrations", PortListener(store).run))
         tasks.append(keep_running("checks after membership changes", lambda: _follow_members(store, checks)))
     tasks.append(keep_running("checks", runner.run))

@@ -92,9 +92,6 @@ def read_results(store: Store) -> dict[str, Result]:
 class BootTests:
     """Runs the boot tests of the replicas on this node."""
 
-    notify: Callable[[notifications.Event], Awaitable[None]] | None = None
-    """The callback that reports a failed boot test. It is not called if the previous test failed too."""
-
     def __init__(
         self,
         manager: GuestManager,
@@ -102,8 +99,11 @@ class BootTests:
         unfinished: Unfinished,
         replicas: Replicas,
         folder: Path,
+        notify: Callable[[notifications.Event], Awaitable[None]],
         free_memory: Callable[[], int] = boot.free_memory,
     ) -> None:
+        """``notify`` reports a failed boot test. It is not called if the previous test failed too."""
+        self._notify = notify
         self._manager, self._storages, self._unfinished = manager, storages, unfinished
         self._replicas = replicas
         self._folder = folder / "results"
@@ -193,8 +193,8 @@ class BootTests:
 
     async def _notify_failure(self, id: str, text: str) -> None:
         store = self._manager.store
-        if self.notify is not None and (job := jobs(store).get(id)) is not None:
-            await self.notify(notice.boot_failed(job, store.node, text))
+        if (job := jobs(store).get(id)) is not None:
+            await self._notify(notice.boot_failed(job, store.node, text))
 
     async def _boot(self, job: str, task_log: TaskLog) -> str:
         """Boot a test VM, and return a text that says how the boot was detected. Always removes the VM."""

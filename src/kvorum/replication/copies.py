@@ -131,27 +131,28 @@ class ReplicaCopies(Copies):
                 volumes[key] = (str(volume), await kind.size(volume))
         await self._receiver.adopt(copy.job, config.vmid, identity(config), uuid_of(config), volumes)
 
-    async def arrived(self, job: Job) -> None:
-        """Clean up a guest's replica after the guest has moved to this node.
 
-        This removes the replica's restore points, and the ``Replica`` record that lists them. The replica's
-        volumes stay, because they are now the guest's disks. After a ``KvorumError``, the call can safely be
-        repeated.
-        """
-        replica, vmid = self._receiver.replicas.read(job.id), job.vmid
-        if replica is not None:
-            async with self._manager.exclusive(vmid, "remove restore points"):
-                config = self._manager.registry.config(vmid)
-                replica_disks = {
-                    key: disk for key, disk in config.disks.items() if disk.file in replica.all_volumes
+async def clean_up_arrived(manager: GuestManager, storages: Storages, receiver: Receiver, job: Job) -> None:
+    """Clean up a guest's replica after the guest has moved to this node.
+
+    This removes the replica's restore points, and the ``Replica`` record that lists them. The replica's
+    volumes stay, because they are now the guest's disks. After a ``KvorumError``, the call can safely be
+    repeated.
+    """
+    replica, vmid = receiver.replicas.read(job.id), job.vmid
+    if replica is not None:
+        async with manager.exclusive(vmid, "remove restore points"):
+            config = manager.registry.config(vmid)
+            replica_disks = {
+                key: disk for key, disk in config.disks.items() if disk.file in replica.all_volumes
+            }
+            snapshots = Disks(storages, vmid, manager.running(vmid))
+            for point in replica.points:
+                point_disks = {
+                    key: disk for key, disk in replica_disks.items() if disk.file in point.disks.values()
                 }
-                snapshots = Disks(self._storages, vmid, self._manager.running(vmid))
-                for point in replica.points:
-                    point_disks = {
-                        key: disk for key, disk in replica_disks.items() if disk.file in point.disks.values()
-                    }
-                    await snapshots.delete(point_disks, point.snapshot, _NullLog())
-        await self._receiver.remove(job.id)
+                await snapshots.delete(point_disks, point.snapshot, _NullLog())
+    await receiver.remove(job.id)
 
 
 class _NullLog:

@@ -69,15 +69,21 @@ class _Run(NamedTuple):
 class Runner:
     """Runs the replication jobs of this node."""
 
-    on_arrived: Callable[[Job], Awaitable[None]] | None = None
-    """The callback that cleans up a guest's replica on this node, once the guest itself has moved here.
+    def __init__(
+        self,
+        store: Store,
+        sender: Sender,
+        receiver: Receiver,
+        points: PointsInTime,
+        on_arrived: Callable[[Job], Awaitable[None]],
+        notify: Callable[[notifications.Event], Awaitable[None]],
+    ) -> None:
+        """``on_arrived`` cleans up a guest's replica on this node, once the guest itself has moved here.
 
-    Without this callback, the runner just removes the replica.
-    """
-    notify: Callable[[notifications.Event], Awaitable[None]] | None = None
-    """The callback that sends the notification about a job that keeps failing."""
-
-    def __init__(self, store: Store, sender: Sender, receiver: Receiver, points: PointsInTime) -> None:
+        ``notify`` sends the notification about a job that keeps failing.
+        """
+        self._on_arrived = on_arrived
+        self._notify = notify
         self._store = store
         self._sender = sender
         self._receiver = receiver
@@ -261,10 +267,10 @@ class Runner:
 
     async def _notify_failure(self, id: str, ended: Ended) -> None:
         job, state = jobs(self._store).get(id), self._state.jobs.get(id)
-        if self.notify is None or job is None or state is None or not ended.error or ended.busy:
+        if job is None or state is None or not ended.error or ended.busy:
             return
         if (event := notice.failed(job, state, self._store.node)) is not None:
-            await self.notify(event)
+            await self._notify(event)
 
     async def _reconcile(self) -> None:
         """Remove the replicas of removed jobs, and update jobs whose guests have moved to another node."""
@@ -295,7 +301,7 @@ class Runner:
                 if not job.source:
                     return  # the job can't be reversed, because the guest's former node is unknown
                 settings["target"] = job.source
-                await (self.on_arrived(job) if self.on_arrived is not None else self._receiver.remove(id))
+                await self._on_arrived(job)
             await self._edit(id, lambda text: changed(text, id, settings))
 
     async def _edit(self, id: str, change: Callable[[str], str]) -> None:

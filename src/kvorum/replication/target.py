@@ -74,7 +74,10 @@ class Receiver:
         storages: Storages,
         replicas: Replicas,
         folder: Path,
-        is_busy: Callable[[int], bool] = lambda vmid: False,
+        *,
+        is_busy: Callable[[int], bool],
+        before_run: Callable[[Request], Awaitable[None]],
+        on_renamed: Callable[[str, str], None],
     ) -> None:
         self.replicas = replicas
         self._store = store
@@ -93,13 +96,13 @@ class Receiver:
         """Each job's background task, which cleans up after the last run and later closes the volumes."""
         self._completed_at: dict[str, float] = {}
         self._locks: dict[str, asyncio.Lock] = {}
-        self.before_run: Callable[[Request], Awaitable[None]] | None = None
+        self._before_run = before_run
         """A callback that is called before each replication run, and may raise ``KvorumError``.
 
         If the guest has failed over from this node to another, the callback turns the guest's old disks into
         the replica.
         """
-        self.on_renamed: Callable[[str, str], None] = lambda old, new: None
+        self._on_renamed = on_renamed
         """Called with the old and the new volume id when a disk becomes part of a replica.
 
         The callback is allowed to block.
@@ -118,8 +121,7 @@ class Receiver:
             await asyncio.sleep(0.1)
         async with self.exclusive(request.job, while_served=True):
             await self._check_replica(request.job)
-            if self.before_run is not None:
-                await self.before_run(request)
+            await self._before_run(request)
             disks = {disk.key: disk for disk in request.disks}
             blank = Replica(
                 job=request.job, vmid=request.vmid, guest=request.guest, uuid=request.uuid,
@@ -246,7 +248,7 @@ class Receiver:
     ) -> None:
         """After a guest has migrated away, turn its old disks into its replica. Raises ``KvorumError``."""
         async with self.exclusive(job):
-            await self.replicas.adopt(job, vmid, guest, uuid, volumes, self.on_renamed)
+            await self.replicas.adopt(job, vmid, guest, uuid, volumes, self._on_renamed)
 
     async def remove(self, job: str) -> None:
         """Remove a job's replica. Raises ``KvorumError``."""

@@ -46,20 +46,46 @@ class _Answer(TypedDict, total=False):
 
 
 class NodePeers(Peers):
-    """Implements ``Peers`` over HTTPS. Calls to the local node skip HTTP and run in this process."""
+    """Calls any node. Calls to the local node run in this process, and the others go to ``other_nodes``."""
 
-    def __init__(
-        self,
-        store: Store,
-        router: Router,
-        caller: Caller,
-        authentication: Authentication,
-        nodes: NodeForwarder,
-        certificates: Certificates,
-    ) -> None:
+    def __init__(self, store: Store, router: Router, caller: Caller, other_nodes: Peers) -> None:
         self._store = store
         self._router = router
         self._caller = caller
+        self._other_nodes = other_nodes
+
+    async def call(
+        self,
+        node: str,
+        verb: str,
+        path: str,
+        parameters: Mapping[str, object] | None = None,
+        *,
+        timeout: float = 10.0,
+    ) -> object:
+        if node != self._store.node:
+            return await self._other_nodes.call(node, verb, path, parameters, timeout=timeout)
+        try:
+            async with asyncio.timeout(timeout):
+                return await self._local(verb, path, form_fields(parameters or {}))
+        except TimeoutError:
+            raise DeadlineExceeded(f"'{verb} {path}' did not end within {timeout:g} s") from None
+
+    async def _local(self, verb: str, path: str, pairs: list[tuple[str, str]]) -> object:
+        match = self._router.match(verb, path)
+        identity = Identity(user=f"{self._store.node}@node", node=self._store.node, address="local")
+        self._caller.authorise(match, identity, pairs)
+        result = await self._caller.call(match, identity, pairs)
+        return plain(result.rows if isinstance(result, Page) else result)
+
+
+class HttpsPeers(Peers):
+    """Calls the other nodes over HTTPS."""
+
+    def __init__(
+        self, store: Store, authentication: Authentication, nodes: NodeForwarder, certificates: Certificates
+    ) -> None:
+        self._store = store
         self._authentication = authentication
         self._nodes = nodes
         self._certificates = certificates
@@ -73,25 +99,7 @@ class NodePeers(Peers):
         *,
         timeout: float = 10.0,
     ) -> object:
-        pairs = _pairs(parameters or {})
-        if node != self._store.node:
-            return await self._remote(node, verb, path, pairs, timeout)
-        try:
-            async with asyncio.timeout(timeout):
-                return await self._local(verb, path, pairs)
-        except TimeoutError:
-            raise DeadlineExceeded(f"'{verb} {path}' did not end within {timeout:g} s") from None
-
-    async def _local(self, verb: str, path: str, pairs: list[tuple[str, str]]) -> object:
-        match = self._router.match(verb, path)
-        identity = Identity(user=f"{self._store.node}@node", node=self._store.node, address="local")
-        self._caller.authorise(match, identity, pairs)
-        result = await self._caller.call(match, identity, pairs)
-        return plain(result.rows if isinstance(result, Page) else result)
-
-    async def _remote(
-        self, node: str, verb: str, path: str, pairs: list[tuple[str, str]], timeout: float
-    ) -> object:
+        pairs = form_fields(parameters or {})
         base, address = self._nodes.address(node)
         url = f"{base}/api2/json{quote(path, safe='/:@!~%')}"
         form = urlencode(pairs)
@@ -145,7 +153,7 @@ def _data(node: str, status: int, reason: str, body: bytes) -> object:
     raise _ERRORS_BY_STATUS.get(status, KvorumError)(message)
 
 
-def _pairs(parameters: Mapping[str, object]) -> list[tuple[str, str]]:
+def form_fields(parameters: Mapping[str, object]) -> list[tuple[str, str]]:
     """Returns parameters as form fields.
 
     A list becomes one field per item, booleans become 1 and 0, and ``None`` values are left out.

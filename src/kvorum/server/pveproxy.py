@@ -14,8 +14,10 @@ from contextlib import asynccontextmanager
 from aiohttp import web
 
 from kvorum.access import AccessAuthority, Authentication, Keys, PamRealm, PveRealm, Realm, Realms
+from kvorum.backup.vzdump.defaults import DefaultsFile
 from kvorum.core.errors import KvorumError
 from kvorum.core.paths import Paths
+from kvorum.ha.prospects import Prospects
 from kvorum.interface import Caller, Router, Services
 from kvorum.node.resource_rows import ResourceRows
 from kvorum.server import packages
@@ -47,17 +49,13 @@ async def running(
 
     Raises ``KvorumError`` if the node has no certificate.
     """
-    services = Services()
     authority = AccessAuthority(store)
     authentication = Authentication(Keys(store), authority)
     certificates = Certificates(store)
     nodes = NodeForwarder(store, certificates.client, port)
     daemon = DaemonForwarder(paths.daemon_socket)
-    services.add(Authentication, authentication)
-    services.add(Realms, Realms([*(realms or [PamRealm()]), PveRealm(store)]))
-    rows = ResourceRows(store)
-    services.add(ResourceRows, rows)
-    caller, events = Caller(store, services, authority), Events(store, authority, rows)
+    services = proxy_services(store, authentication, realms or [PamRealm()])
+    caller, events = Caller(store, services, authority), Events(store, authority, services.get(ResourceRows))
     api = Api(Router(packages.methods()), store, caller, authentication, nodes, daemon, events=events)
     web_page = page or BuiltPage()
 
@@ -72,6 +70,17 @@ async def running(
             yield services
     finally:
         await close_all(daemon, nodes)
+
+
+def proxy_services(store: Store, authentication: Authentication, realms: Sequence[Realm]) -> Services:
+    """Returns the services of the methods that are not ``protected``. pveproxy runs these methods itself."""
+    services = Services()
+    services.add(Authentication, authentication)
+    services.add(Realms, Realms([*realms, PveRealm(store)]))
+    services.add(ResourceRows, ResourceRows(store))
+    services.add(Prospects, Prospects(store))
+    services.add(DefaultsFile, DefaultsFile())
+    return services
 
 
 async def listening_context(store: Store, certificates: Certificates) -> ssl.SSLContext:

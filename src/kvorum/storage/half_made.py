@@ -42,15 +42,12 @@ class Note(msgspec.Struct, frozen=True, kw_only=True):
 class IncompleteVolumes:
     """Tracks the volumes and files that this node is creating, with one record each in ``directory``."""
 
-    def __init__(self, storages: Storages, directory: Path) -> None:
+    def __init__(self, storages: Storages, directory: Path, check_name: Callable[[VolumeId], None]) -> None:
+        """``check_name`` raises ``StorageError`` if a new volume must not get the given name."""
         self._storages = storages
         self._intents = IntentLog(directory, Note)
         self.needs_recovery = self._intents.needs_recovery
-        self.check_name: Callable[[VolumeId], None] = lambda volume: None
-        """A callback that raises ``StorageError`` if a new volume must not get the given name.
-
-        ``guests.service`` installs the callback.
-        """
+        self._check_name = check_name
 
     @contextlib.asynccontextmanager
     async def tracking(self) -> AsyncIterator[OnReserve]:
@@ -61,7 +58,7 @@ class IncompleteVolumes:
             if volume is None:
                 self.delete_record(intents.pop())
             else:
-                self.check_name(volume)
+                self._check_name(volume)
                 intents.append(self.begin_record(volume=str(volume)))
 
         try:

@@ -1,4 +1,4 @@
-"""Starts the storage services of a node, and publishes the state of the node's storages to the cluster."""
+"""Publishes the state of this node's storages to the cluster."""
 
 from __future__ import annotations
 
@@ -10,12 +10,8 @@ from contextlib import asynccontextmanager
 
 from kvorum.core.background import cancelled_on_exit, keep_running
 from kvorum.core.errors import KvorumError
-from kvorum.core.paths import Paths
-from kvorum.interface import Services
 from kvorum.storage import statistics
 from kvorum.storage.config import FILE
-from kvorum.storage.half_made import IncompleteVolumes
-from kvorum.storage.problems import unsafe_smb_mounts
 from kvorum.storage.storages import Storages
 from kvorum.store import Store
 
@@ -23,16 +19,8 @@ log = logging.getLogger(__name__)
 
 
 @asynccontextmanager
-async def running(services: Services, store: Store, paths: Paths) -> AsyncIterator[None]:
-    """Register the services ``Storages`` and ``IncompleteVolumes``, and keep publishing the storages' state.
-
-    This function does not remove the incomplete volumes and files that an earlier daemon has left behind. The
-    package ``guests`` does that, after it has ended the earlier daemon's leftover processes.
-    """
-    storages = Storages(store, paths)
-    services.add(Storages, storages)
-    services.add(IncompleteVolumes, IncompleteVolumes(storages, paths.state / "half-made"))
-    services.checks.add("smb-mounts", lambda: unsafe_smb_mounts(storages, store.node))
+async def running(storages: Storages, store: Store) -> AsyncIterator[None]:
+    """Keep publishing the storages' state while the context is open."""
     async with cancelled_on_exit(keep_running("publish storages", lambda: _publish(storages, store))):
         yield
 

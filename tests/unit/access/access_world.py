@@ -25,7 +25,7 @@ from kvorum.access import (
 from kvorum.interface import Caller, Identity, Pairs, Router, Services, Work, plain
 from kvorum.node.resource_rows import ResourceRows
 from kvorum.server import packages
-from kvorum.store import Member, Membership
+from kvorum.store import ClusterLog, Member, Membership
 from kvorum.store.memory import MemoryStore
 
 ROOT = Identity("root@pam", address="192.0.2.1")
@@ -79,6 +79,7 @@ class World:
         services.add(
             Realms, Realms([GeneratedPassword(PASSWORD), PveRealm(store)], partial(find_realm, store))
         )
+        services.add(ClusterLog, ClusterLog(store, "test"))
         services.add(SecondFactor, self.factor)
         services.add(ResourceRows, ResourceRows(store))
         services.add(Throttle, Throttle(first_delay_s=0.0))

@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+from built import substitute
 from guests_world import MemoryStore
 from stand_ins import Everything
 
@@ -18,7 +19,9 @@ from kvorum.interface import Context, Identity, NoParameters, Services
 
 
 def context(user: str = "root@pam") -> Context:
-    return Context(MemoryStore("n1"), Services(), Identity(user), Everything())
+    services = Services()
+    services.add(DefaultsFile, DefaultsFile())
+    return Context(MemoryStore("n1"), services, Identity(user), Everything())
 
 
 async def test_guests_that_no_job_backs_up_are_named() -> None:
@@ -70,7 +73,7 @@ async def test_a_job_is_listed_with_the_storage_and_the_mode_that_it_uses(
     tmp_path: Path, defaults: str, job_settings: str, expected: tuple[str, str, str | None]
 ) -> None:
     ctx = context()
-    ctx.services.add(DefaultsFile, DefaultsFile(tmp_path))
+    substitute(ctx.services, DefaultsFile, DefaultsFile(tmp_path))
     (tmp_path / "vzdump.conf").write_text(defaults)
     await ctx.store.write("jobs.cfg", f"vzdump: a\n\tschedule 21:00\n\tall 1\n{job_settings}")
     for row in (*await jobs.backup_list(ctx, NoParameters()), await jobs.backup_job(ctx, JobId(id="a"))):
@@ -137,7 +140,7 @@ async def test_only_root_may_set_a_script() -> None:
 @pytest.mark.parametrize("name", ["dumpdir", "script", "tmpdir"])
 async def test_only_root_deletes_what_only_root_can_set(name: str) -> None:
     root = context()
-    user = Context(root.store, Services(), Identity("max@pve"), Everything())
+    user = Context(root.store, root.services, Identity("max@pve"), Everything())
     await root.store.write("jobs.cfg", f"vzdump: a\n\tschedule 21:00\n\tvmid 100\n\t{name} /x\n")
     deletion = UpdateParameters.model_validate({"id": "a", "delete": name})
     with pytest.raises(PermissionDenied, match=f"only root can delete '{name}'"):

@@ -54,7 +54,7 @@ class Restored:
         self.archive = world.root / "web.vma.zst"
         self.write()
         node = self.node
-        self.restores = Restores(node.manager, node.storages, node.unfinished, world.root / "scratch")
+        self.restores = node.services.get(Restores)
 
     def write(self, start: bytes = b"") -> None:
         """Writes the archive. The first disk begins with ``start``."""
@@ -133,7 +133,7 @@ async def test_a_vm_reads_and_writes_while_its_disks_are_restored(
     restored.read("scsi0", "read -P 1 1M 1M", "read -P 9 2M 64k", "read -P 8 6M 64k", "read -P 0 7M 1M")
     restored.read("scsi1", "read -P 2 0 2M")
     restored.read("virtio2", "read -P 3 1M 3M", "read -P 0 5M 3M")
-    assert not list((restored.world.root / "scratch").iterdir())
+    assert not list((restored.world.nodes["n1"].paths.state / "scratch").iterdir())
 
 
 async def test_a_vm_that_switches_itself_off_is_restored_too(

@@ -67,7 +67,7 @@ class Vault(Saved):
 
     async def check(self, backup, disks, live=False):
         node, self.spare = self.node, self.spare + 1
-        restores = Restores(node.manager, node.storages, node.unfinished, self.world.root / "scratch")
+        restores = node.services.get(Restores)
         snapshot = await self.kind.snapshot_of(VolumeId.parse(backup.volid))
         prepared = await restores.prepare(RestoreOptions(self.spare, "", live=live), snapshot)
         await restores.restore(prepared, who="root@pam", log=self.log)

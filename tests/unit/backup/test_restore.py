@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from built import substitute
 from guests_world import MemoryStore
 from images_world import ImagesWorld, config_path, copy_of, fails_at, image_io, moments_of, opened
 from sample_archives import write_archive
@@ -20,15 +21,14 @@ from kvorum.backup.errors import BackupError
 from kvorum.backup.methods.restore import RestoreWork
 from kvorum.backup.restore.restore import Restores
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
-from kvorum.guests import GuestManager
 from kvorum.guests.errors import GuestError
 from kvorum.guests.high_availability import HaRequest, HighAvailability
 from kvorum.guests.methods.configuration import create
 from kvorum.guests.methods.settings import CreateParameters
-from kvorum.guests.restoring import RestoreOptions, Restoring
+from kvorum.guests.restoring import RestoreOptions
 from kvorum.guests.volumes.unfinished import VolumeOperation
-from kvorum.interface import Context, Identity, Services, Work
-from kvorum.storage import Storages
+from kvorum.ha.managed import ManagedGuests
+from kvorum.interface import Context, Identity, Work
 from kvorum.storage.images import operations
 
 pytestmark = pytest.mark.skipif(not shutil.which("qemu-storage-daemon"), reason="no qemu-storage-daemon here")
@@ -75,7 +75,7 @@ class World(ImagesWorld):
 
     @property
     def restores(self) -> Restores:
-        return Restores(self.node.manager, self.node.storages, self.node.unfinished, self.root / "scratch")
+        return self.node.services.get(Restores)
 
     async def restore(self, **options: Any) -> None:
         restore_options = RestoreOptions(100, "", **{"storage": "other", **options})
@@ -259,9 +259,7 @@ async def test_a_restore_needs_the_rights_of_its_settings_and_of_the_backup(
     await world.store.write("storage.cfg", text.replace("images", "images,backup"))
     (world.root / "vz/dump").mkdir()
     (world.root / "web.vma.zst").rename(world.root / "vz/dump" / name)
-    services = Services()
-    services.add(GuestManager, world.node.manager)
-    services.add(Storages, world.node.storages)
+    services = world.node.services
     ctx = Context(
         world.node.store,
         services,
@@ -283,10 +281,7 @@ async def test_a_restore_needs_the_rights_of_its_settings_and_of_the_backup(
 async def test_a_guest_is_created_from_a_backup_with_the_callers_settings(tmp_path: Path) -> None:
     world = World(tmp_path / "world")
     await world.setup()
-    services = Services()
-    services.add(GuestManager, world.node.manager)
-    services.add(Storages, world.node.storages)
-    services.add(Restoring, RestoreWork(world.restores))
+    services = world.node.services
     ctx = Context(world.node.store, services, Identity("root@pam"), Everything())
     params = {"node": "n1", "vmid": 100, "archive": str(world.root / "web.vma.zst"), "storage": "other"}
     with pytest.raises(ParameterError, match="the disks come from the backup"):
@@ -308,10 +303,9 @@ async def overwrite(
         await world.store.write("storage.cfg", text.replace("images", "images,backup"))
     (world.root / "vz/dump").mkdir(exist_ok=True)
     shutil.copy(world.root / "web.vma.zst", world.root / "vz/dump" / name)
-    services = Services()
-    services.add(GuestManager, world.node.manager)
-    services.add(Storages, world.node.storages)
-    services.add(HighAvailability, ha or HighAvailability())
+    services = world.node.services
+    if ha is not None:
+        world.restores._ha = substitute(services, HighAvailability, ha)
     granted = NEEDED - {("/vms/100", "VM.Allocate")} | rights
     ctx = Context(world.node.store, services, Identity("owner@pve"), Rights(granted))
     restore_options = RestoreOptions(100, f"local:backup/{name}", storage="other", force=True, **options)
@@ -385,7 +379,7 @@ async def test_an_overwritten_guest_is_started_by_ha_if_ha_manages_it(
     world, started = World(tmp_path / "world"), []
     await world.setup(guest=True)
 
-    class ManagingHa(HighAvailability):
+    class ManagingHa(ManagedGuests):
         def work(self, request: HaRequest) -> Work | None:
             async def ask(log: object) -> None:
                 started.append(request)
@@ -396,6 +390,6 @@ async def test_an_overwritten_guest_is_started_by_ha_if_ha_manages_it(
         started.append(HaRequest("start", vmid, "directly"))
 
     monkeypatch.setattr(world.node.manager, "start", start)
-    work = await overwrite(world, {("/vms/100", "VM.Allocate")}, ManagingHa(), start=True)
+    work = await overwrite(world, {("/vms/100", "VM.Allocate")}, ManagingHa(MemoryStore()), start=True)
     await work.run(world.log)
     assert started == [HaRequest("start", 100, "owner@pve" if managed else "directly")]

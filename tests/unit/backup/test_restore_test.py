@@ -106,7 +106,7 @@ class BackupUnderTest(Saved):
 
     def daemon(self) -> RestoreTests:
         node = self.node
-        restores = Restores(node.manager, node.storages, node.unfinished, node.paths.state)
+        restores = node.services.get(Restores)
         removal = Removal(node.manager, node.storages, node.unfinished)
         return RestoreTests(node.manager, node.storages, restores, removal, node.paths.state / "tests")
 

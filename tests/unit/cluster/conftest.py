@@ -3,14 +3,15 @@
 from pathlib import Path
 
 import pytest
+from built import services_in
 from stand_ins import Everything
 
-from kvorum.cluster.create_join import Cluster, cluster_on
+from kvorum.cluster.config_sync import VERSION_KEY
+from kvorum.cluster.create_join import Cluster
 from kvorum.cluster.node_files import ensure_node_files
-from kvorum.cluster.service import VERSION_KEY
 from kvorum.core.paths import Paths
 from kvorum.corosync import ConfiguredNode, new_cluster
-from kvorum.interface import Context, Identity, Services
+from kvorum.interface import Context, Identity
 from kvorum.store import Member, Membership
 from kvorum.store.memory import MemoryStore
 
@@ -20,14 +21,14 @@ N1 = Member(name="n1", nodeid=1, address="10.0.0.1", online=True)
 @pytest.fixture
 async def ctx(tmp_path: Path) -> Context:
     """Returns the context of a one-node cluster."""
-    paths, store, services = Paths.under(tmp_path), MemoryStore("n1"), Services()
+    paths, store = Paths.under(tmp_path), MemoryStore("n1")
+    services = services_in(tmp_path, store)
     text = new_cluster("home", ConfiguredNode("n1", 1, 1, {0: "10.0.0.1"})).text
     await store.write("corosync.conf", text)
     await ensure_node_files(store, paths, addresses=["10.0.0.1"])
     store.set_membership(Membership("home", (N1,), quorate=True, version=1, config_version=1))
     await store.publish(VERSION_KEY, b"99")
-    cluster = cluster_on(store, paths)
+    cluster = services.get(Cluster)
     cluster.host.write_authkey(b"secret")
     cluster.host.write_configuration(text)
-    services.add(Cluster, cluster)
     return Context(store, services, Identity("root@pam"), Everything())

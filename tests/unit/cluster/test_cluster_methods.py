@@ -2,23 +2,24 @@
 
 import asyncio
 from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
-from unittest.mock import Mock
 
 import pytest
+from built import Nobody, daemon_in
 from stand_ins import Everything
 
 import kvorum
+from kvorum.cluster.config_sync import CorosyncConfiguration
 from kvorum.cluster.create_join import Cluster
 from kvorum.cluster.local_corosync import LocalCorosync
 from kvorum.cluster.methods import admitting, information, withdrawing
 from kvorum.cluster.methods.models import AddNode, JoinInfoOf, NoCluster, OneNode
-from kvorum.cluster.service import CorosyncConfiguration, running
 from kvorum.core import background
 from kvorum.core.errors import Conflict, KvorumError, NoQuorum, OutcomeUnknown, ParameterError
 from kvorum.core.paths import Paths
 from kvorum.corosync import Configuration, ConfiguredNode, Running
-from kvorum.interface import Context, Identity, NoParameters, Peers, Services
+from kvorum.interface import Context, Identity, NoParameters, Services
 from kvorum.store import Member, Membership
 from kvorum.store.memory import MemoryStore
 
@@ -188,7 +189,7 @@ async def test_a_newer_configuration_is_written_to_the_node(ctx: Context) -> Non
     host = ctx.service(Cluster).host
     reloads: list[str] = []
     corosync = Corosync(ctx, 1, lambda: reloads.append(host.configuration.read_text()))
-    follower = CorosyncConfiguration(ctx.store, host, corosync=corosync)
+    follower = CorosyncConfiguration.of(replace(ctx.service(Cluster), host=host), Nobody(), print, corosync)
     assert follower.apply() is False
     newer = configuration(ctx).with_node(ConfiguredNode("n2", 2, 1, {0: "10.0.0.2"})).bumped()
     await ctx.store.write("corosync.conf", newer.text)
@@ -219,7 +220,7 @@ async def test_corosync_reloads_only_when_the_change_is_acknowledged(
 
     monkeypatch.setattr(store, "publish", acknowledge)
     corosync = Corosync(ctx, 1, lambda: loop.call_soon_threadsafe(reloaded.set))
-    follower = CorosyncConfiguration(store, ctx.service(Cluster).host, corosync=corosync)
+    follower = CorosyncConfiguration.of(ctx.service(Cluster), Nobody(), print, corosync)
     follow_task = asyncio.create_task(follower.follow())
     await asyncio.wait_for(checked.wait(), 10)
     newer = configuration(ctx).with_node(ConfiguredNode("n2", 2, 1, {0: "10.0.0.2"})).bumped()
@@ -243,7 +244,7 @@ async def test_corosync_reloads_only_when_the_change_is_acknowledged(
 async def test_a_configuration_that_was_written_but_not_reloaded_is_reloaded(ctx: Context) -> None:
     reloads: list[int] = []
     corosync = Corosync(ctx, 0, lambda: reloads.append(1))
-    assert CorosyncConfiguration(ctx.store, ctx.service(Cluster).host, corosync=corosync).apply() is True
+    assert CorosyncConfiguration.of(ctx.service(Cluster), Nobody(), print, corosync).apply() is True
     assert reloads == [1]
 
 
@@ -253,8 +254,9 @@ async def test_the_service_follows_the_store(
     paths, reloaded, loop = Paths.under(tmp_path), asyncio.Event(), asyncio.get_running_loop()
     corosync = Corosync(ctx, 1, lambda: loop.call_soon_threadsafe(reloaded.set))
     monkeypatch.setattr("kvorum.cluster.config_sync.LocalCorosync", lambda: corosync)
-    services = Services()
-    async with running(services, ctx.store, paths):
+    daemon = daemon_in(paths.run.parent, ctx.store)
+    services = daemon.services
+    async with daemon.parts["cluster"]:
         newer = configuration(ctx).with_node(ConfiguredNode("n2", 2, 1, {0: "10.0.0.2"})).bumped()
         await ctx.store.write("corosync.conf", newer.text)
         await asyncio.wait_for(reloaded.wait(), 10)
@@ -295,9 +297,7 @@ async def test_a_failed_loop_starts_again_and_ends_no_other(
     for name in LOOPS:
         monkeypatch.setattr(f"kvorum.cluster.service.{name}", played(name))
     monkeypatch.setattr(background, "RESTART_S", 0.0)
-    services = Services()
-    services.add(Peers, Mock(Peers))
-    async with running(services, MemoryStore("n1"), Paths.under(tmp_path)):
+    async with daemon_in(tmp_path, MemoryStore("n1")).parts["cluster"]:
         await asyncio.wait_for(next_round.wait(), 5)
         assert not ended
     assert sorted(ended) == sorted(LOOPS)

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from built import Nobody
 from stand_ins import Everything, Lines
 
 from kvorum.cluster import config_catch_up, config_sync, local_corosync
@@ -104,7 +105,7 @@ async def store() -> MemoryStore:
 
 @pytest.fixture
 def cluster(store: MemoryStore, tmp_path: Path) -> Cluster:
-    cluster = cluster_on(store, Paths.under(tmp_path))
+    cluster = cluster_on(store, Paths.under(tmp_path), lambda: None)
     cluster.host.write_authkey(b"secret")
     cluster.host.write_configuration(OLD.text)
     return cluster
@@ -140,7 +141,7 @@ async def test_a_change_is_reloaded_when_every_present_node_has_it_on_disk(
 
     monkeypatch.setattr(config_sync.asyncio, "sleep", wait)
     await store.write("corosync.conf", NEW.text)
-    await CorosyncConfiguration.of(cluster, None).apply_and_publish()
+    await CorosyncConfiguration.of(cluster, Nobody(), print).apply_and_publish()
     assert waited == [0, 0, 0] and corosync.reloads == 1
     assert store.published(VERSION_KEY)["n1"] == b"6"
 
@@ -164,7 +165,7 @@ async def test_a_version_stays_on_trial_after_the_reload_however_long_the_other_
 
     monkeypatch.setattr(config_sync.time, "monotonic", lambda: now)
     monkeypatch.setattr(config_sync.asyncio, "sleep", wait)
-    follower = CorosyncConfiguration.of(cluster, None)
+    follower = CorosyncConfiguration.of(cluster, Nobody(), print)
     await store.write("corosync.conf", NEW.text)
     await follower.apply_and_publish()
     now += SETTLE_S - 0.5
@@ -179,7 +180,7 @@ async def test_a_version_without_quorum_is_rolled_back_and_the_rollback_stored(
     store: MemoryStore, cluster: Cluster, corosync: Corosync, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     notes: list[str] = []
-    follower = CorosyncConfiguration.of(cluster, None, notes.append)
+    follower = CorosyncConfiguration.of(cluster, Nobody(), notes.append)
     await store.write("corosync.conf", NEW.text)
     await follower.apply_and_publish()
     corosync.quorate, corosync.present = False, frozenset({1})
@@ -189,7 +190,7 @@ async def test_a_version_without_quorum_is_rolled_back_and_the_rollback_stored(
     assert corosync.runs.version == 6
 
     # The daemon restarts: the trial continues, and its timer starts again.
-    follower = CorosyncConfiguration.of(cluster, None, notes.append)
+    follower = CorosyncConfiguration.of(cluster, Nobody(), notes.append)
     started_at = config_sync.time.monotonic()
     monkeypatch.setattr(config_sync.time, "monotonic", lambda: started_at + ROLLBACK_AFTER_S + 1)
     await follower.check_trial()
@@ -214,7 +215,7 @@ async def test_a_version_that_corosync_refuses_is_rolled_back_everywhere(
 ) -> None:
     corosync.refuses = True
     await store.write("corosync.conf", NEW.text)
-    await CorosyncConfiguration.of(cluster, None).apply_and_publish()
+    await CorosyncConfiguration.of(cluster, Nobody(), print).apply_and_publish()
     assert local(cluster).text == OLD.text, "the file on disk must match the running version"
     assert stored(store).text == OLD.with_version(7).text
     assert "corosync refused version 6" in store.published(REFUSED)["n1"].decode()
@@ -240,7 +241,7 @@ async def test_a_busy_corosync_is_asked_again_and_has_refused_nothing(
 
     monkeypatch.setattr(local_corosync, "Cfg", Busy)
     await store.write("corosync.conf", NEW.text)
-    follower = CorosyncConfiguration.of(cluster, None)
+    follower = CorosyncConfiguration.of(cluster, Nobody(), print)
     await follower.apply_and_publish()
     assert corosync.runs.version == NEW.config_version and stored(store).text == NEW.text
 
@@ -260,7 +261,7 @@ async def test_a_node_that_left_is_not_listed_again_whatever_corosync_runs(
     corosync.refuses = True
     without = OLD.without_node("n2").bumped()
     await store.write("corosync.conf", without.text)
-    follower = CorosyncConfiguration.of(cluster, None)
+    follower = CorosyncConfiguration.of(cluster, Nobody(), print)
     await follower.apply_and_publish()
     assert stored(store).text == local(cluster).text == without.text
     corosync.refuses = False
@@ -292,7 +293,7 @@ async def test_a_node_that_was_off_takes_a_peers_newer_version(
         started.append(local(cluster).config_version)
 
     monkeypatch.setattr(cluster.host, "restart_corosync", restart)
-    follower = CorosyncConfiguration.of(cluster, Others(answers))
+    follower = CorosyncConfiguration.of(cluster, Others(answers), print)
     await follower.catching_up.catch_up()
     assert not started, "corosync runs: nothing to catch up with"
     corosync.off = True
@@ -317,7 +318,7 @@ async def test_corosync_that_was_thrown_out_is_started_when_the_store_brought_th
     monkeypatch.setattr(cluster.host, "restart_corosync", restart)
     corosync.off = True
     await store.write("corosync.conf", NEW.text)
-    follower = CorosyncConfiguration.of(cluster, Others({"n2": NEW.text}))
+    follower = CorosyncConfiguration.of(cluster, Others({"n2": NEW.text}), print)
     await follower.apply_and_publish()
     assert not started and local(cluster).text == NEW.text
     for _ in range(config_catch_up.MAX_STARTS + 1):
@@ -345,14 +346,14 @@ async def test_corosync_stays_off_while_this_node_leaves(
     monkeypatch.setattr(cluster.host, "restart_corosync", restart)
     corosync.off = True
     await store.write("corosync.conf", NEW.text)
-    follower = CorosyncConfiguration.of(cluster, Others({"n2": NEW.text}))
+    follower = CorosyncConfiguration.of(cluster, Others({"n2": NEW.text}), print)
     await follower.apply_and_publish()
     async with cluster.change_lock:
         await follower.catching_up.catch_up()
     cluster.journal.save("leave", State(), {})
     await follower.catching_up.catch_up()
     cluster.journal.clear()
-    await CorosyncConfiguration.of(cluster, BeginsMeanwhile({"n2": NEW.text})).catching_up.catch_up()
+    await CorosyncConfiguration.of(cluster, BeginsMeanwhile({"n2": NEW.text}), print).catching_up.catch_up()
     assert not started
     cluster.change_lock.release()
     await follower.catching_up.catch_up()
@@ -363,7 +364,7 @@ async def test_corosync_stays_off_while_this_node_leaves(
 async def test_the_follower_continues_after_an_error_in_catching_up(
     cluster: Cluster, corosync: Corosync, monkeypatch: pytest.MonkeyPatch, step: str
 ) -> None:
-    follower, calls = CorosyncConfiguration.of(cluster, None), asyncio.Queue[None]()
+    follower, calls = CorosyncConfiguration.of(cluster, Nobody(), print), asyncio.Queue[None]()
 
     async def fails() -> None:
         calls.put_nowait(None)
@@ -490,7 +491,7 @@ async def test_a_node_stops_corosync_until_the_others_list_its_new_address(
     store: MemoryStore, cluster: Cluster, corosync: Corosync, stopped: list[str]
 ) -> None:
     others = Others({})
-    follower = CorosyncConfiguration.of(cluster, others)
+    follower = CorosyncConfiguration.of(cluster, others, print)
     await follower.catching_up.pause_for_readdress()
     assert stopped == []
     await store.write(FILE, PendingLinkChange(moving(), "n2").text())
@@ -516,7 +517,7 @@ async def test_a_node_that_is_no_part_of_an_unended_change_stays(
     assert listed is not None
     await store.write(FILE, PendingLinkChange(Readdress.of(OLD, listed, "10.0.0.22"), "n1").text())
     await store.write("corosync.conf", OLD.without_node("n2").bumped().text)
-    await CorosyncConfiguration.of(cluster, None).catching_up.pause_for_readdress()
+    await CorosyncConfiguration.of(cluster, Nobody(), print).catching_up.pause_for_readdress()
     assert stopped == []
 
 
@@ -528,7 +529,7 @@ async def test_an_isolated_corosync_is_started_with_the_other_nodes_version(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """This node has missed a change of its own address, so the other nodes expect it at the new address."""
-    follower = CorosyncConfiguration.of(cluster, Others({"n2": READDRESSED.text}))
+    follower = CorosyncConfiguration.of(cluster, Others({"n2": READDRESSED.text}), print)
     store.set_membership(Membership("home", (N1,), quorate=False, version=2, reason="no quorum"))
     corosync.quorate = False
     await follower.catching_up.catch_up()
@@ -539,7 +540,7 @@ async def test_an_isolated_corosync_is_started_with_the_other_nodes_version(
     await follower.catching_up.catch_up()
     assert stopped == [], "corosync has quorum: the store follows by itself"
     corosync.quorate = False
-    await CorosyncConfiguration.of(cluster, Others({"n2": OLD.text})).catching_up.catch_up()
+    await CorosyncConfiguration.of(cluster, Others({"n2": OLD.text}), print).catching_up.catch_up()
     await follower.catching_up.catch_up()
     assert stopped == ["restart"] and local(cluster).text == READDRESSED.text
 
@@ -561,7 +562,7 @@ async def test_a_newer_version_that_runs_on_all_nodes_is_stored(
     store: MemoryStore, cluster: Cluster, corosync: Corosync
 ) -> None:
     notes: list[str] = []
-    follower = CorosyncConfiguration.of(cluster, None, notes.append)
+    follower = CorosyncConfiguration.of(cluster, Nobody(), notes.append)
     cluster.host.write_configuration(MOVED.text)
     await follower.apply_and_publish()
     await follower.manual_edits.adopt_running()
@@ -581,7 +582,7 @@ async def test_an_edit_without_a_higher_version_is_stored_under_the_next_one(
     store: MemoryStore, cluster: Cluster, corosync: Corosync
 ) -> None:
     by_hand(cluster, corosync, MOVED.with_version(OLD.config_version).text)
-    follower = CorosyncConfiguration.of(cluster, None)
+    follower = CorosyncConfiguration.of(cluster, Nobody(), print)
     for _ in range(3):
         await follower.manual_edits.adopt_running()
         await follower.apply_and_publish()
@@ -603,7 +604,7 @@ async def test_a_rollback_restores_the_running_version_and_not_the_file_on_disk(
     cluster.host.write_configuration(OLD.with_version(99).text)
     late = OLD.with_votes("n1", 1).with_version(OLD.config_version + steps)
     await store.write("corosync.conf", late.text)
-    follower = CorosyncConfiguration.of(cluster, None)
+    follower = CorosyncConfiguration.of(cluster, Nobody(), print)
     for _ in range(5):
         await follower.apply_and_publish()
         await follower.check_trial()
@@ -620,7 +621,7 @@ async def test_a_node_that_left_meanwhile_is_not_brought_back(
     await store.write("corosync.conf", OLD.without_node("n2").bumped().text)
     await store.write(removed.FILE, removed.added("[]", removed.Removed("n2", "AA", 1, "root@pam")))
     store.set_membership(Membership("home", (N1,), quorate=True, version=2))
-    follower = CorosyncConfiguration.of(cluster, None)
+    follower = CorosyncConfiguration.of(cluster, Nobody(), print)
     for _ in range(5):
         await follower.apply_and_publish()
         await follower.check_trial()
@@ -633,7 +634,7 @@ async def test_automatic_versions_do_not_repeat_for_ever(
 ) -> None:
     """In this test, Corosync never matches the store, because it keeps its old nodes after every reload."""
     corosync.refuses = True
-    follower = CorosyncConfiguration.of(cluster, None)
+    follower = CorosyncConfiguration.of(cluster, Nobody(), print)
     text = NEW
     for attempt in range(3 * MAX_IN_A_ROW):
         await store.write("corosync.conf", text.text) if not attempt else None
@@ -655,7 +656,7 @@ async def test_automatic_versions_do_not_repeat_for_ever(
 async def test_a_refusal_is_over_with_the_next_version(
     store: MemoryStore, cluster: Cluster, corosync: Corosync
 ) -> None:
-    follower = CorosyncConfiguration.of(cluster, None)
+    follower = CorosyncConfiguration.of(cluster, Nobody(), print)
     await store.publish(REFUSED, b"config_version is 5", 3600)
     for _ in range(2):
         await follower._auto_versions.note_refusals()
@@ -675,7 +676,7 @@ async def test_a_node_with_a_different_file_of_the_same_version_adopts_the_clust
     by_hand(cluster, corosync, OLD.with_votes("n1", 4).bumped().text)
     await store.write("corosync.conf", NEW.text)
     store._published[RUNS_KEY] = {"n2": (Running.of(NEW).digest().encode(), 1e12)}
-    follower = CorosyncConfiguration.of(cluster, None)
+    follower = CorosyncConfiguration.of(cluster, Nobody(), print)
     for _ in range(2):
         await follower.apply_and_publish()
         await follower.manual_edits.adopt_running()
@@ -687,7 +688,7 @@ async def test_a_node_with_a_different_file_of_the_same_version_adopts_the_clust
 async def test_the_follower_continues_after_a_failed_step(
     cluster: Cluster, corosync: Corosync, monkeypatch: pytest.MonkeyPatch, failing: str
 ) -> None:
-    follower = CorosyncConfiguration.of(cluster, None)
+    follower = CorosyncConfiguration.of(cluster, Nobody(), print)
 
     async def fail() -> None:
         raise KvorumError("corosync.service failed to start")

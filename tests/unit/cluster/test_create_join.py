@@ -4,10 +4,13 @@ import asyncio
 from pathlib import Path
 
 import pytest
+from built import Nobody
 
 from kvorum.cluster import ensure_node_files, node_fingerprint, service
 from kvorum.cluster.create_join import CREATE, JOIN, Cluster, changing, cluster_on, create, join, recover
 from kvorum.cluster.host import Host
+from kvorum.cluster.rename.local import LocalName
+from kvorum.cluster.rename.steps import Renaming
 from kvorum.cluster.saga import SequenceFailed, Unfinished
 from kvorum.cluster.withdrawal import Withdrawal
 from kvorum.core.errors import Conflict, Unreachable
@@ -100,7 +103,7 @@ def node(tmp_path: Path) -> tuple[Cluster, FakeHost, MemoryStore]:
     paths.database.write_text("old")
     paths.database.with_name("config.db-wal").write_text("wal")
     host = FakeHost(store, paths)
-    return cluster_on(store, paths, host), host, store
+    return cluster_on(store, paths, lambda: None, host), host, store
 
 
 def alone_as_before(host: FakeHost, store: MemoryStore) -> bool:
@@ -248,7 +251,9 @@ async def test_a_peer_that_misses_the_withdrawal_gets_it_later(
         withdrawals.append(withdrawal)
 
     monkeypatch.setattr(service, "_send_withdrawal", withdraw)
-    assert not await service.finish(cluster)
+    assert not await service.finish(
+        cluster, Renaming(cluster, LocalName(cluster.paths, cluster.host), Nobody())
+    )
     (received,) = withdrawals
     assert (received.node, received.secret, received.cluster) == ("n1", "00" * 16, "" if silent else "home")
 
@@ -270,7 +275,9 @@ async def test_an_earlier_joins_withdrawal_does_not_remove_a_new_join(
             stopped.set()
 
     monkeypatch.setattr(service, "_send_withdrawal", withdraw)
-    finishing = asyncio.create_task(service.finish(cluster))
+    finishing = asyncio.create_task(
+        service.finish(cluster, Renaming(cluster, LocalName(cluster.paths, cluster.host), Nobody()))
+    )
     await withdrawing.wait()
     await join(cluster, FakePeer(), lambda _line: None, NOTES)
     assert await finishing and stopped.is_set()
@@ -285,9 +292,13 @@ async def test_a_step_that_failed_after_the_commit_is_retried_without_a_restart(
         await join(cluster, FakePeer(), lambda _line: None)
     with pytest.raises(Conflict, match="a join of this node is still running"):
         await create(cluster, TEXT, lambda _line: None)
-    assert await service.finish(cluster), "it fails again, and is not given up"
+    assert await service.finish(
+        cluster, Renaming(cluster, LocalName(cluster.paths, cluster.host), Nobody())
+    ), "it fails again, and is not given up"
     host.fail = ""
-    assert not await service.finish(cluster)
+    assert not await service.finish(
+        cluster, Renaming(cluster, LocalName(cluster.paths, cluster.host), Nobody())
+    )
     assert cluster.journal.load() is None
 
 

@@ -9,7 +9,7 @@ from kvorum.cluster.methods import history
 from kvorum.cluster.methods.history import HistoryOf, OneRevision, Restored, store_path
 from kvorum.core.errors import Conflict, KvorumError, NoQuorum, ParameterError, PermissionDenied
 from kvorum.interface import Context, Identity, RootOnly, Services, declared
-from kvorum.store import Delete, Membership
+from kvorum.store import ClusterLog, Delete, Membership
 from kvorum.store.memory import MemoryStore
 
 PATH = "storage.cfg"
@@ -18,6 +18,7 @@ PATH = "storage.cfg"
 @pytest.fixture
 async def store() -> MemoryStore:
     """Returns a store with five revisions of a file: absent, "one", "two", "three", and absent again."""
+
     store = MemoryStore("n1")
     for text in ("one\n", "two\n", "three\n"):
         await store.write(PATH, text, who=f"who wrote {text.strip()}")
@@ -28,7 +29,9 @@ async def store() -> MemoryStore:
 
 @pytest.fixture
 def root(store: MemoryStore) -> Context:
-    return Context(store, Services(), Identity("root@pam"), Everything())
+    services = Services()
+    services.add(ClusterLog, ClusterLog(store, "test"))
+    return Context(store, services, Identity("root@pam"), Everything())
 
 
 @pytest.fixture

@@ -209,7 +209,7 @@ async def test_a_certificate_is_regenerated_on_request(tmp_path: Path) -> None:
     store, paths = MemoryStore("n1"), Paths.under(tmp_path)
     await ensure_node_files(store, paths)
     services = Services()
-    services.add(Cluster, cluster_on(store, paths))
+    services.add(Cluster, cluster_on(store, paths, lambda: None))
     ctx = Context(store, services, Identity("root@pam"), Everything())
     first = node_fingerprint(store, "n1")
     unforced = await page_certificates.update_certificates(ctx, page_certificates.Renewal(node="n1"))

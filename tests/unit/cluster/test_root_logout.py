@@ -5,15 +5,16 @@ from pathlib import Path
 from unittest.mock import AsyncMock
 
 import pytest
+from built import daemon_in
 
 from kvorum.access import AccessAuthority, Authentication, Keys, sessions
-from kvorum.cluster import ensure_node_files, service
+from kvorum.cluster import ensure_node_files
 from kvorum.cluster.create_join import Cluster, join
 from kvorum.cluster.host import Host
 from kvorum.cluster.leave.steps import leave
 from kvorum.core.paths import Paths
 from kvorum.corosync import ConfiguredNode, new_cluster
-from kvorum.interface import Services
+from kvorum.server import build
 from kvorum.store import Member, Membership
 from kvorum.store.memory import MemoryStore
 
@@ -27,10 +28,11 @@ LOOPS = ("CorosyncConfiguration.follow", "DeviceFollower.follow", "Watcher.watch
 async def test_roots_ticket_survives_a_cluster_change_unless_root_logs_out_meanwhile(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, change: str, logs_out: bool
 ) -> None:
-    paths, store, services, now = Paths.under(tmp_path), MemoryStore("n1"), Services(), 1_800_000_000.0
+    paths, store, now = Paths.under(tmp_path), MemoryStore("n1"), 1_800_000_000.0
     await ensure_node_files(store, paths)
     authentication = Authentication(Keys(store), AccessAuthority(store), lambda: now)
-    services.add(Authentication, authentication)
+    monkeypatch.setattr(build, "Authentication", lambda keys, authority: authentication)
+    daemon = daemon_in(tmp_path, store)
     ticket, _ = authentication.issue(ROOT)
     now += 1
 
@@ -50,8 +52,8 @@ async def test_roots_ticket_survives_a_cluster_change_unless_root_logs_out_meanw
     for name in LOOPS:
         monkeypatch.setattr(f"kvorum.cluster.service.{name}", lambda *_: asyncio.Event().wait())
 
-    async with service.running(services, store, paths):
-        cluster = services.get(Cluster)
+    async with daemon.parts["cluster"]:
+        cluster = daemon.services.get(Cluster)
         authentication.keep_root_tickets()
         if change == "join":
             peer = AsyncMock(admit=AsyncMock(return_value={"configuration": CONFIG, "key": "a2V5"}))

@@ -3,6 +3,7 @@
 from pathlib import Path
 
 import pytest
+from built import substitute
 
 from kvorum.access import Throttle
 from kvorum.cluster.guest_import import GuestImport
@@ -26,7 +27,7 @@ def configuration(ctx: Context) -> Configuration:
 @pytest.fixture
 def stranger(ctx: Context) -> Context:
     """Returns the context of a caller without a login."""
-    ctx.services.add(Throttle, Throttle(first_delay_s=0.001))
+    substitute(ctx.services, Throttle, Throttle(first_delay_s=0.001))
     return Context(ctx.store, ctx.services, Identity("nobody@none", address="10.0.0.2"), ctx.authority)
 
 

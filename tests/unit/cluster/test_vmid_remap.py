@@ -265,4 +265,4 @@ class Peer:
 
 @pytest.fixture
 def make_joining() -> Callable[[Node], Cluster]:
-    return lambda node: cluster_on(node.store, node.paths)
+    return lambda node: cluster_on(node.store, node.paths, lambda: None)

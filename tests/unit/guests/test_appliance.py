@@ -14,9 +14,8 @@ from stand_ins import Everything
 
 from kvorum.core.errors import KvorumError
 from kvorum.guests.methods import appliance, configuration
-from kvorum.guests.volumes.unfinished import Unfinished
-from kvorum.interface import Context, Identity, Services
-from kvorum.storage import NotAnAppliance, Storages
+from kvorum.interface import Context, Identity
+from kvorum.storage import NotAnAppliance
 from kvorum.storage.methods import appliance as content
 
 pytestmark = pytest.mark.skipif(not shutil.which("qemu-img"), reason="no qemu-img here")
@@ -46,14 +45,7 @@ class World:
         self.root = root
         self.store = MemoryStore("n1")
         self.node = Node("n1", root / "node", self.store, FACTS)
-        services = Services()
-        for kind, service in (
-            (type(self.node.manager), self.node.manager),
-            (Storages, self.node.storages),
-            (Unfinished, self.node.unfinished),
-        ):
-            services.add(kind, service)
-        self.context = Context(self.node.store, services, Identity("root@pam"), Everything())
+        self.context = Context(self.node.store, self.node.services, Identity("root@pam"), Everything())
         self.log = Lines()
 
     async def setup(self) -> None:

@@ -14,17 +14,10 @@ from guests_world import World
 from stand_ins import Everything
 
 from kvorum.core.errors import KvorumError
-from kvorum.guests.clone.clone import Clones
-from kvorum.guests.clone.template import Templates
-from kvorum.guests.hibernate.hibernation import Hibernator
-from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.qemu.commandline import NodeFacts
-from kvorum.guests.snapshots.snapshots import Snapshots
-from kvorum.guests.volumes.unfinished import Unfinished
-from kvorum.interface import Context, Identity, Method, Peers, Services
+from kvorum.interface import Context, Identity, Method
 from kvorum.interface.decode import Decoder
 from kvorum.server import packages
-from kvorum.storage import Storages
 
 TEXTS = (
     "foo.img", "local:0,import-from=foo.img", "local:", ":x", "a=b", "a=b,a=b", "=", ",", ";", "\0", "\n",
@@ -47,14 +40,8 @@ async def ctx(tmp_path: Path) -> AsyncIterator[Context]:
     world = World(tmp_path, FACTS)
     await world.setup()
     await world.shared.write(CONF, "name: web\nmemory: 32\nide2: none,media=cdrom\n")
-    node, services = world.nodes["n1"], Services()
-    for kind, service in (
-        (GuestManager, node.manager), (Storages, node.storages), (Unfinished, node.unfinished),
-        (Clones, node.clones), (Templates, node.templates), (Snapshots, node.snapshots),
-        (Hibernator, node.hibernator), (Peers, world.peers),
-    ):  # fmt: skip
-        services.add(kind, service)
-    yield Context(node.store, services, Identity("root@pam"), Everything())
+    node = world.nodes["n1"]
+    yield Context(node.store, node.services, Identity("root@pam"), Everything())
 
 
 def required_values(method: Method) -> dict[str, str]:

@@ -8,14 +8,16 @@ from pathlib import Path
 
 import guests_world
 import pytest
+from built import substitute
 
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
 from kvorum.guests.config.hardware import Startup
 from kvorum.guests.high_availability import HaRequest, HighAvailability
-from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.lifecycle.start_order import Group, backwards, groups
-from kvorum.interface import Caller, Identity, Router, Services, Work
+from kvorum.ha.managed import ManagedGuests
+from kvorum.interface import Caller, Identity, Router, Work
 from kvorum.server import packages
+from kvorum.store.memory import MemoryStore
 
 pytestmark = pytest.mark.skipif(not shutil.which(guests_world.QEMU), reason="no qemu-system-x86_64 here")
 SMALL = "memory: 32\nvga: none\n"
@@ -37,8 +39,7 @@ class Bulk:
     def __init__(self, node: object) -> None:
         self.node = node
         self.queued_work: list[Work] = []
-        self.services = services = Services()
-        services.add(GuestManager, node.manager)  # type: ignore[attr-defined]
+        self.services = services = node.services  # type: ignore[attr-defined]
         self.caller = Caller(node.store, services, Rights(), self)  # type: ignore[attr-defined]
 
     def start(self, work: Work, user: str) -> str:
@@ -123,7 +124,7 @@ async def test_a_guest_that_is_elsewhere_is_named(bulk: Bulk) -> None:
     assert caught.value.errors == {"vms": "VM 900 is not on node 'n1'"}
 
 
-class RefusingHa(HighAvailability):
+class RefusingHa(ManagedGuests):
     """A fake HA that refuses every request for VM 100, and manages no other guest."""
 
     def work(self, request: HaRequest) -> Work | None:
@@ -133,14 +134,14 @@ class RefusingHa(HighAvailability):
 
 
 async def test_a_guest_that_ha_refuses_does_not_keep_the_others_from_starting(bulk: Bulk) -> None:
-    bulk.services.add(HighAvailability, RefusingHa())
+    substitute(bulk.services, HighAvailability, RefusingHa(MemoryStore()))
     lines = await bulk.call("startall", {"force": "1"})
     assert bulk.running_vmids == [101]
     assert "VM 100: HA refuses to start vm:100" in lines
 
 
 async def test_resuming_a_hibernated_guest_is_passed_to_ha_like_a_start(bulk: Bulk) -> None:
-    bulk.services.add(HighAvailability, RefusingHa())
+    substitute(bulk.services, HighAvailability, RefusingHa(MemoryStore()))
     store = bulk.node.store  # type: ignore[attr-defined]
     await store.write("nodes/n1/qemu-server/100.conf", f"{SMALL}lock: suspended\n")
     with pytest.raises(KvorumError, match="HA refuses to start vm:100"):

@@ -24,7 +24,7 @@ from kvorum.guests.errors import GuestError, QmpError
 from kvorum.guests.methods.disks import ImportParameters, import_disk
 from kvorum.guests.qemu import plug, usb
 from kvorum.guests.qemu.qmp import Monitor
-from kvorum.interface import Context, Identity, Services
+from kvorum.interface import Context, Identity
 from kvorum.storage import Storages
 
 pytestmark = pytest.mark.skipif(not shutil.which(guests_world.QEMU), reason="no qemu-system-x86_64 here")
@@ -579,10 +579,7 @@ async def test_a_disk_that_is_imported_into_a_running_guest_is_plugged_or_pendin
     await node.manager.start(100)
     in_use, image = config(node).settings["sata0"], tmp_path / "image.raw"
     image.write_bytes(bytes(1 << 20))
-    services = Services()
-    for service in (node.manager, node.storages, node.unfinished):
-        services.add(type(service), service)
-    ctx = Context(node.store, services, Identity("root@pam"), Everything())
+    ctx = Context(node.store, node.services, Identity("root@pam"), Everything())
     for key in ("sata0", "scsi1"):
         params = {"node": "n1", "vmid": 100, "source": str(image), "storage": "local", "format": "raw"}
         work = await import_disk(ctx, ImportParameters.model_validate({**params, "target-disk": key}))

@@ -24,11 +24,10 @@ from kvorum.guests.clone import clone as clone_room
 from kvorum.guests.clone.plan import CloneOptions
 from kvorum.guests.cloudinit.drive import CloudInit
 from kvorum.guests.errors import GuestError
-from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.methods import configuration
-from kvorum.guests.volumes.unfinished import Unfinished, VolumeOperation
-from kvorum.interface import Context, Identity, Services
-from kvorum.storage import StorageError, Storages
+from kvorum.guests.volumes.unfinished import VolumeOperation
+from kvorum.interface import Context, Identity
+from kvorum.storage import StorageError
 from kvorum.storage.images import disk_files, operations
 from kvorum.store import Member, Membership
 
@@ -52,14 +51,7 @@ class World(ImagesWorld):
             await self.node.templates.make(100, who="root@pam", log=self.log)
 
     async def destroy(self, vmid: int) -> None:
-        services = Services()
-        for kind, service in (
-            (GuestManager, self.node.manager),
-            (Storages, self.node.storages),
-            (Unfinished, self.node.unfinished),
-        ):
-            services.add(kind, service)
-        ctx = Context(self.node.store, services, Identity("root@pam"), Everything())
+        ctx = Context(self.node.store, self.node.services, Identity("root@pam"), Everything())
         work = await configuration.destroy(ctx, configuration.DestroyParameters(node="n1", vmid=vmid))
         await work.run(self.log)
 

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 import pytest
+from built import substitute
 from guests_world import MemoryStore
 from method_world import World
 
@@ -21,6 +22,7 @@ from kvorum.guests.registry import Registry
 from kvorum.guests.replicated import GuestReplication
 from kvorum.guests.snapshots import tree
 from kvorum.guests.volumes.creation import with_generated_values
+from kvorum.replication.requirements import Requirements
 
 CONFIG = GuestConfig.parse(
     100, "scsi0: local:100/a.qcow2,size=1G\nunused0: local:100/b.qcow2\nunused1: local:100/c.qcow2\n"
@@ -123,7 +125,7 @@ async def test_a_missing_cd_is_refused_at_once(tmp_path: Path) -> None:
     assert "'local:iso/b.iso' does not exist" in refused.value.errors["ide2"]
 
 
-class Unreplicable(GuestReplication):
+class Unreplicable(Requirements):
     """Refuses every drive that takes part in replication."""
 
     def check_drives(self, vmid: int, drives: Mapping[str, str]) -> None:
@@ -138,7 +140,7 @@ async def replicated(tmp_path: Path) -> World:
     for vmid, more in ((100, ",replicate=0"), (101, "")):
         volume = await world.node.storages.get("local").allocate(vmid, 1 << 20, "raw")
         await world.store.write(f"nodes/n1/qemu-server/{vmid}.conf", f"scsi0: {volume}{more}\n")
-    world.context.services.add(GuestReplication, Unreplicable())
+    substitute(world.context.services, GuestReplication, Unreplicable(world.node.store, world.node.storages))
     return world
 
 

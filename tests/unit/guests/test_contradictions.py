@@ -22,16 +22,10 @@ from guests_world import Node, World
 from stand_ins import Everything
 
 from kvorum.core.errors import KvorumError, ParameterError
-from kvorum.guests.clone.clone import Clones
-from kvorum.guests.clone.template import Templates
 from kvorum.guests.errors import GuestError, GuestLocked
 from kvorum.guests.lifecycle import holds
-from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.methods import clone, configuration, disks, migrate, snapshots, status
-from kvorum.guests.snapshots.snapshots import Snapshots
-from kvorum.guests.volumes.unfinished import Unfinished
-from kvorum.interface import Context, Identity, Peers, Services, Work
-from kvorum.storage import Storages
+from kvorum.interface import Context, Identity, Work
 
 pytestmark = pytest.mark.skipif(
     not (shutil.which(guests_world.QEMU) and shutil.which("qemu-img")), reason="no QEMU here"
@@ -78,14 +72,7 @@ class Guest:
 
     def __init__(self, world: World) -> None:
         self.world, self.node = world, world.nodes["n1"]
-        services = Services()
-        for kind, service in (
-            (GuestManager, self.node.manager), (Storages, self.node.storages), (Clones, self.node.clones),
-            (Unfinished, self.node.unfinished), (Snapshots, self.node.snapshots), (Peers, world.peers),
-            (Templates, self.node.templates),
-        ):  # fmt: skip
-            services.add(kind, service)
-        self.context = Context(self.node.store, services, Identity("root@pam"), Everything())
+        self.context = Context(self.node.store, self.node.services, Identity("root@pam"), Everything())
 
     async def setup(self) -> None:
         volume = await self.node.storages.get("shared").allocate(100, 1 << 20, "qcow2")

@@ -10,14 +10,9 @@ from stand_ins import Everything
 from tenants import MINE, Tenants
 
 from kvorum.access import read_users
-from kvorum.backup.jobs.purge import JobsOfGuests
 from kvorum.core.errors import Conflict, ParameterError, PermissionDenied
-from kvorum.guests import GuestManager
-from kvorum.guests.backup_jobs import GuestBackupJobs
 from kvorum.guests.methods import configuration
-from kvorum.guests.volumes.unfinished import Unfinished
-from kvorum.interface import Context, Identity, Services, Work
-from kvorum.storage import Storages
+from kvorum.interface import Context, Identity, Work
 from kvorum.store import Expect, Operation
 
 USERS = """user:root@pam:1:0::::::
@@ -146,11 +141,7 @@ JOBS_LEFT = (
 @pytest.mark.parametrize("purge", [False, True])
 async def test_purge_takes_the_guest_out_of_backup_jobs(tenants: Tenants, purge: bool) -> None:
     await tenants.store.write("jobs.cfg", JOBS)
-    node, services = tenants.node, Services()
-    services.add(GuestManager, node.manager)
-    services.add(Storages, node.storages)
-    services.add(Unfinished, node.unfinished)
-    services.add(GuestBackupJobs, JobsOfGuests(node.store))
+    node, services = tenants.node, tenants.node.services
     ctx = Context(node.store, services, Identity("root@pam"), Everything())
     params = configuration.DestroyParameters.model_validate({"node": "n1", "vmid": MINE, "purge": purge})
     await (await configuration.destroy(ctx, params)).run(Lines())

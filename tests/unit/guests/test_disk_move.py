@@ -21,7 +21,6 @@ from kvorum.guests.config import GuestConfig
 from kvorum.guests.disk_move import mirror
 from kvorum.guests.disk_move.move import DiskMoveOptions, Mover
 from kvorum.guests.disk_move.options import check, moved, snapshots_with
-from kvorum.guests.disk_move.reconcile import DiskReconciler
 from kvorum.guests.errors import GuestError
 from kvorum.guests.qemu import block_nodes, descriptors
 from kvorum.guests.qemu.disks import fd_set
@@ -50,7 +49,6 @@ class Moves:
     async def setup(
         self, format: str = "qcow2", bus: str = "scsi0", size_mib: int = 8, hardware: str = "virtio-scsi-pci"
     ) -> None:
-        self.node.unfinished.before_removing(DiskReconciler(self.node.manager, self.node.storages).restore)
         kind = self.node.storages.get("local")
         volume = await kind.allocate(100, size_mib * MIB, format)
         command = ["qemu-io", "-f", format, "-c", "write -P 7 1M 2M", str(kind.path(volume))]

@@ -25,7 +25,6 @@ from kvorum.guests.clone.running import copy_running
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.disk_move.move import Mover
 from kvorum.guests.disk_move.options import DiskMoveOptions
-from kvorum.guests.disk_move.reconcile import DiskReconciler
 from kvorum.guests.migration.options import MigrationOptions
 from kvorum.guests.migration.request import Answer
 from kvorum.guests.migration.source import Migration, Services
@@ -72,8 +71,8 @@ class World:
         self.qemu = QmpServer()
         self.log = Lines()
         self.changes = Changes(self.manager, self.node.storages, self.node.unfinished)
-        self.late_removals = LateRemovals(self.manager, self.changes)
-        self.node.unfinished.before_removing(DiskReconciler(self.manager, self.node.storages).restore)
+        self.late_removals = self.node.services.get(LateRemovals)
+        self.late_removals.start()
 
     async def begin(self) -> None:
         images = self.root / "vz/images/100"

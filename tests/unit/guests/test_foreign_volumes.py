@@ -17,19 +17,11 @@ from guests_world import World
 from stand_ins import Everything
 
 from kvorum.core.errors import KvorumError
-from kvorum.guests.clone.clone import Clones
-from kvorum.guests.clone.template import Templates
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import is_foreign, owned, owner
 from kvorum.guests.errors import MigrationFailed
-from kvorum.guests.hibernate.hibernation import Hibernator
-from kvorum.guests.lifecycle.manager import GuestManager
-from kvorum.guests.snapshots.snapshots import Snapshots
-from kvorum.guests.volumes.leftovers import Leftovers
-from kvorum.guests.volumes.unfinished import Unfinished
-from kvorum.interface import Context, Identity, Peers, Services, Work
+from kvorum.interface import Context, Identity, Work
 from kvorum.server import packages
-from kvorum.storage import IncompleteVolumes, Storages
 
 pytestmark = pytest.mark.skipif(not shutil.which(guests_world.QEMU), reason="no QEMU here")
 
@@ -103,19 +95,7 @@ class Guest:
     def __init__(self, world: World) -> None:
         self.world = world
         self.node = world.nodes["n1"]
-        half_made = IncompleteVolumes(self.node.storages, self.node.paths.state / "half-made")
-        settlers = [self.node.unfinished, self.node.snapshots, self.node.hibernator, self.node.templates]
-        services = Services()
-        for kind, service in (
-            (GuestManager, self.node.manager), (Storages, self.node.storages), (Peers, world.peers),
-            (Unfinished, self.node.unfinished), (Clones, self.node.clones), (Templates, self.node.templates),
-            (Snapshots, self.node.snapshots), (Hibernator, self.node.hibernator),
-            (Leftovers, Leftovers(
-                self.node.manager, self.node.storages, self.node.unfinished, half_made, settlers
-            )),
-        ):  # fmt: skip
-            services.add(kind, service)
-        self.ctx = Context(self.node.store, services, Identity("root@pam"), Everything())
+        self.ctx = Context(self.node.store, self.node.services, Identity("root@pam"), Everything())
 
     async def setup(self, reference: str) -> None:
         for path in (self.foreign_path, self.own_path, self.world.root / "new.qcow2"):

@@ -21,6 +21,7 @@ from kvorum.guests.hibernate import state
 from kvorum.guests.lifecycle import host_boot, ordered
 from kvorum.guests.lifecycle.host_boot import HostGuests
 from kvorum.guests.qemu.starter import QemuStarter
+from kvorum.ha.managed import ManagedGuests
 from kvorum.interface import Work
 from kvorum.store import MakeDirectory, Rename
 
@@ -65,7 +66,7 @@ class World:
         self.ended: list[int] = []
 
     def daemon(self) -> HostGuests:
-        return HostGuests(self.manager, self.tasks, self.mark, self.settle)  # type: ignore[arg-type]
+        return HostGuests(self.manager, self.tasks, self.mark, self.settle, ManagedGuests(self.store))  # type: ignore[arg-type]
 
     async def settle(self) -> None:
         await self.node.unfinished.recover_interrupted()
@@ -315,7 +316,7 @@ async def test_a_guest_suspended_to_disk_wakes_at_boot(world: World, monkeypatch
     async def wake(config: GuestConfig, log: object) -> None:
         woken.append(config.vmid)
 
-    world.manager.set_wake(wake)
+    monkeypatch.setattr(world.node.hibernator, "wake", wake)
     await world.guest(100, f"onboot: 1\nlock: {state.SUSPENDED}\n")
     await world.guest(101, f"lock: {state.SUSPENDED}\n")
     await world.up()

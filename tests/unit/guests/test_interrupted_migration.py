@@ -17,7 +17,6 @@ from migrating_guest import assert_at_target, assert_still_at_source, begin, cre
 from kvorum.core.errors import Conflict, NoQuorum, OutcomeUnknown, Unreachable
 from kvorum.guests.errors import MigrationFailed
 from kvorum.guests.lifecycle.attach import attach_all
-from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.migration import recovery
 from kvorum.guests.migration import target as target_module
 from kvorum.guests.migration.recovery import recover_source, recover_stopped
@@ -257,7 +256,7 @@ async def test_the_next_daemon_resumes_the_guest_at_the_source(world: World, mom
     await asyncio.wait_for(reached.wait(), 20)
     migration._carry_out = dead  # nothing is undone
     await node.manager.detach()
-    node.manager = GuestManager(node.store, node.manager.starter)
+    node.rebuild()
     await attach_all(node.manager)
     await recover_source(node.manager, node.manager.require_running(100))
     assert await node.manager.require_running(100).refresh() == "running"
@@ -288,7 +287,7 @@ async def test_a_stopped_guest_whose_source_daemon_died_is_unlocked_and_the_targ
     target_copy = world.root / "local/images/100/vm-100-disk-1.qcow2"
     assert target_copy.exists()
     node = world.nodes["n1"]
-    node.manager = GuestManager(node.store, node.manager.starter)
+    node.rebuild()
     await recover_stopped(node.manager)
     assert "lock:" not in world.shared.read("nodes/n1/qemu-server/100.conf").text
     async with asyncio.timeout(10):
@@ -310,7 +309,7 @@ async def die_before_the_commit(world: World) -> Migration:
         patch.setattr(migration, "_commit", exit_daemon)
         await migration.run()
     await node.manager.detach()
-    node.manager = GuestManager(node.store, node.manager.starter)
+    node.rebuild()
     await attach_all(node.manager)
     async with asyncio.timeout(10):
         while await node.manager.require_running(100).refresh() == "finish-migrate":

@@ -18,7 +18,6 @@ from kvorum.core.errors import ParameterError
 from kvorum.guests.change import Changes, ConfigChange
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.lifecycle.attach import attach_all
-from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.qemu import block_nodes
 from kvorum.guests.qemu.late_removals import LateRemovals
 from kvorum.store import MakeDirectory, Rename
@@ -38,7 +37,8 @@ class Guest:
 
     def __init__(self, node: Node) -> None:
         self.node = node
-        self.late_removals = LateRemovals(node.manager, self.changes)
+        self.late_removals = node.services.get(LateRemovals)
+        self.late_removals.start()
 
     @property
     def changes(self) -> Changes:
@@ -68,8 +68,9 @@ class Guest:
 
     async def begin_daemon(self) -> None:
         node = self.node
-        node.manager = GuestManager(node.store, node.manager.starter)
-        self.late_removals = LateRemovals(node.manager, self.changes)
+        node.rebuild()
+        self.late_removals = node.services.get(LateRemovals)
+        self.late_removals.start()
         await attach_all(node.manager)
 
     async def settled(self) -> None:

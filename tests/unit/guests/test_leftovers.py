@@ -33,12 +33,8 @@ class World:
         self.root = root
         self.store = MemoryStore("n1")
         self.node = Node("n1", root / "node", self.store, FACTS)
-        self.half_made = IncompleteVolumes(self.node.storages, self.node.paths.state / "half-made")
-        unfinished = self.node.unfinished
-        self.leftovers = Leftovers(
-            self.node.manager, self.node.storages, unfinished, self.half_made,
-            [unfinished, self.node.snapshots, self.node.hibernator, self.node.templates],
-        )  # fmt: skip
+        self.half_made = self.node.services.get(IncompleteVolumes)
+        self.leftovers = self.node.services.get(Leftovers)
         self.log = Lines()
 
     async def setup(self) -> None:
@@ -84,7 +80,9 @@ async def test_recorded_leftovers_are_listed_and_removed_on_request(
     await world.volume(100, 1)
     Intent(world.node.paths.state / "unfinished/100-x.json", Note).write(NOTE)
     await world.volume(102, 0)
-    earlier = IncompleteVolumes(world.node.storages, world.node.paths.state / "half-made")
+    earlier = IncompleteVolumes(
+        world.node.storages, world.node.paths.state / "half-made", lambda volume: None
+    )
     earlier.begin_record(volume="local:102/vm-102-disk-0.raw")
     assert await world.kinds() == [
         ("noted", "local:102/vm-102-disk-0.raw"),

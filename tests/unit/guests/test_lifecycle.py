@@ -18,12 +18,12 @@ from guests_world import MemoryStore, Node
 from kvorum.core.errors import NoQuorum
 from kvorum.guests.errors import GuestError, GuestLocked, StartFailed
 from kvorum.guests.lifecycle.attach import attach_all
-from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.qemu import usb
 from kvorum.guests.qemu.nic.arguments import Link
 from kvorum.guests.qemu.process import left_over
 from kvorum.guests.status.statistics import read_records
 from kvorum.storage import StorageError
+from kvorum.store import ClusterLog
 
 pytestmark = pytest.mark.skipif(not shutil.which(guests_world.QEMU), reason="no qemu-system-x86_64 here")
 SMALL = "memory: 32\nvga: none\nserial0: socket\n"
@@ -82,7 +82,7 @@ async def test_a_later_daemon_reattaches_to_a_guest(node: Node) -> None:
     await node.manager.start(100)
     pid = node.manager.record(100).pid
     await node.manager.detach()
-    node.manager = GuestManager(node.store, node.manager.starter)
+    node.rebuild()
     await attach_all(node.manager)
     assert node.manager.record(100).pid == pid
     assert await node.manager.require_running(100).refresh() == "running"
@@ -118,7 +118,7 @@ async def test_a_crash_is_noticed_and_logged_within_a_second(
     await configure(node, SMALL)
     await node.manager.start(100)
     logged: list[str] = []
-    node.manager.on_crash(logged.append)
+    node.services.get(ClusterLog).note = lambda user, text, severity: logged.append(text)
     with caplog.at_level(logging.ERROR):
         os.kill(pid := node.manager.record(100).pid, signal.SIGKILL)
         await asyncio.wait_for(node.manager._wait_for_cleanup(100), 1.0)
@@ -335,7 +335,7 @@ async def test_a_later_daemon_keeps_a_guest_that_was_reset_while_paused(node: No
         await node.manager.reset(100)
         await events.next(10)
     await node.manager.detach()
-    node.manager = GuestManager(node.store, node.manager.starter)
+    node.rebuild()
     await attach_all(node.manager)
     assert await node.manager.require_running(100).refresh() == "prelaunch"
     await node.manager.resume(100)

@@ -23,7 +23,6 @@ from kvorum.guests.errors import MigrationFailed
 from kvorum.guests.lifecycle.attach import attach_all
 from kvorum.guests.migration import target
 from kvorum.guests.migration.recovery import recover_source
-from kvorum.guests.volumes.unfinished import Unfinished
 from kvorum.storage import StorageError
 from kvorum.store import MakeDirectory, Rename
 
@@ -99,7 +98,8 @@ async def test_the_next_daemon_keeps_guest_and_disk_as_well(world: World, node: 
     source.manager = type(source.manager)(source.store, source.manager.starter)
     await attach_all(source.manager)
     await recover_source(source.manager, source.manager.require_running(100))
-    restarted = Unfinished(source.manager, source.storages, source.paths.state / "unfinished")
+    source.rebuild()
+    restarted = source.unfinished
     await restarted.recover_interrupted()
     assert await restarted.interrupted() == []
     assert disk.exists()

@@ -36,10 +36,10 @@ class PointGuest:
         self.world = world
         self.node: Node = world.nodes["n1"]
         self.log = Lines()
-        self.points = self.new_points()
+        self.points = self.node.points
 
     def new_points(self) -> PointsInTime:
-        return PointsInTime(self.node.manager, self.node.storages, self.world.root / "scratch")
+        return PointsInTime(self.node.manager, self.node.storages, self.node.paths.state / "scratch")
 
     async def setup(self, options: str = "") -> None:
         kind = self.node.storages.get("local")
@@ -96,7 +96,7 @@ class PointGuest:
         assert await monitor.execute("query-fdsets") == []
         for key in KEYS:
             assert await block_nodes.current(monitor, key) == f"drive-{key}"
-        assert not list((self.world.root / "scratch").glob("*"))
+        assert not list((self.node.paths.state / "scratch").glob("*"))
         assert not self.node.manager.starter.files.path(100, "nbd").exists()
         assert await self.node.manager.require_running(100).refresh() == "running"
 

@@ -18,17 +18,9 @@ from guests_world import Node, World
 from stand_ins import Everything, Lines
 
 from kvorum.core.errors import KvorumError
-from kvorum.guests.clone.clone import Clones
-from kvorum.guests.clone.template import Templates
-from kvorum.guests.hibernate.hibernation import Hibernator
-from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.qemu.commandline import NodeFacts
-from kvorum.guests.snapshots.snapshots import Snapshots
-from kvorum.guests.volumes.leftovers import Leftovers
-from kvorum.guests.volumes.unfinished import Unfinished
-from kvorum.interface import Context, Identity, Method, Peers, Services, Work
+from kvorum.interface import Context, Identity, Method, Work
 from kvorum.server import packages
-from kvorum.storage import IncompleteVolumes, Storages
 
 DISK = "local:100/vm-100-disk-0.raw"
 TEXT = f"name: web\nmemory: 32\nscsi0: {DISK},size=1M\nide2: none,media=cdrom\n"
@@ -134,16 +126,7 @@ async def enter_state(world: World, state: str) -> None:
 
 
 def context(world: World, node: Node) -> Context:
-    services = Services()
-    incomplete = IncompleteVolumes(node.storages, node.paths.state / "half-made")
-    for kind, service in (
-        (GuestManager, node.manager), (Storages, node.storages), (Unfinished, node.unfinished),
-        (Clones, node.clones), (Templates, node.templates), (Snapshots, node.snapshots),
-        (Hibernator, node.hibernator), (Peers, world.peers),
-        (Leftovers, Leftovers(node.manager, node.storages, node.unfinished, incomplete, [])),
-    ):  # fmt: skip
-        services.add(kind, service)
-    return Context(node.store, services, Identity("root@pam"), Everything())
+    return Context(node.store, node.services, Identity("root@pam"), Everything())
 
 
 def test_every_method_that_starts_a_task_is_covered() -> None:

@@ -27,7 +27,6 @@ from stand_ins import Everything, Lines
 from kvorum.core.errors import KvorumError
 from kvorum.guests.lifecycle import stray_qemus
 from kvorum.guests.lifecycle.attach import attach_all
-from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.methods import configuration, migrate, status
 from kvorum.guests.migration.recovery import recover_source
 from kvorum.guests.qemu import guest as machine
@@ -35,9 +34,7 @@ from kvorum.guests.qemu import heartbeat, starter
 from kvorum.guests.qemu import process as process_room
 from kvorum.guests.qemu.process import Process
 from kvorum.guests.status import statistics
-from kvorum.guests.volumes.unfinished import Unfinished
-from kvorum.interface import Context, Identity, Peers, Services
-from kvorum.storage import Storages
+from kvorum.interface import Context, Identity
 from kvorum.store import Delete, MakeDirectory, Membership, Rename
 
 pytestmark = pytest.mark.skipif(not shutil.which(guests_world.QEMU), reason="no qemu-system-x86_64 here")
@@ -106,13 +103,7 @@ async def set_config_state(world: World, config: str) -> None:
 
 
 def context(world: World, node: Node, identity: Identity | None = None) -> Context:
-    services = Services()
-    for kind, service in (
-        (GuestManager, node.manager), (Storages, node.storages), (Unfinished, node.unfinished),
-        (Peers, world.peers),
-    ):  # fmt: skip
-        services.add(kind, service)
-    return Context(node.store, services, identity or Identity("root@pam"), Everything())
+    return Context(node.store, node.services, identity or Identity("root@pam"), Everything())
 
 
 async def run_command(world: World, name: str, node: str = "n1", **more: object) -> str:
@@ -131,8 +122,7 @@ async def run_command(world: World, name: str, node: str = "n1", **more: object)
 async def restart(node: Node) -> None:
     """Restarts the daemon, which attaches to the running guests."""
     await node.manager.detach()
-    node.manager = GuestManager(node.store, node.manager.starter)
-    node.unfinished = Unfinished(node.manager, node.storages, node.paths.state / "unfinished")
+    node.rebuild()
     await attach_all(node.manager)
     for guest in node.manager.all_running():
         if guest.responsive.is_set() and not guest.record.incoming:
@@ -234,7 +224,8 @@ async def test_no_second_qemu_starts_while_one_that_the_daemon_does_not_know_liv
     pid = await set_states(world, "hanging", "here")
     node = world.nodes["n1"]
     await node.manager.detach()
-    unaware = GuestManager(node.store, node.manager.starter)
+    node.rebuild()
+    unaware = node.manager
     refused = rf"VM 100 already running: its QEMU \(pid {pid}\) runs on this node"
     for attempt in (unaware.start(100), node.manager.starter.start(unaware.registry.config(100))):
         with pytest.raises(KvorumError, match=refused):

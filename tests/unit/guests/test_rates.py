@@ -13,13 +13,10 @@ import pytest
 import kvorum.guests.methods.migrate as migrate_methods
 from kvorum.guests.clone.clone import Clones
 from kvorum.guests.disk_move.move import Mover
-from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.qemu.commandline import NodeFacts
 from kvorum.guests.volumes.creation import with_generated_values
-from kvorum.guests.volumes.unfinished import Unfinished
-from kvorum.interface import Caller, Identity, Router, Services, Work
+from kvorum.interface import Caller, Identity, Router, Work
 from kvorum.server import packages
-from kvorum.storage import Storages
 from kvorum.storage.images import operations
 
 ROUTER = Router(packages.methods())
@@ -96,11 +93,7 @@ async def probe(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterato
     volume = await node.storages.get("local").allocate(100, 1 << 20, "raw")
     await world.shared.write("nodes/n1/qemu-server/100.conf", f"memory: 32\nscsi0: {volume},size=1M\n")
     await world.shared.write("nodes/n1/qemu-server/101.conf", "memory: 32\n")
-    services = Services()
-    services.add(GuestManager, node.manager)
-    services.add(Storages, node.storages)
-    services.add(Unfinished, node.unfinished)
-    services.add(Clones, node.clones)
+    services = node.services
     probe = RateProbe.__new__(RateProbe)
 
     class Runner:

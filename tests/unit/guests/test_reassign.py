@@ -173,8 +173,7 @@ async def test_a_new_volume_does_not_take_a_name_that_awaits_its_rename(
 
     async def create() -> None:
         if operation == "pvesm alloc":
-            incomplete = IncompleteVolumes(node.storages, guests.root / "incomplete")
-            incomplete.check_name = node.unfinished.check_name
+            incomplete = node.services.get(IncompleteVolumes)
             async with incomplete.tracking() as on_reserve:
                 await node.storages.get("local").allocate(101, MIB, "raw", "vm-101-disk-2.raw", on_reserve)
                 await node.storages.get("local").allocate(101, MIB, "raw", None, on_reserve)

@@ -4,19 +4,13 @@ from __future__ import annotations
 
 import asyncio
 from pathlib import Path
-from typing import Any
 
-import guests_world
 import pytest
+from built import daemon_in
 
 from kvorum.core import recovery
 from kvorum.core.paths import Paths
-from kvorum.guests import service
-from kvorum.interface import Services
-from kvorum.storage.service import running as storages_running
-from kvorum.store import ClusterLog
 from kvorum.store.memory import MemoryStore
-from kvorum.tasks import TaskRunner
 
 HALF_MADE = '{"volume":"late:102/vm-102-disk-0.raw","file":""}'
 UNFINISHED = '{"vmid":100,"purpose":"import","volumes":["late:100/vm-100-disk-0.raw"]}'
@@ -25,21 +19,15 @@ UNFINISHED = '{"vmid":100,"purpose":"import","volumes":["late:100/vm-100-disk-0.
 async def test_an_earlier_daemons_leftovers_are_removed_once_their_storage_is_available(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def facts(paths: Paths) -> Any:
-        return guests_world.FACTS
-
-    monkeypatch.setattr(service, "_facts", facts)
     monkeypatch.setattr(recovery, "RETRY_S", 0.01)
     monkeypatch.setattr(recovery, "MIN_PAUSE_S", 0.0)
-    paths, store, services = Paths.under(tmp_path), MemoryStore("n1"), Services()
-    for kind in (ClusterLog, TaskRunner):
-        services.add(kind, object())  # type: ignore[arg-type]  # unused in this test
+    paths, store = Paths.under(tmp_path), MemoryStore("n1")
     volumes = [tmp_path / f"late/images/{vmid}/vm-{vmid}-disk-0.raw" for vmid in (100, 102)]
     records = [paths.state / "half-made/a.json", paths.state / "unfinished/100-a.json"]
     for file, text in zip([*volumes, *records], ["", "", HALF_MADE, UNFINISHED], strict=True):
         file.parent.mkdir(parents=True)
         file.write_text(text)
-    async with storages_running(services, store, paths), service.running(services, store, paths):
+    async with daemon_in(tmp_path, store).running():
         assert all(file.exists() for file in [*volumes, *records])
         await store.write("storage.cfg", f"dir: late\n\tpath {tmp_path}/late\n\tcontent images\n")
         async with asyncio.timeout(10):

@@ -389,7 +389,7 @@ async def test_retrying_a_thaw_does_not_resume_a_guest_that_the_user_pauses(
     async def held(vmid: int, purpose: str) -> None:
         retries.put_nowait(purpose)
 
-    world.manager.on_hold(held)
+    world.node.points.release_disks = held
     async with asyncio.timeout(10):
         for _ in range(2):  # the second retry begins after the first has ended
             await retries.get()

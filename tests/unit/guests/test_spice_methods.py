@@ -10,6 +10,7 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
+from built import substitute
 from guests_world import MemoryStore, Node, spice_facts
 from spice_client import Client
 from stand_ins import Lines
@@ -18,11 +19,9 @@ from kvorum.access import AccessAuthority, Authentication, Keys, SpiceTicket
 from kvorum.cluster.node_files import ensure_node_files
 from kvorum.core.errors import AuthenticationError, KvorumError, PermissionDenied
 from kvorum.guests.console import spice_link
-from kvorum.guests.console.spice import SpiceSessions
 from kvorum.guests.errors import GuestError
-from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.methods import spice
-from kvorum.interface import Context, Identity, Services, WebSocket
+from kvorum.interface import Context, Identity, WebSocket
 from kvorum.tasks import TaskRunner
 
 ANNA = Identity("anna@pve")
@@ -49,11 +48,9 @@ class World:
         self.tasks = Tasks()
         self.authority = AccessAuthority(node.store)
         self.authentication = Authentication(Keys(node.store), self.authority)
-        self.services = Services()
-        self.services.add(GuestManager, node.manager)
-        self.services.add(SpiceSessions, SpiceSessions())
-        self.services.add(Authentication, self.authentication)
-        self.services.add(TaskRunner, self.tasks)  # type: ignore[arg-type]  # a fake with only the methods in use
+        self.services = node.services
+        substitute(self.services, Authentication, self.authentication)
+        substitute(self.services, TaskRunner, self.tasks)  # type: ignore[arg-type]  # a fake with only the methods in use
 
     def context(self, identity: Identity) -> Context:
         return Context(self.node.store, self.services, identity, self.authority)

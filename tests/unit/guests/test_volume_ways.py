@@ -16,10 +16,8 @@ from tenants import MINE, THEIRS, Rights, Tenants
 from kvorum.backup.methods.restore import RestoreWork
 from kvorum.backup.restore.restore import Restores
 from kvorum.core.errors import KvorumError
-from kvorum.guests import GuestManager
 from kvorum.guests.restoring import RestoreOptions
-from kvorum.interface import Context, Identity, Services
-from kvorum.storage import Storages
+from kvorum.interface import Context, Identity
 from kvorum.store import Delete
 
 _VM = "/nodes/{node}/qemu/{vmid}"
@@ -110,13 +108,11 @@ async def restore(tenants: Tenants, volume: str, rights: set[tuple[str, str]]) -
     """Restores a VM as a backup operator, from a backup that another user may have written."""
     name = f"vzdump-qemu-{MINE}-2026_03_13-21_00_04.vma.zst"
     write_archive(tenants.root / "vz/dump" / name, f"ide2: {volume},media=cdrom\nmemory: 16\n", {})
-    node, services = tenants.node, Services()
-    services.add(GuestManager, node.manager)
-    services.add(Storages, node.storages)
+    node, services = tenants.node, tenants.node.services
     operator = {right for right in rights if right[1] in ("VM.Backup", "Datastore.AllocateSpace")}
     granted = operator | (rights - OWNER)
     ctx = Context(tenants.store, services, Identity("operator@pve"), Rights(granted))
-    work = RestoreWork(Restores(node.manager, node.storages, node.unfinished, node.paths.state))
+    work = RestoreWork(node.services.get(Restores))
     await work.work(ctx, RestoreOptions(MINE, f"local:backup/{name}", force=True))
 
 

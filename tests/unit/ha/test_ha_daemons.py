@@ -163,7 +163,7 @@ class World:
 
     @contextlib.asynccontextmanager
     async def others_running(self) -> AsyncIterator[None]:
-        crm = Crm(self.store, self.paths.run / SOCKET, timing=FAST)
+        crm = Crm(self.store, self.paths.run / SOCKET, timing=FAST, on_event=lambda event: None)
         archive = Archive(self.paths.log)
         archive.prepare()
         agent = GuestAgent(

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import json
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Literal
 from unittest.mock import AsyncMock
 
 import pytest
+from built import services_in
 from command_lines import FACTS
 from guests_world import Node
 from stand_ins import Everything, Lines
@@ -20,7 +20,6 @@ from kvorum.guests.high_availability import HaRequest, HighAvailability
 from kvorum.guests.methods import clone, configuration, snapshots, status
 from kvorum.guests.methods.parameters import GuestPath
 from kvorum.guests.methods.settings import ConfigParameters
-from kvorum.guests.qemu.host_resources import PlainHostResources
 from kvorum.guests.snapshots.snapshots import Snapshots
 from kvorum.ha.managed import ManagedGuests
 from kvorum.ha.reports import CRM, CrmReport, encode
@@ -125,11 +124,10 @@ async def test_a_guest_leaves_ha_when_it_is_destroyed_and_only_then(store: Memor
 
 
 @pytest.mark.parametrize("managed", [True, False])
-async def test_the_methods_ask_ha_first(store: MemoryStore, managed: bool) -> None:
-    services, starter = Services(), SimpleNamespace(resources=PlainHostResources())
-    services.add(GuestManager, GuestManager(store, starter))  # type: ignore[arg-type]
-    if managed:
-        services.add(HighAvailability, ManagedGuests(store))
+async def test_the_methods_ask_ha_first(store: MemoryStore, managed: bool, tmp_path: Path) -> None:
+    services = services_in(tmp_path, store)
+    if not managed:
+        await store.write("ha/resources.cfg", "")
     ctx = Context(store, services, Identity("root@pam"), Everything())
     work = await status.start(ctx, status.StartParameters(node="n1", vmid=100))
     assert work.type == ("hastart" if managed else "qmstart")

@@ -10,6 +10,7 @@ from typing import Any
 
 import msgspec
 import pytest
+from built import services_in
 from msgspec.structs import replace
 from stand_ins import Everything
 
@@ -23,17 +24,15 @@ from kvorum.core.features import (
     version_file_path,
 )
 from kvorum.core.ids import Upid
-from kvorum.core.paths import Paths
 from kvorum.guests import config_path
 from kvorum.guests.status.statistics import KEY as GUESTS_TOLD
 from kvorum.guests.status.statistics import GuestRecord, encode_records
 from kvorum.ha.model import Mode
 from kvorum.ha.reports import CRM, LRM, CrmReport, LrmReport, WatchdogReport, encode
-from kvorum.interface import Caller, Identity, Match, Router, Services
+from kvorum.interface import Caller, Identity, Match, Router
 from kvorum.replication import failover
 from kvorum.replication.failover import Failover
 from kvorum.server import packages
-from kvorum.storage import Storages
 from kvorum.store import Member, Membership
 from kvorum.store.memory import MemoryStore
 from kvorum.tasks import TaskRecord
@@ -71,8 +70,7 @@ class Api:
     """Calls a cluster's API as clients do, on an in-memory store."""
 
     def __init__(self, store: MemoryStore, path: Path) -> None:
-        self.store, services = store, Services()
-        services.add(Storages, Storages(store, Paths.under(path)))
+        self.store, services = store, services_in(path, store)
         self._caller, self._router = Caller(store, services, Everything()), Router(packages.methods())
 
     async def __call__(self, verb: str, path: str, /, **parameters: object) -> Any:

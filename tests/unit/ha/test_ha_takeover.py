@@ -78,7 +78,7 @@ async def test_the_manager_writes_a_takeover_from_a_replica_and_reports_the_data
     assert needs is not None
     copy = Copy(job="100-0", vmid=100, guest=needs.guest, at=time.time() - 12, disks=needs.disks)
     await store.publish(failover.KEY, failover.encode([copy]))
-    crm = Crm(store, tmp_path / "socket")
+    crm = Crm(store, tmp_path / "socket", on_event=lambda event: None)
     resources = crm._facts.replicas.copies(100, file) if (file := store.read(FROM)) else None
     assert resources == {"n2": copy.at}
     record = ManagerStatus({"vm:100": Status(State.FENCE, "n1", seen=True)}, {"n1": NodeState.FENCE})

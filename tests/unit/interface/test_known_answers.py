@@ -9,16 +9,17 @@ from typing import Any
 import msgspec
 import pytest
 import pytest_asyncio
+from built import daemon_in, substitute
 from known_api import Facts, allowed_values, known_methods, needs_schema
 
-from kvorum.access import AccessAuthority, Authentication, Keys, PveRealm, Realms, SecondFactor, Throttle
+from kvorum.access import AccessAuthority
 from kvorum.cluster.node_files import ensure_node_files
 from kvorum.core.errors import KvorumError
 from kvorum.core.paths import Paths
 from kvorum.guests.config import options
-from kvorum.interface import Authority, Caller, Identity, Method, Route, Router, Services, success, to_json
+from kvorum.interface import Caller, Identity, Method, Route, Router, success, to_json
 from kvorum.node.facts import Sampler
-from kvorum.node.resource_rows import ResourceRows
+from kvorum.node.host_files import HostFiles
 from kvorum.server import packages
 from kvorum.store import MakeDirectory
 from kvorum.store.memory import MemoryStore
@@ -76,7 +77,7 @@ def configuration() -> str:
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def calls(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[tuple[Caller, Router]]:
     """Runs all packages' services on an in-memory store that has one object of each kind."""
-    paths, store, services = Paths.under(tmp_path_factory.mktemp("node")), MemoryStore("n1"), Services()
+    paths, store = Paths.under(tmp_path_factory.mktemp("node")), MemoryStore("n1")
     await ensure_node_files(store, paths, addresses=["127.0.0.1"])
     text = configuration()
     pending, snapshot = "[PENDING]\ncores: 4\nonboot: true\n", f"[s1]\n{text}snaptime: 1700000000\n"
@@ -84,15 +85,10 @@ async def calls(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[tuple
     await store.transact([MakeDirectory("ha")])
     for name, content in FILES.items():
         await store.write(name, content)
-    authority = AccessAuthority(store)
-    services.add(Authentication, Authentication(Keys(store), authority))
-    services.add(Realms, Realms([PveRealm(store)]))
-    services.add(SecondFactor, SecondFactor(store))
-    services.add(AccessAuthority, authority)
-    services.add(Throttle, Throttle())
-    services.add(Authority, authority)
-    services.add(ResourceRows, ResourceRows(store))
-    async with packages.services(services, store, paths):
+    daemon = daemon_in(paths.run.parent, store)
+    services, authority = daemon.services, daemon.services.get(AccessAuthority)
+    substitute(services, HostFiles, HostFiles())
+    async with daemon.running():
         services.get(Sampler).sample()
         yield Caller(store, services, authority), Router(packages.methods())
 

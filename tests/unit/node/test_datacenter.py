@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import pytest
+from built import services_in
 from node_world import context
 from pydantic import ValidationError
 
@@ -91,8 +93,9 @@ async def test_the_next_id_comes_from_the_range_that_the_admin_chose() -> None:
         await index.cluster_nextid(ctx, NextId(vmid=None))
 
 
-async def test_jobs_are_listed_from_their_file() -> None:
+async def test_jobs_are_listed_from_their_file(tmp_path: Path) -> None:
     ctx = context()
+    ctx = replace(ctx, services=services_in(tmp_path, ctx.store))
     await ctx.store.write("replication.cfg", "local: 100-0\n\ttarget n2\n\tdisable\n")
     await ctx.store.write(config_path("n1", 100), "")
     (job,) = await replication.node_replication(ctx, NodeReplication(node="n1", guest=None))

@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
-from unittest.mock import Mock
 
 import pytest
+from built import daemon_in
+from command_lines import FACTS
 
-from kvorum.core.paths import Paths
-from kvorum.guests import GuestManager
-from kvorum.interface import Services
-from kvorum.node import facts, record, service
-from kvorum.node.host_files import HostFiles
+from kvorum.node import facts, record
 from kvorum.store.memory import MemoryStore
 
 
@@ -47,13 +45,7 @@ def test_the_status_adds_up() -> None:
 
 
 @pytest.mark.parametrize("accelerator", ["kvm", "tcg"])
-async def test_the_status_names_the_accelerator_of_the_guests(
-    accelerator: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(service, "HostFiles", lambda: HostFiles(tmp_path))
-    services, manager = Services(), Mock()
-    manager.starter.facts.accelerator = accelerator
-    services.add(GuestManager, manager)
-    async with service.running(services, MemoryStore("n1"), Paths._make(tmp_path for _ in Paths._fields)):
-        sample = services.get(facts.Sampler).sample()
+async def test_the_status_names_the_accelerator_of_the_guests(accelerator: str, tmp_path: Path) -> None:
+    daemon = daemon_in(tmp_path, MemoryStore("n1"), replace(FACTS, accelerator=accelerator))
+    sample = daemon.services.get(facts.Sampler).sample()
     assert facts.status(sample)["kvorum"] == {"accelerator": accelerator}

@@ -14,6 +14,7 @@ from typing import Any
 import msgspec
 import pytest
 import pytest_asyncio
+from built import daemon_in, substitute
 from stand_ins import Everything
 
 from kvorum.cluster.node_files import ensure_node_files
@@ -32,13 +33,12 @@ from kvorum.interface import (
     Requirement,
     Route,
     Router,
-    Services,
     Where,
     success,
     to_json,
 )
 from kvorum.node.facts import Sampler
-from kvorum.node.resource_rows import ResourceRows
+from kvorum.node.host_files import HostFiles
 from kvorum.server import packages
 from kvorum.store.memory import MemoryStore
 
@@ -169,13 +169,15 @@ NEEDS = re.compile(r".*/services.*|.*/(journal|syslog)|.*/rrd")
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def calls(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[tuple[Caller, Router]]:
     """Runs all packages' services on an in-memory store, and yields a caller and a router."""
-    paths, store, services = Paths.under(tmp_path_factory.mktemp("node")), MemoryStore("n1"), Services()
+    root, store = tmp_path_factory.mktemp("node"), MemoryStore("n1")
+    paths, daemon = Paths.under(root), daemon_in(root, store)
+    services = daemon.services
+    substitute(services, HostFiles, HostFiles())
     await ensure_node_files(store, paths, addresses=["127.0.0.1"])
     await store.write("nodes/n1/qemu-server/100.conf", "name: web\nmemory: 64\n")
     await store.write("jobs.cfg", "vzdump: backup-1\n\tall 1\n\tnode n9\n\tschedule sat 02:00\n")
     await store.write("replication.cfg", "local: 100-0\n\ttarget n2\n")
-    services.add(ResourceRows, ResourceRows(store))
-    async with packages.services(services, store, paths):
+    async with daemon.running():
         guest = GuestRecord(vmid=100, name="web", status="running", cpus=2, cpu=0.5, mem=7, maxmem=8)
         await store.publish(GUESTS, msgspec.msgpack.encode([guest]))
         services.get(Sampler).sample()

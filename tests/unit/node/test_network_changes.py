@@ -8,12 +8,14 @@ from ipaddress import ip_interface
 from pathlib import Path
 
 import pytest
+from built import substitute
 from network_world import BRIDGE, BRIDGED, CARD, DHCP, MAC, ONE, PORT, SPARE, STATIC, TAP, TWO, running
 from node_world import Rights
 from stand_ins import Lines
 
 from kvorum.core.errors import Conflict, KvorumError, ParameterError
 from kvorum.guests.high_availability import HighAvailability
+from kvorum.ha.managed import ManagedGuests
 from kvorum.interface import Context, Identity, Services
 from kvorum.node import network_config
 from kvorum.node.host_files import HostFiles
@@ -30,7 +32,7 @@ from kvorum.store.api import Member, Membership
 from kvorum.store.memory import MemoryStore
 
 
-class Armed(HighAvailability):
+class Armed(ManagedGuests):
     def armed(self) -> bool:
         return True
 
@@ -47,6 +49,7 @@ class Node(NetworkHost):
         self.files.write(CURRENT, text)
         services.add(HostFiles, self.files)
         services.add(NetworkHost, self)
+        services.add(HighAvailability, ManagedGuests(MemoryStore()))
         services.add(NetworkChange, NetworkChange(self.files, self, self.probe, etc / "attempt.json"))
         self.ctx = Context(self.store, services, Identity("root@pam"), Rights())
 
@@ -77,7 +80,7 @@ class Node(NetworkHost):
         members = (Member("n1", 1, addresses[0], online=True), Member("n2", 2, "192.0.2.6", online=True))
         self.store.set_membership(Membership("lab", members, quorate=True, version=2))
         if armed:
-            self.ctx.services.add(HighAvailability, Armed())
+            substitute(self.ctx.services, HighAvailability, Armed(MemoryStore()))
 
 
 async def test_the_first_bridge_is_applied_at_once_and_only_once(tmp_path: Path) -> None:

@@ -8,9 +8,9 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 import pytest
+from built import daemon_in
 from guests_world import NodeView
 
-from kvorum.core.paths import Paths
 from kvorum.interface import Services
 from kvorum.notifications import Event, service
 from kvorum.notifications.cluster_state import (
@@ -24,8 +24,9 @@ from kvorum.notifications.cluster_state import (
 )
 from kvorum.notifications.conditions import Conditions, is_reporter
 from kvorum.notifications.wording import notification
+from kvorum.server import build
 from kvorum.storage import StorageRecord
-from kvorum.store import ClusterLog, Member, Membership
+from kvorum.store import Member, Membership
 from kvorum.store.memory import MemoryStore
 
 
@@ -146,10 +147,9 @@ class Daemon:
 @pytest.fixture
 async def daemon(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Daemon]:
     daemon = Daemon()
-    daemon.services.add(ClusterLog, ClusterLog(daemon.store, "test"))
     conditions = Conditions(daemon.store, daemon.notify, clock=lambda: daemon.now)
-    monkeypatch.setattr(service, "Conditions", lambda store, notify: conditions)
-    async with service.running(daemon.services, daemon.store, Paths._make(tmp_path for _ in Paths._fields)):
+    monkeypatch.setattr(build, "Conditions", lambda store, notify: conditions)
+    async with daemon_in(tmp_path, daemon.store).parts["notifications"]:
         daemon.services.add(Conditions, conditions)
         yield daemon
 

@@ -70,16 +70,15 @@ async def test_a_replica_is_started_and_its_test_vm_removed(
     monkeypatch.setattr(boot_tests.boot, "wait_for_boot", observe)
     await replication.run()
     node, free = replication.world.nodes["n2"], [1 << 20]
-    tests = BootTests(
-        node.manager, node.storages, node.unfinished, replication.replicas, node.paths.state / "tests",
-        lambda: free[0],
-    )  # fmt: skip
     events: list[Event] = []
 
     async def notify(event: Event) -> None:
         events.append(event)
 
-    tests.notify = notify
+    folder = node.paths.state / "tests"
+    tests = BootTests(
+        node.manager, node.storages, node.unfinished, replication.replicas, folder, notify, lambda: free[0]
+    )
     with pytest.raises(
         KvorumError, match="not enough resources for a boot test: the VM needs 32 MiB of memory"
     ):
@@ -120,9 +119,7 @@ async def test_a_replica_that_cant_be_tested_delays_no_other(
 
     tested: list[str] = []
     node, ids = replication.world.nodes["n2"], ("100-0", "101-0")
-    tests = BootTests(
-        node.manager, node.storages, node.unfinished, replication.replicas, node.paths.state / "tests"
-    )
+    tests = node.services.get(BootTests)
     monkeypatch.setattr(tests, "memory_error", obstacle)
     monkeypatch.setattr(tests, "test", test)
     text = "\n".join(f"local: {id}\n\ttarget n2\n\tboot-test hourly\n" for id in ids)

@@ -18,13 +18,10 @@ from kvorum.guests.errors import GuestError, MigrationFailed
 from kvorum.guests.migration.copies import Copy
 from kvorum.guests.migration.options import MigrationOptions
 from kvorum.guests.migration.source import Migration, Services
-from kvorum.guests.point_in_time import PointsInTime
 from kvorum.interface import TaskLog
-from kvorum.replication.copies import ReplicaCopies
+from kvorum.replication.copies import ReplicaCopies, clean_up_arrived
 from kvorum.replication.jobs import jobs
-from kvorum.replication.replicas import Replicas
 from kvorum.replication.source import Sender
-from kvorum.replication.storages import StorageVolumes
 from kvorum.replication.target import Receiver
 
 
@@ -34,8 +31,7 @@ class BothWays(Replication):
     def __init__(self, world: World) -> None:
         super().__init__(world)
         source = self.source
-        replicas = Replicas(StorageVolumes(source.storages, source.store), source.paths.state / "replicas")
-        self.at_source = Receiver(source.store, source.storages, replicas, world.root / "r3")
+        self.at_source = source.services.get(Receiver)
         self.copies = ReplicaCopies(
             source.manager, source.storages, self.points, self.sender, self.at_source, self.run_job
         )
@@ -50,13 +46,9 @@ class BothWays(Replication):
 
     async def run_back(self) -> int:
         """Reverses the job and runs it from n2 to n1. Returns the number of bytes sent."""
-        node, root = self.world.nodes["n2"], self.world.root
-        points = PointsInTime(node.manager, node.storages, root / "scratch2")
-        sender = Sender(node.manager, node.storages, points, DirectPeers(self.at_source), root / "r4")
-        target_copies = ReplicaCopies(
-            node.manager, node.storages, points, sender, self.receiver, self.run_job
-        )
-        await target_copies.arrived(jobs(node.store)["100-0"])
+        node = self.world.nodes["n2"]
+        sender, node.peers = node.services.get(Sender), DirectPeers(self.at_source)
+        await clean_up_arrived(node.manager, node.storages, self.receiver, jobs(node.store)["100-0"])
         await self.world.shared.write("replication.cfg", "local: 100-0\n\ttarget n1\n\tsource n2\n")
         try:
             return (await sender.run(jobs(node.store)["100-0"], self.log)).bytes

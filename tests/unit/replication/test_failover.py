@@ -25,7 +25,6 @@ from kvorum.core.ids import VolumeId
 from kvorum.guests import GuestConfig, config_path
 from kvorum.guests.disk_move.rescan import Rescan
 from kvorum.guests.lifecycle.destroy import Removal
-from kvorum.guests.point_in_time import PointsInTime
 from kvorum.guests.snapshots import tree
 from kvorum.guests.volumes.leftovers import Leftovers
 from kvorum.ha.daemons.replicas import ReplicaFacts
@@ -35,11 +34,10 @@ from kvorum.replication.failover import Copy, Needs
 from kvorum.replication.failover_disks import Failovers
 from kvorum.replication.jobs import jobs
 from kvorum.replication.last_state import LastStates
-from kvorum.replication.replicas import Replicas
 from kvorum.replication.source import Sender
 from kvorum.replication.storages import StorageVolumes
 from kvorum.replication.target import Receiver
-from kvorum.storage import IncompleteVolumes, StorageError, UnreadableImage
+from kvorum.storage import StorageError, UnreadableImage
 from kvorum.storage.images import qemu_img
 from kvorum.store import VALUE_BYTES, Delete, Expect, MakeDirectory, Member, Membership
 from kvorum.store.memory import MemoryStore
@@ -281,14 +279,8 @@ class ReverseJob:
     def __init__(self, lost: LostNode) -> None:
         world, self.lost = lost.replication.world, lost
         old, new = world.nodes["n1"], world.nodes["n2"]
-        replicas = Replicas(StorageVolumes(old.storages, old.store), old.paths.state / "replicas")
-        self.receiver = Receiver(old.store, old.storages, replicas, world.root / "r3")
-        self.states = LastStates(old.manager, old.storages, self.receiver, old.paths.state / "last-states")
-        self.receiver.before_run = self.states.begin
-        self.receiver.on_renamed = self.states.record_rename
-        points = PointsInTime(new.manager, new.storages, world.root / "scratch2")
-        peers = DirectPeers(self.receiver)
-        self.sender = Sender(new.manager, new.storages, points, peers, world.root / "r4")
+        self.receiver, self.states = old.services.get(Receiver), old.services.get(LastStates)
+        self.sender, new.peers = new.services.get(Sender), DirectPeers(self.receiver)
 
     async def run(self) -> int:
         """Run the job. Returns the number of bytes sent."""
@@ -333,10 +325,7 @@ async def leftovers_after_failover(lost: LostNode) -> Leftovers:
     await reverse.run()
     await reverse.sender.close()
     await reverse.receiver.close()
-    incomplete = IncompleteVolumes(node.storages, node.paths.state / "half-made")
-    leftovers = Leftovers(node.manager, node.storages, node.unfinished, incomplete, [])
-    leftovers.keepers.append(reverse.states)
-    return leftovers
+    return node.services.get(Leftovers)
 
 
 async def test_only_the_removal_of_the_last_state_removes_an_old_raw_disk(lost: LostNode) -> None:

@@ -24,8 +24,6 @@ from guests_world import QEMU, World
 from replication_world import KEYS, MIB, DirectPeers, Replication
 
 from kvorum.core.errors import KvorumError, Unreachable
-from kvorum.replication.replicas import Replicas
-from kvorum.replication.storages import StorageVolumes
 from kvorum.replication.target import Receiver
 
 ROUNDS = int(os.environ.get("KVORUM_ROUNDS", "5"))
@@ -111,27 +109,27 @@ class Faults:
 
     async def target_loses_power(self) -> None:
         """Kills the target's volume server and its daemon."""
-        self.kill(f"{self.replication.world.root}/r2/")
+        self.kill(f"{self.replication.world.root}/n2/run/replication/")
         node = self.replication.world.nodes["n2"]
         with contextlib.suppress(KvorumError):
             await self.replication.receiver.close()
-        self.replication.replicas = Replicas(
-            StorageVolumes(node.storages, node.store), node.paths.state / "replicas"
-        )
-        self.replication.receiver = Receiver(
-            node.store, node.storages, self.replication.replicas, self.replication.world.root / "r2"
-        )
+        node.rebuild()
+        self.replication.receiver = node.services.get(Receiver)
+        self.replication.replicas = self.replication.receiver.replicas
         self.peers.receiver = self.replication.receiver
 
     async def target_hangs(self) -> None:
         """Pauses the target's volume server for a while, then resumes or kills it."""
-        self.kill(f"{self.replication.world.root}/r2/", signal.SIGSTOP)
+        self.kill(f"{self.replication.world.root}/n2/run/replication/", signal.SIGSTOP)
         await asyncio.sleep(self.rng.random())
-        self.kill(f"{self.replication.world.root}/r2/", self.rng.choice((signal.SIGCONT, signal.SIGKILL)))
+        self.kill(
+            f"{self.replication.world.root}/n2/run/replication/",
+            self.rng.choice((signal.SIGCONT, signal.SIGKILL)),
+        )
 
     async def source_loses_power(self) -> None:
         """Kills the guest's QEMU and the connection to the target."""
-        self.kill(f"{self.replication.world.root}/r1/")
+        self.kill(f"{self.replication.world.root}/n1/run/replication/")
         guest = self.replication.source.manager.require_running(100)
         os.kill(guest.record.pid, signal.SIGKILL)
         async with asyncio.timeout(60):
@@ -141,7 +139,7 @@ class Faults:
     async def connection_breaks(self) -> None:
         """The nodes can't reach each other."""
         self.peers.gone_at = self.rng.choice(("begin", "open", "complete"))
-        self.kill(f"{self.replication.world.root}/r1/")
+        self.kill(f"{self.replication.world.root}/n1/run/replication/")
 
     async def answer_gets_lost(self) -> None:
         """The target carries out a call, but the source gets no answer."""

@@ -6,15 +6,16 @@ import asyncio
 import time
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import msgspec
 import pytest
+from built import services_in
 
 from kvorum.access import AccessAuthority
 from kvorum.core.errors import Conflict, KvorumError, ParameterError, PermissionDenied
 from kvorum.core.features import NODE_RECORD_KEY, Advertised, NodeVersion, NodeVersions, own_advertised
-from kvorum.core.paths import Paths
-from kvorum.interface import Context, Identity, NoParameters, Services
+from kvorum.interface import Context, Identity, NoParameters
 from kvorum.notifications import Event
 from kvorum.replication import replica
 from kvorum.replication.jobs import FILE
@@ -52,8 +53,7 @@ async def ctx(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Context:
     await store.write("storage.cfg", STORAGES)
     await store.write("nodes/n1/qemu-server/100.conf", "scsi0: local:100/vm-100-disk-0.qcow2,size=1G\n")
     await store.write("nodes/n1/qemu-server/101.conf", "scsi0: here:101/vm-101-disk-0.qcow2,size=1G\n")
-    services = Services()
-    services.add(Storages, Storages(store, Paths.under(tmp_path)))
+    services = services_in(tmp_path, store)
     monkeypatch.setattr(
         "kvorum.store.node_versions.node_versions",
         lambda store: SimpleNamespace(missing_feature_message=lambda feature: ""),
@@ -154,13 +154,19 @@ async def test_the_runner_follows_jobs_and_guests(ctx: Context) -> None:
 
     forgotten: list[str] = []
     sender, receiver = Sender(), Receiver()
-    runner = Runner(ctx.store, sender, receiver, SimpleNamespace(forget=forget))  # type: ignore[arg-type]
     events: list[Event] = []
 
     async def notify(event: Event) -> None:
         events.append(event)
 
-    runner.notify = notify
+    runner = Runner(
+        ctx.store,
+        sender,
+        receiver,
+        SimpleNamespace(forget=forget),
+        lambda job: receiver.remove(job.id),
+        notify,
+    )
     work = asyncio.create_task(runner.run_forever())
     await jobs.create(ctx, CreateParameters(id="100-0", target="n2", schedule="2037-1-1"))
     output: list[str] = []
@@ -200,7 +206,7 @@ async def test_a_run_that_began_before_a_request_does_not_answer_it(ctx: Context
     The earlier run's restore point lacks the guest's later writes, and a migration needs these writes.
     """
     sender = Sender()
-    runner = Runner(ctx.store, sender, Receiver(), SimpleNamespace())  # type: ignore[arg-type]
+    runner = Runner(ctx.store, sender, Receiver(), SimpleNamespace(), AsyncMock(), AsyncMock())  # type: ignore[arg-type]
     await jobs.create(ctx, CreateParameters(id="100-0", target="n2", schedule="2037-1-1"))
     sender.may_end.clear()
     runner.run_now("100-0")
@@ -224,7 +230,7 @@ async def test_a_run_that_began_before_a_request_does_not_answer_it(ctx: Context
 
 async def test_a_run_ends_as_soon_as_its_target_leaves_the_cluster(ctx: Context) -> None:
     store, sender = ctx.store, Sender()
-    runner = Runner(store, sender, Receiver(), SimpleNamespace())  # type: ignore[arg-type]
+    runner = Runner(store, sender, Receiver(), SimpleNamespace(), AsyncMock(), AsyncMock())  # type: ignore[arg-type]
     await jobs.create(ctx, CreateParameters(id="100-0", target="n2", schedule="2037-1-1"))
     sender.may_end.clear()
     members_left = tuple(
@@ -245,7 +251,7 @@ async def test_a_failed_job_runs_again_once_its_target_is_back(
     store = ctx.store
     assert isinstance(store, MemoryStore)
     sender = Sender()
-    runner = Runner(store, sender, Receiver(), SimpleNamespace())  # type: ignore[arg-type]
+    runner = Runner(store, sender, Receiver(), SimpleNamespace(), AsyncMock(), AsyncMock())  # type: ignore[arg-type]
     await jobs.create(ctx, CreateParameters(id="100-0", target="n2", schedule="2037-1-1"))
     published: dict[str, bytes] = {"n1": b""}
     monkeypatch.setattr(store, "published", lambda key: published if key == NODE_RECORD_KEY else {})
@@ -316,7 +322,7 @@ async def test_the_dirty_bitmaps_of_a_deleted_job_are_removed(ctx: Context) -> N
         forgotten.append((vmid, tracker))
 
     forgotten: list[tuple[int, str]] = []
-    runner = Runner(ctx.store, Sender(), Receiver(), SimpleNamespace(forget=forget))  # type: ignore[arg-type]
+    runner = Runner(ctx.store, Sender(), Receiver(), SimpleNamespace(forget=forget), AsyncMock(), AsyncMock())  # type: ignore[arg-type]
     await jobs.create(ctx, CreateParameters(id="100-0", target="n2", schedule="2037-1-1"))
     await runner.run("100-0", lambda line: None)
     await jobs.delete(ctx, DeleteParameters(id="100-0"))

@@ -101,7 +101,7 @@ async def test_a_guest_that_was_given_to_this_node_starts_from_its_replica(tmp_p
         )  # fmt: skip
         write = Write(failover.path(100), msgspec.json.encode(record))
         await store.transact([Write.of(path, f"lock: rollback\n{text}"), write])
-        await NodeGuests(services).start(100, Lines())
+        await services.get(NodeGuests).start(100, Lines())
         try:
             disk = services.get(GuestManager).require_running(100).config.disks["scsi0"]
             assert "replica" in str(disk.volume)

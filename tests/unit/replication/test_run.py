@@ -84,7 +84,7 @@ async def test_a_target_that_dies_during_the_transfer_ends_only_the_run(replicat
     text = "local: 100-0\n\ttarget n2\n\trate 1\n"
     await replication.world.shared.write("replication.cfg", text)
     run = asyncio.create_task(replication.run())
-    while not (replication.world.root / "r1" / "100-0.out").exists():
+    while not (replication.world.root / "n1/run/replication/100-0.out").exists():
         await asyncio.sleep(0.01)
     await replication.receiver.close()
     with pytest.raises(
@@ -126,7 +126,7 @@ async def test_data_that_were_lost_with_their_server_are_in_no_restore_point(
 
     async def delayed(*arguments: object, **values: object) -> object:
         for process in psutil.Process().children():
-            if f"{replication.world.root}/r2/" in " ".join(process.cmdline()):
+            if f"{replication.world.root}/n2/run/replication/" in " ".join(process.cmdline()):
                 process.kill()
         async with replication.receiver.exclusive("100-0"):  # something else uses the replica in between
             pass

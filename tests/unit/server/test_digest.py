@@ -6,20 +6,16 @@ It must work wherever the Proxmox VE API has it, and an outdated digest must be 
 from __future__ import annotations
 
 from pathlib import Path
-from types import SimpleNamespace
 
 import pytest
+from built import services_in
 
 from kvorum.access import AccessAuthority
 from kvorum.core.errors import Conflict
-from kvorum.core.paths import Paths
-from kvorum.guests import GuestManager
 from kvorum.guests.methods import configuration
 from kvorum.guests.methods.configuration import ConfigParameters, ReadParameters
-from kvorum.guests.volumes.unfinished import Unfinished
-from kvorum.interface import Context, Identity, Services
+from kvorum.interface import Context, Identity
 from kvorum.server import packages
-from kvorum.storage import Storages
 from kvorum.storage.methods import storages as storage
 from kvorum.storage.methods.storages import StoragePath, UpdateParameters
 from kvorum.store.memory import MemoryStore
@@ -48,14 +44,10 @@ VM = "name: before\nmemory: 64\n"
 
 @pytest.fixture
 async def ctx(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Context:
-    store, services = MemoryStore("n1"), Services()
+    store = MemoryStore("n1")
     await store.write("nodes/n1/qemu-server/100.conf", VM)
     await store.write("storage.cfg", f"dir: local\n\tpath {tmp_path}\n\tcontent images\n")
-    storages = Storages(store, Paths.under(tmp_path))
-    services.add(Storages, storages)
-    manager = GuestManager(store, SimpleNamespace())  # type: ignore[arg-type]  # nothing is started
-    services.add(GuestManager, manager)
-    services.add(Unfinished, Unfinished(manager, storages, tmp_path / "unfinished"))
+    services = services_in(tmp_path, store)
     return Context(store, services, Identity("root@pam"), AccessAuthority(store))
 
 

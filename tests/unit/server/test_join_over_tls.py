@@ -7,12 +7,12 @@ from typing import TYPE_CHECKING
 import pytest
 
 from kvorum.cluster import node_fingerprint
+from kvorum.cluster.config_sync import VERSION_KEY
 from kvorum.cluster.create_join import Cluster as ClusterService
 from kvorum.cluster.create_join import cluster_on
 from kvorum.cluster.join_token import FILE, Tokens
 from kvorum.cluster.peer import INFORMATION, JournaledPeer, RemotePeer
 from kvorum.cluster.remote import RemoteNode
-from kvorum.cluster.service import VERSION_KEY
 from kvorum.core.errors import AuthenticationError, KvorumError
 from kvorum.corosync import Configuration, ConfiguredNode, new_cluster
 from kvorum.server import packages
@@ -33,7 +33,7 @@ async def peer(cluster: Cluster) -> Cluster:
     config = config.with_node(ConfiguredNode("n2", 2, 1, {0: "127.0.0.2"}))
     await store.write("corosync.conf", config.text)
     store._published[VERSION_KEY] = dict.fromkeys(("n1", "n2"), (b"99", 1e12))
-    service = cluster_on(store, cluster.n1.paths)
+    service = cluster_on(store, cluster.n1.paths, lambda: None)
     service.host.write_authkey(b"key")
     cluster.n1.services.add(ClusterService, service)
     return cluster

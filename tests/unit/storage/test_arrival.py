@@ -31,7 +31,7 @@ def incoming_file(path: Path, algorithm: str | None = None) -> IncomingFile:
     """Returns an ``IncomingFile`` whose intent log is beside its target folder."""
     root = path.parent.with_name(f"{path.parent.name}.node")
     storages = Storages(MemoryStore("n1"), Paths.under(root))
-    return IncomingFile(path, IncompleteVolumes(storages, root / "notes"), algorithm)
+    return IncomingFile(path, IncompleteVolumes(storages, root / "notes", lambda volume: None), algorithm)
 
 
 def file_names(folder: Path) -> list[str]:

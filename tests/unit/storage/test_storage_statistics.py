@@ -9,7 +9,6 @@ from pathlib import Path
 import pytest
 
 from kvorum.core.paths import Paths
-from kvorum.interface import Services
 from kvorum.storage import StorageRecord, Storages, StorageStatus, read_records, service, storages
 from kvorum.storage.kinds.directory.storage import DirectoryStorage
 from kvorum.storage.statistics import KEY, collect
@@ -74,7 +73,7 @@ async def test_a_change_of_storage_cfg_is_published_at_once(
         published.put_nowait([record.storage for record in read_records(store)[store.node]])
 
     monkeypatch.setattr(store, "publish", note)
-    async with asyncio.timeout(4), service.running(Services(), store, Paths.under(tmp_path)):
+    async with asyncio.timeout(4), service.running(Storages(store, Paths.under(tmp_path)), store):
         assert await published.get() == ["local"]
         await store.write("storage.cfg", config(tmp_path))
         assert await published.get() == ["here", "gone"]

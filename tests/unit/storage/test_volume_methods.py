@@ -61,7 +61,7 @@ class World:
         self.storage_dir = paths.state / "vz"
         storages = Storages(self.store, paths)
         self.services.add(Storages, storages)
-        self.half_made = IncompleteVolumes(storages, paths.state / "half-made")
+        self.half_made = IncompleteVolumes(storages, paths.state / "half-made", lambda volume: None)
         self.services.add(IncompleteVolumes, self.half_made)
         self.caller = Caller(self.store, self.services, Allow(), self.tasks)
 

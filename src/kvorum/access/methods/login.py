@@ -242,9 +242,7 @@ def note_success(ctx: Context, user: str) -> None:
 
 
 def _write_cluster_log(ctx: Context, user: str, text: str, severity: Severity) -> None:
-    cluster_log = ctx.services.find(ClusterLog)
-    if cluster_log is not None:
-        cluster_log.note(user, text, severity)
+    ctx.service(ClusterLog).note(user, text, severity)
 
 
 async def _check_credentials(ctx: Context, user: str, p: Login) -> str | None:

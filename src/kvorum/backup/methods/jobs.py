@@ -223,9 +223,8 @@ async def _defaults(ctx: Context) -> dict[str, object]:
     An invalid vzdump.conf is ignored here, so that the jobs can still be listed. The error is reported when a
     job runs.
     """
-    file = ctx.services.find(DefaultsFile) or DefaultsFile()  # only pvedaemon has this service
     try:
-        configured = await asyncio.to_thread(file.read)
+        configured = await asyncio.to_thread(ctx.service(DefaultsFile).read)
     except KvorumError:
         configured = {}
     return {**BUILT_IN, "storage": DEFAULT_STORAGE, **configured}

@@ -15,7 +15,6 @@ from kvorum.core.errors import ParameterError, PermissionDenied
 from kvorum.core.ids import VolumeId
 from kvorum.guests import GuestManager
 from kvorum.guests.config.drives import content
-from kvorum.guests.high_availability import high_availability
 from kvorum.guests.methods.cluster_options import mac_prefix
 from kvorum.guests.methods.configuration import check_may_create
 from kvorum.guests.methods.parameters import GuestPath
@@ -83,9 +82,7 @@ class RestoreWork(Restoring):
         rate = rate_kib_s(ctx, "restore", options.rate_kib_s, prepared.storages)
 
         async def run(log: TaskLog) -> None:
-            await self._restores.restore(
-                prepared, rate_kib_s=rate, who=ctx.identity.name, log=log, ha=high_availability(ctx)
-            )
+            await self._restores.restore(prepared, rate_kib_s=rate, who=ctx.identity.name, log=log)
 
         return Work("qmrestore", str(options.vmid), run)
 

@@ -64,7 +64,12 @@ class Restores:
     """Restores guests on this node. The caller has checked the permissions."""
 
     def __init__(
-        self, manager: GuestManager, storages: Storages, unfinished: Unfinished, scratch: Path
+        self,
+        manager: GuestManager,
+        storages: Storages,
+        unfinished: Unfinished,
+        scratch: Path,
+        ha: HighAvailability,
     ) -> None:
         """``scratch`` is the directory that holds a guest's writes during a live restore."""
         self._manager = manager
@@ -72,6 +77,7 @@ class Restores:
         self._registry = manager.registry
         self._storages = storages
         self._unfinished = unfinished
+        self._ha = ha
 
     async def prepare(
         self, options: RestoreOptions, archive: Archive, mac_prefix: str = MAC_PREFIX
@@ -95,9 +101,8 @@ class Restores:
         rate_kib_s: int = 0,
         who: str,
         log: TaskLog,
-        ha: HighAvailability | None = None,
     ) -> None:
-        """Restore the guest, and start it if requested. A guest under HA is started by a request to ``ha``.
+        """Restore the guest, and start it if requested. A guest under HA is started by a request to HA.
 
         Raises ``KvorumError``. If the error occurs before the new configuration is written, everything stays
         as it was. An error in the final steps (firewall rules, pool, start) does not undo the restore.
@@ -133,7 +138,7 @@ class Restores:
         if options.pool and (pool is None or vmid not in pool.vms):
             await put_in_pool(self._registry.store, options.pool, vmid, who=who)
         if options.start and not options.live:
-            if ha is not None and (request := ha.work(HaRequest("start", vmid, who))) is not None:
+            if (request := self._ha.work(HaRequest("start", vmid, who))) is not None:
                 await request.run(log)
             else:
                 await self._manager.start(vmid, log_line=log.line)

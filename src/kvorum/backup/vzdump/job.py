@@ -43,9 +43,7 @@ class BackupJob:
 class BackupJobs:
     """Runs the backup jobs of this node."""
 
-    def __init__(
-        self, manager: GuestManager, backups: GuestBackups, reporter: BackupReporter | None = None
-    ) -> None:
+    def __init__(self, manager: GuestManager, backups: GuestBackups, reporter: BackupReporter) -> None:
         self._manager = manager
         self._backups = backups
         self._reporter = reporter
@@ -73,11 +71,10 @@ class BackupJobs:
     async def _notify_ended(
         self, job: BackupJob, results: list[Result], command: str, error: str = ""
     ) -> None:
-        if self._reporter is not None:
-            try:
-                await self._reporter.notify_ended(job.recipients, results, command, error)
-            except Exception:
-                logging.getLogger(__name__).exception("the backup's notification")
+        try:
+            await self._reporter.notify_ended(job.recipients, results, command, error)
+        except Exception:
+            logging.getLogger(__name__).exception("the backup's notification")
 
     async def _back_up_all(
         self, job: BackupJob, command: str, task_log: TaskLog, who: str, results: list[Result]
@@ -139,9 +136,8 @@ class BackupJobs:
             await hook.run("backup-start", *hook_args)
             target = await self._backups.target(vmid, options)
             size = await self._backups.back_up(vmid, target, hook, log, who)
-            if self._reporter is not None:
-                # The backup is good, even if a later step fails.
-                await self._reporter.record_success(vmid, start_time)
+            # The backup is good, even if a later step fails.
+            await self._reporter.record_success(vmid, start_time)
             await self._backups.prune(vmid, options, log)
             await hook.run("backup-end", *hook_args, TARGET=target.name, TARFILE=target.name)
             log.line(f"Finished Backup of VM {vmid} ({clock_time(time.monotonic() - started)})")

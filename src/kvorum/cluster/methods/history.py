@@ -198,8 +198,7 @@ async def restore(ctx: Context, p: Restored) -> str:
         [operation], [expect], who=f"{who} (pvecm config restore, revision {p.revision})"
     )
     _log.info("%s restored revision %d of '%s'", who, p.revision, path)
-    if cluster_log := ctx.services.find(ClusterLog):
-        cluster_log.note(who, f"restored revision {p.revision} of '{path}' (pvecm config restore)")
+    ctx.service(ClusterLog).note(who, f"restored revision {p.revision} of '{path}' (pvecm config restore)")
     if revision.before is None:
         return f"'{path}' was removed, because it did not exist until {_format_time(revision)}"
     return (

@@ -185,6 +185,5 @@ def _leaver(store: Store, node: str) -> Leaver:
 
 def _log_to_cluster(ctx: Context, *messages: str) -> None:
     """Write each message to the cluster's log, where admins look for changed settings."""
-    if log := ctx.services.find(ClusterLog):
-        for message in messages:
-            log.note(ctx.identity.name, message, Severity.WARNING)
+    for message in messages:
+        ctx.service(ClusterLog).note(ctx.identity.name, message, Severity.WARNING)

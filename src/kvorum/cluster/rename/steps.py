@@ -40,7 +40,7 @@ class Renaming:
 
     cluster: Cluster
     local: LocalName
-    peers: Peers | None = None
+    peers: Peers
 
 
 @dataclass(frozen=True, slots=True)
@@ -171,8 +171,6 @@ async def _took_effect(renaming: Renaming, notes: dict[str, str]) -> bool:
 
 
 async def _fetch_config(renaming: Renaming, node: str) -> str:
-    if renaming.peers is None:
-        return ""
     try:
         return str(await renaming.peers.call(node, "GET", _CONFIG_API_PATH, timeout=ASK_S))
     except KvorumError:

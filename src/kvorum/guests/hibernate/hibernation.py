@@ -42,7 +42,6 @@ class Hibernator(Recoverer):
         self._registry = manager.registry
         self._storages = storages
         self._unfinished = unfinished
-        manager.set_wake(self.wake)
 
     def check(self, vmid: int, storage: str, *, skiplock: bool = False) -> GuestConfig:
         """Check that a guest can be hibernated, and return its configuration.

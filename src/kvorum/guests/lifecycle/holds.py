@@ -14,16 +14,17 @@ from kvorum.guests.errors import GuestLocked
 from kvorum.guests.hibernate.state import SUSPENDED
 
 BUSY_WAIT_S = 10.0
+BeforeOperation = Callable[[int, str], Awaitable[None]]
+"""A function that runs before each operation. It gets the guest's id and the operation's purpose."""
 
 
 class GuestMutexes:
     """Keeps one mutex for each guest on this node, and remembers which operation holds it."""
 
-    def __init__(self) -> None:
+    def __init__(self, before_operation: BeforeOperation) -> None:
         self._locks: dict[int, asyncio.Lock] = {}
         self._holders: dict[int, str] = {}
-        self.on_hold: Callable[[int, str], Awaitable[None]] | None = None
-        """The callback that runs before each operation, with the guest's id and the operation's purpose."""
+        self._before_operation = before_operation
 
     @contextlib.asynccontextmanager
     async def exclusive(self, vmid: int, purpose: str) -> AsyncIterator[None]:
@@ -39,8 +40,7 @@ class GuestMutexes:
             ) from None
         self._holders[vmid] = purpose
         try:
-            if self.on_hold is not None:
-                await self.on_hold(vmid, purpose)
+            await self._before_operation(vmid, purpose)
             yield
         finally:
             self._holders.pop(vmid, None)

@@ -47,7 +47,7 @@ class HostGuests:
         tasks: TaskRunner,
         marker: Path,
         settle: Callable[[], Awaitable[None]],
-        ha: Callable[[], HighAvailability] = HighAvailability,
+        ha: HighAvailability,
     ) -> None:
         self._manager = manager
         self._tasks = tasks
@@ -95,7 +95,7 @@ class HostGuests:
             # Only now is it known which guests are ours. Some may have been moved while this node was off.
             registry = self._manager.registry
             vmids = [vmid for vmid in registry.vmids() if starts_at_boot(self._manager, vmid)]
-            if by_ha := await self._ha().starting_at_boot(vmids):
+            if by_ha := await self._ha.starting_at_boot(vmids):
                 task_log.line(f"HA starts these guests: {', '.join(map(str, sorted(by_ha)))}")
                 vmids = [vmid for vmid in vmids if vmid not in by_ha]
             elif not vmids:

@@ -20,12 +20,11 @@ from collections.abc import Awaitable, Callable
 import msgspec
 
 from kvorum.core.errors import DeadlineExceeded, KvorumError, NoQuorum
-from kvorum.core.features import KEPT_CPU
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.errors import GuestError, GuestLocked
 from kvorum.guests.hibernate.state import SUSPENDED
 from kvorum.guests.lifecycle import hooks, next_start, stray_qemus
-from kvorum.guests.lifecycle.holds import GuestMutexes, locked
+from kvorum.guests.lifecycle.holds import BeforeOperation, GuestMutexes, locked
 from kvorum.guests.lifecycle.hooks import Phase
 from kvorum.guests.lifecycle.publisher import Publisher
 from kvorum.guests.lifecycle.stale_locks import StaleLocks
@@ -42,7 +41,6 @@ from kvorum.guests.registry import Registry
 from kvorum.guests.status.records import Records
 from kvorum.guests.status.statistics import GuestRecord
 from kvorum.store import Store
-from kvorum.store.node_versions import node_versions
 
 log = logging.getLogger(__name__)
 
@@ -55,43 +53,34 @@ Wake = Callable[[GuestConfig, LogLine], Awaitable[None]]
 class GuestManager:
     """The guests of this node. Call ``attach.attach_all`` before using a new manager."""
 
-    def __init__(self, store: Store, starter: QemuStarter) -> None:
+    def __init__(
+        self,
+        store: Store,
+        starter: QemuStarter,
+        *,
+        report_crash: LogLine,
+        before_operation: BeforeOperation,
+        wake: Wake,
+    ) -> None:
+        """Create a manager that knows no running guest yet.
+
+        - ``report_crash`` gets a message when a QEMU crashes or runs without a configuration.
+        - ``before_operation`` releases a guest's disks for the operation that has taken the guest's mutex.
+        - ``wake`` starts a hibernated guest from its saved memory.
+        """
         self.store = store
         self.starter = starter
         self.registry = Registry(store)
         self._running: dict[int, RunningGuest] = {}
         self._watchers: dict[int, asyncio.Task[None]] = {}
-        self._mutexes = GuestMutexes()
+        self._mutexes = GuestMutexes(before_operation)
         self._records = Records(self.registry, self._running, self._is_migrating_away)
         self._strays = StrayQemus(store)
-        starter.on_begin = self._strays.check_none
-        starter.has_old_nodes = lambda: not node_versions(store).all_have(KEPT_CPU)
         self.stale_locks = StaleLocks(self.registry, starter, self._running.__contains__)
         self._agents: dict[int, AgentChannel] = {}
-        self._publisher = Publisher(store, self._records, lambda text: self._report_crash(text))
-        self._wake: Wake | None = None
-        self._report_crash: LogLine = lambda text: None
-        self._on_adopt: Callable[[RunningGuest], None] = lambda guest: None
-
-    def on_crash(self, callback: LogLine) -> None:
-        """Set the callback that gets a message when a QEMU crashes or runs without a configuration."""
-        self._report_crash = callback
-
-    def on_adopt(self, callback: Callable[[RunningGuest], None]) -> None:
-        """Set the callback that ``adopt`` calls with each guest that it registers."""
-        self._on_adopt = callback
-
-    def on_hold(self, callback: Callable[[int, str], Awaitable[None]]) -> None:
-        """Set the callback that runs before each operation on a guest.
-
-        The callback gets the guest's id and the operation's purpose. ``PointsInTime`` uses it to release the
-        guest's disks.
-        """
-        self._mutexes.on_hold = callback
-
-    def set_wake(self, wake: Wake) -> None:
-        """Set the function that starts a hibernated guest from its saved memory."""
+        self._publisher = Publisher(store, self._records, report_crash)
         self._wake = wake
+        self._report_crash = report_crash
 
     # Queries
 
@@ -226,12 +215,12 @@ class GuestManager:
         """
         async with self.exclusive(vmid, "start"):
             self.check_quorum()
-            hibernated = self.registry.lock(vmid) == SUSPENDED and self._wake is not None
+            hibernated = self.registry.lock(vmid) == SUSPENDED
             self.check_lock(vmid, skiplock or hibernated)
             self.check_off(vmid)
             await self.stale_locks.pass_if_fenced(vmid, log_line)
             config = self.registry.config(vmid)
-            if hibernated and self._wake is not None:
+            if hibernated:
                 async with self.stale_locks.explaining(), turn(self.store, self.starter.storages, config):
                     await self._wake(config, log_line)
                 return
@@ -358,7 +347,6 @@ class GuestManager:
         assert guest.vmid not in self._running, f"VM {guest.vmid} adopted twice"
         self._running[guest.vmid] = guest
         self._watchers[guest.vmid] = asyncio.create_task(self._watch(guest), name=f"watch {guest.vmid}")
-        self._on_adopt(guest)
         self.notify_change()
 
     async def detach(self) -> None:

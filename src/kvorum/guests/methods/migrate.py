@@ -177,7 +177,7 @@ def migration_of(ctx: Context, options: MigrationOptions, log: TaskLog) -> Migra
         ctx.service(Storages),
         ctx.service(Peers),
         ctx.service(Unfinished),
-        ctx.services.find(Copies),
+        ctx.service(Copies),
     )
     return Migration(services, options, log)
 

@@ -1,8 +1,7 @@
 """Defines the interface through which a migration uses replicated disks.
 
 If replication has already copied a guest's disks to the target, the migration sends only the changes.
-``kvorum.replication`` implements and registers the service ``Copies``. Without this service, migrations send
-whole disks.
+``kvorum.replication`` implements the service ``Copies``.
 """
 
 from __future__ import annotations

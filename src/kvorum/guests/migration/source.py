@@ -72,7 +72,7 @@ class Services:
     storages: Storages
     peers: Peers
     unfinished: Unfinished
-    copies: Copies | None = None
+    copies: Copies
 
 
 class Migration:
@@ -105,7 +105,7 @@ class Migration:
         cancelled = False
         vmid = self._options.vmid
         target_path = config_path(self._options.target, vmid)
-        if self._services.copies is not None and any(not disk.shared for disk in self._request.disks):
+        if any(not disk.shared for disk in self._request.disks):
             await self._outgoing.check_qemu_allows()  # ``renew`` copies disks before ``check`` runs
             self._replica = await self._services.copies.renew(vmid, self._options.target, self._log)
         async with self._manager.exclusive(vmid, f"migrate to {self._options.target}"):
@@ -144,7 +144,7 @@ class Migration:
         The replicas are added to ``self._request``, the message that begins the migration. If they are no
         longer usable (``Copies.is_current``), whole disks are sent instead.
         """
-        if self._replica is None or self._services.copies is None:
+        if self._replica is None:
             return
         if not await self._services.copies.is_current(self._options.vmid, self._replica):
             self._log.line("the disks were used after the last replication, so they are copied completely")
@@ -363,7 +363,7 @@ class Migration:
     async def _free_disks(self) -> None:
         if self._guest is not None and not self._guest.process.ended.is_set():
             raise GuestError("its QEMU is still running; its disks are removed when QEMU has ended")
-        if self._replica is not None and self._services.copies is not None:
+        if self._replica is not None:
             config = GuestConfig.parse(self._options.vmid, self._config_text)
             try:
                 await self._services.copies.keep(config, self._replica)

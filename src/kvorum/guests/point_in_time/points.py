@@ -147,7 +147,6 @@ class PointsInTime:
         self._with_stale_nodes: set[int] = set()
         """The ids of guests whose QEMU still has block nodes left over from a ``PointInTime``."""
         self._uses: Counter[int] = Counter()
-        manager.on_hold(self._release_disks)
 
     def read_purpose(self, vmid: int) -> str:
         """Returns why a guest's disks are being read, or "" if nobody is reading them."""
@@ -347,7 +346,7 @@ class PointsInTime:
                     return
         self._with_stale_nodes.discard(guest.vmid)
 
-    async def _release_disks(self, vmid: int, purpose: str) -> None:
+    async def release_disks(self, vmid: int, purpose: str) -> None:
         """End the guest's ``PointInTime``, because another operation needs the guest's disks.
 
         Readers first get ``READER_GRACE_S`` seconds to finish. There are two exceptions:

@@ -31,21 +31,30 @@ class LateRemovals:
         self._manager = manager
         self._changes = changes
         self._tasks: set[asyncio.Task[None]] = set()
-        manager.on_adopt(self.follow)
+        self._followed: dict[int, RunningGuest] = {}
+        self._closed = False
 
-    def follow(self, guest: RunningGuest) -> None:
-        """Start watching a guest for completed hot-unplugs.
+    def start(self) -> None:
+        """Start watching the running guests, and those that start later, for completed hot-unplugs.
 
-        Whenever the guest releases a device, the guest's pending configuration changes are applied. This also
+        Whenever a guest releases a device, the guest's pending configuration changes are applied. This also
         covers devices that were released while the daemon was down.
         """
-        start_task(self._follow(guest), keep_in=self._tasks, name=f"late removals of VM {guest.vmid}")
+        self._manager.on_change(self._follow_new_guests)
+        self._follow_new_guests()
+
+    def _follow_new_guests(self) -> None:
+        before, self._followed = self._followed, {guest.vmid: guest for guest in self._manager.all_running()}
+        for vmid, guest in self._followed.items():
+            if before.get(vmid) is not guest and not self._closed:
+                start_task(self._follow(guest), keep_in=self._tasks, name=f"late removals of VM {vmid}")
 
     async def close(self) -> None:
         """Stop watching the guests for released devices.
 
         If a hot-unplug is still pending, the daemon completes it after restarting.
         """
+        self._closed = True
         tasks = list(self._tasks)
         for task in tasks:
             task.cancel()

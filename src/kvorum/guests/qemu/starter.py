@@ -80,20 +80,21 @@ class QemuStarter:
         files: RunFiles,
         facts: NodeFacts,
         find_accelerator: Callable[[bool], Awaitable[Accelerator]],
+        check_not_elsewhere: Callable[[int, str], Awaitable[None]],
+        has_old_nodes: Callable[[], bool],
     ) -> None:
+        """``check_not_elsewhere`` runs before each start, and raises ``KvorumError`` to prevent it.
+
+        It gets the guest's id and the source node of a migration (empty for a normal start).
+        ``has_old_nodes`` returns whether the cluster has a node that can't take a guest's ``-cpu`` argument.
+        """
         self.resources = resources
         self.storages = storages
         self.files = files
         self.facts = facts
         self._find_accelerator = find_accelerator
-        self.on_begin: Callable[[int, str], Awaitable[None]] | None = None
-        """The callback that runs before each start.
-
-        It gets the guest's id and the source node of a migration (empty for a normal start). The callback
-        raises ``KvorumError`` if the guest must not be started.
-        """
-        self.has_old_nodes: Callable[[], bool] = lambda: False
-        """Returns whether the cluster has a node that can't take a migrating guest's ``-cpu`` argument."""
+        self._check_not_elsewhere = check_not_elsewhere
+        self._has_old_nodes = has_old_nodes
 
     async def check_kvm(self, *, load_module: bool = True) -> NodeFacts:
         """Find out whether KVM works at the moment. Returns the updated ``facts``."""
@@ -178,7 +179,7 @@ class QemuStarter:
                 f"VM {config.vmid}: its memory comes from a run with KVM, which this node can't use: "
                 f"{facts.reason}; {facts.remedy}"
             )
-        build = compatible_cpu_argument if self.has_old_nodes() else cpu_argument
+        build = compatible_cpu_argument if self._has_old_nodes() else cpu_argument
         return accel, cpu or build(config, accel, facts.processor.address_bits)
 
     async def _launch(
@@ -241,8 +242,7 @@ class QemuStarter:
                 f"VM {vmid} already running: its QEMU (pid {pid}) runs on this node; run 'qm stop "
                 f"{vmid}' to stop it"
             )
-        if self.on_begin is not None:
-            await self.on_begin(vmid, source)
+        await self._check_not_elsewhere(vmid, source)
 
     def rebuild_missing_records(self) -> None:
         """Write a ``RunRecord`` for each running QEMU that lacks one, so that ``attach`` finds it.

@@ -88,13 +88,14 @@ class Leftovers:
         unfinished: Unfinished,
         incomplete: IncompleteVolumes,
         recoverers: Sequence[Recoverer],
+        keepers: Sequence[Keeper],
     ) -> None:
         self._manager = manager
         self._storages = storages
         self._unfinished = unfinished
         self._incomplete = incomplete
         self._recoverers = recoverers
-        self.keepers: list[Keeper] = []
+        self._keepers = keepers
 
     async def find(self) -> list[Leftover]:
         """Returns all leftovers. Skips storages that do not answer.
@@ -124,14 +125,14 @@ class Leftovers:
 
     async def kept_volumes(self) -> frozenset[str]:
         """Returns the ids of the volumes that services keep (see ``Keeper``). Other clean-ups skip them."""
-        return frozenset([item.volume for keeper in self.keepers for item in await keeper.find()])
+        return frozenset([item.volume for keeper in self._keepers for item in await keeper.find()])
 
     async def forget(self, vmid: int, log: TaskLog) -> None:
         """Remove the old data that services keep for a guest (see ``Keeper``). Raises ``KvorumError``.
 
         For example, replication keeps a guest's old disks after a failover.
         """
-        for keeper in self.keepers:
+        for keeper in self._keepers:
             await keeper.remove(vmid, log)
 
     async def _remove(self, orphan: Leftover, log: TaskLog) -> None:
@@ -146,7 +147,9 @@ class Leftovers:
                 log.warn(f"'{orphan.volume}' can't be removed: {error}")
 
     async def _find(self, on_skip: LogLine) -> list[Leftover]:
-        leftovers = [item for keeper in self.keepers for item in await keeper.find()] + await self._recorded()
+        leftovers = [
+            item for keeper in self._keepers for item in await keeper.find()
+        ] + await self._recorded()
         known = {item.volume for item in leftovers} | {item.volume for item in self._incomplete.in_progress}
         known |= {volume for item in self._unfinished.in_progress for volume in item.volumes}
         volumes = await all_volumes(self._storages, self._manager.store, on_skip)

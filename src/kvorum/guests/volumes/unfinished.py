@@ -126,22 +126,21 @@ class Unfinished(Recoverer):
 
     label = "interrupted operations on guests"
 
-    def __init__(self, manager: GuestManager, storages: Storages, directory: Path) -> None:
+    def __init__(
+        self, manager: GuestManager, storages: Storages, directory: Path, restore: RestoreCallback
+    ) -> None:
+        """``restore`` runs before the volumes of a failed operation are removed.
+
+        It gets the guest's id and the operation's recorded volumes. It must make QEMU close each volume that
+        will be removed. It raises ``KvorumError`` if the volumes can't be removed yet.
+        """
         super().__init__(manager)
         self._storages = storages
         self._intents = IntentLog(directory, Note)
         self.needs_recovery = self._intents.needs_recovery
-        self._restore_callbacks: list[RestoreCallback] = []
+        self._restore = restore
         self._warned: set[Path] = set()
         """The paths of the records whose clean-up has failed. Their warnings are not logged again."""
-
-    def before_removing(self, restore: RestoreCallback) -> None:
-        """Register a callback that runs before the volumes of a failed operation are removed.
-
-        The callback gets the guest's id and the operation's recorded volumes. It must make QEMU close each
-        volume that will be removed. It raises ``KvorumError`` if the volumes can't be removed yet.
-        """
-        self._restore_callbacks.append(restore)
 
     @contextlib.asynccontextmanager
     async def operation(
@@ -267,8 +266,7 @@ class Unfinished(Recoverer):
                 await self._store.transact((), who="root@pam")
                 if note.creates_guest and self._is_being_created(note.vmid):
                     await self._manager.end(note.vmid, "its creation was interrupted")
-                for restore in self._restore_callbacks:
-                    await restore(note.vmid, [VolumeId.parse(name) for name in note.volumes])
+                await self._restore(note.vmid, [VolumeId.parse(name) for name in note.volumes])
             if note.creates_guest and await self._remove_configuration(note.vmid):
                 task_log.line(f"{prefix} was not completed; the configuration was removed")
             if note.commit[0] and not await self._was_committed(*note.commit):

@@ -81,7 +81,7 @@ class GuestAgent:
         tasks: TaskRunner,
         socket: Path,
         *,
-        cluster_log: Callable[[str, Severity], None] = lambda text, severity: None,
+        cluster_log: Callable[[str, Severity], None],
     ) -> None:
         """``socket`` is pve-ha-lrm's socket, and ``cluster_log`` writes a line to the cluster's log."""
         self._store, self._guests, self._tasks, self._socket = store, guests, tasks, socket

@@ -62,7 +62,7 @@ class Crm:
         socket: Path,
         *,
         timing: Timing | None = None,
-        on_event: Callable[[Event], None] = lambda event: None,
+        on_event: Callable[[Event], None],
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
         """Create the CRM. ``on_event`` receives each event.

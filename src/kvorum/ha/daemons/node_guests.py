@@ -10,17 +10,17 @@ from kvorum.backup.vzdump.hold import Holds
 from kvorum.core.errors import KvorumError
 from kvorum.guests.hibernate.state import SUSPENDED
 from kvorum.guests.lifecycle.host_boot import HostGuests
-from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.methods.rate import copied_storages
 from kvorum.guests.methods.transport import transport
+from kvorum.guests.migration.departure import until_gone
 from kvorum.guests.migration.options import MigrationOptions
-from kvorum.guests.volumes.unfinished import Unfinished
+from kvorum.guests.migration.source import Migration, Services
 from kvorum.ha.daemons import takeover
-from kvorum.interface import Peers, Services, TaskLog
+from kvorum.interface import TaskLog
 from kvorum.replication.failover_disks import Failovers
 from kvorum.replication.jobs import jobs
 from kvorum.replication.runner import Runner
-from kvorum.storage import Storages, UsedStorage, rate_kib_s
+from kvorum.storage import UsedStorage, rate_kib_s
 from kvorum.store.options import cluster_option
 
 STOP_S = 60
@@ -33,9 +33,15 @@ REPLICATE_S = 300.0
 class NodeGuests:
     """Implements ``agent.Guests``."""
 
-    def __init__(self, services: Services) -> None:
-        self._services = services
-        self._manager = services.get(GuestManager)
+    def __init__(
+        self, migration: Services, host: HostGuests, backups: Holds, runner: Runner, failovers: Failovers
+    ) -> None:
+        self._migration = migration
+        self._manager = migration.manager
+        self._host = host
+        self._backups = backups
+        self._runner = runner
+        self._failovers = failovers
         self._permits: dict[int, int] = {}
 
     def running(self) -> frozenset[int]:
@@ -44,8 +50,7 @@ class NodeGuests:
 
     def busy(self, vmid: int) -> bool:
         """Returns whether an operation is running on the guest. A stale lock does not count."""
-        backups = self._services.find(Holds)
-        return self._manager.is_held(vmid) or (backups is not None and backups.is_held(vmid))
+        return self._manager.is_held(vmid) or self._backups.is_held(vmid)
 
     def on_change(self, callback: Callable[[], None]) -> None:
         """Call ``callback`` whenever a guest starts or ends here."""
@@ -59,10 +64,10 @@ class NodeGuests:
         """
         with contextlib.suppress(KvorumError):  # most guests need no permit
             await takeover.add_missing_permit(self._manager.store, vmid, self._permits)
-        await self._services.get(Failovers).settle(vmid, log)
+        await self._failovers.settle(vmid, log)
         if self._manager.registry.lock(vmid) not in ("", SUSPENDED):
             await self._manager.stale_locks.pass_if_fenced(vmid, log.line)  # the repair opens the disks
-            await self._services.get(HostGuests).settle()
+            await self._host.settle()
         await self._manager.start(vmid, log_line=log.line)
 
     async def stop(self, vmid: int, timeout: int | None, log: TaskLog) -> None:
@@ -78,21 +83,17 @@ class NodeGuests:
 
     async def replicate(self, vmid: int, log: TaskLog) -> None:
         """Run the guest's replication jobs once more. An unreachable target only causes a warning."""
-        runner = self._services.find(Runner)
-        for job in jobs(self._manager.store).values() if runner is not None else ():
-            if job.vmid != vmid or job.disabled or job.removing or runner is None:
+        for job in jobs(self._manager.store).values():
+            if job.vmid != vmid or job.disabled or job.removing:
                 continue
             try:
                 async with asyncio.timeout(REPLICATE_S):
-                    await runner.run(job.id, log.line)
+                    await self._runner.run(job.id, log.line)
             except (KvorumError, TimeoutError) as error:
                 log.warn(f"The replica of VM {vmid} on node '{job.target}' is not up to date: {error}")
 
     async def migrate(self, vmid: int, target: str, log: TaskLog) -> None:
         """Move a running or stopped guest to another node, and wait until its QEMU here has exited."""
-        from kvorum.guests.migration.departure import until_gone
-        from kvorum.guests.migration.source import Migration, Services  # only needed for a migration
-
         online = self._manager.running(vmid) is not None
         options = MigrationOptions(
             vmid=vmid,
@@ -103,13 +104,7 @@ class NodeGuests:
             **transport(self._manager.store),
             who="root@pam",
         )
-        parts = Services(
-            self._manager,
-            self._services.get(Storages),
-            self._services.get(Peers),
-            self._services.get(Unfinished),
-        )
-        await Migration(parts, options, log).run()
+        await Migration(self._migration, options, log).run()
         try:
             await until_gone(self._manager, vmid)
         except KvorumError as error:
@@ -121,7 +116,7 @@ class NodeGuests:
         If the migration copies disks from several storages, the lowest ``bwlimit`` applies. The default comes
         from datacenter.cfg.
         """
-        config, storages = self._manager.registry.config(vmid), self._services.get(Storages).config()
+        config, storages = self._manager.registry.config(vmid), self._migration.storages.config()
         copied = copied_storages(config, storages)
         limits = [storages.get(name).options.get("bwlimit", "") for name in copied] or [""]
         cluster_limit = cluster_option(self._manager.store, "bwlimit")

@@ -57,7 +57,7 @@ async def current(ctx: Context, p: StatusQuestion) -> list[Row]:
             {f"{entry.type}:{entry.id}": entry.options.get("comment", "") for entry in file.file.sections},
             _scheduler(store),
             frozenset(store.membership.online),
-            _prospects(ctx).failover_shortages(),
+            ctx.service(Prospects).failover_shortages(),
             {sid_of(entry.vmid): entry for entry in failover.read_all(store)},
             late_resets.read(store, store.membership.nodes),
         )
@@ -105,7 +105,7 @@ async def outlook(ctx: Context, p: NoParameters) -> list[NodeOutlook]:
     """Predict what would happen to a node's VMs if the node failed, shut down or rebooted now.
     The result has one entry for each node.
     """
-    prospects = _prospects(ctx)
+    prospects = ctx.service(Prospects)
     by_node = {prediction.node: prediction for prediction in prospects.outlooks()}
     running, situation = prospects.running(), prospects.situation()
     targets = {sid: target for prediction in by_node.values() for sid, target in prediction.moves.items()}
@@ -149,18 +149,6 @@ def _to_node_outlook(loss: Loss, remarks: dict[str, list[str]]) -> NodeOutlook:
     return NodeOutlook(
         node=loss.node, quorate=loss.quorate, guests=guests, shutdown=loss.shutdown, reboot=loss.reboot
     )
-
-
-def _prospects(ctx: Context) -> Prospects:
-    """Returns the object that predicts the effects of node failures.
-
-    All requests to this daemon share one object, because the object caches its predictions.
-    """
-    prospects = ctx.services.find(Prospects)
-    if prospects is None:
-        prospects = Prospects(ctx.store)
-        ctx.services.add(Prospects, prospects)
-    return prospects
 
 
 @method("GET", "/cluster/ha/status/manager_status", permission=AUDIT)

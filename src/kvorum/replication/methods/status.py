@@ -74,13 +74,13 @@ class LogParameters(NodeJob):
 )
 async def node_replication(ctx: Context, p: NodeReplication) -> list[Row]:
     """List the replication jobs of a node's guests, with their last and next runs."""
-    owner_of, runner = owners(ctx.store.guests()), ctx.services.find(Runner)
+    owner_of, runner = owners(ctx.store.guests()), ctx.service(Runner)
     test_results = read_results(ctx.store)
     return [
         {
             **row,
             "vmtype": "qemu",
-            **(runner.status(str(row["id"])) if runner else {}),
+            **runner.status(str(row["id"])),
             **_boot_test_fields(test_results.get(str(row["id"]))),
         }
         for row in rows(ctx.store)

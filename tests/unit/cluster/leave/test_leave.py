@@ -6,7 +6,6 @@ from pathlib import Path
 import pytest
 
 from kvorum.access import read_users
-from kvorum.backup.jobs.purge import JobsOfGuests
 from kvorum.cluster import join_token
 from kvorum.cluster.create_join import Cluster, cluster_on
 from kvorum.cluster.host import Host
@@ -22,9 +21,6 @@ from kvorum.cluster.saga import SequenceFailed
 from kvorum.core.errors import Conflict, OutcomeUnknown
 from kvorum.core.paths import Paths
 from kvorum.corosync import Configuration, ConfiguredNode, new_cluster
-from kvorum.guests.backup_jobs import GuestBackupJobs
-from kvorum.guests.high_availability import HighAvailability
-from kvorum.ha.managed import ManagedGuests
 from kvorum.interface import Context
 from kvorum.store import Delete, Member, Membership
 from kvorum.store.memory import MemoryStore
@@ -81,7 +77,7 @@ async def node(tmp_path: Path) -> tuple[Cluster, FakeHost, MemoryStore]:
     host.write_authkey(b"key")
     paths.database.write_text("the cluster's")
     paths.database.with_name("config.db-wal").write_text("wal")
-    return cluster_on(store, paths, host), host, store
+    return cluster_on(store, paths, lambda: None, host), host, store
 
 
 def nobody_was_asked(*_: object) -> object:
@@ -138,8 +134,6 @@ async def test_guests_that_are_removed_with_their_node_lose_their_permissions_an
 async def test_guests_that_are_removed_with_their_node_leave_ha_and_the_backup_jobs(ctx: Context) -> None:
     store = ctx.store
     assert isinstance(store, MemoryStore)
-    ctx.services.add(HighAvailability, ManagedGuests(store))
-    ctx.services.add(GuestBackupJobs, JobsOfGuests(store))
     files = {
         "ha/resources.cfg": ("vm: 100\n\nvm: 101\n", "vm: 101\n"),
         "ha/rules.cfg": tuple(

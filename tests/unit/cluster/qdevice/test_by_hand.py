@@ -4,6 +4,7 @@ import shlex
 from unittest.mock import Mock
 
 import pytest
+from built import substitute
 from stand_ins import Lines
 
 from kvorum.cluster.methods.qdevice import Setup, set_up
@@ -28,7 +29,7 @@ COMMAND = "/bin/sh -c 'ping -c 1 $GATEWAY'"
 async def test_the_last_command_repeats_the_options(
     ctx: Context, parameters: dict[str, object], options: list[str]
 ) -> None:
-    ctx.services.add(Changer, Mock(Changer, online_nodes=lambda: ["n1"]))
+    substitute(ctx.services, Changer, Mock(Changer, online_nodes=lambda: ["n1"]))
     work, log = (
         await set_up(ctx, Setup.model_validate({"address": "10.0.0.9", "manual": True} | parameters)),
         Lines(),

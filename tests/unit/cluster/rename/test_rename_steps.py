@@ -8,6 +8,7 @@ from unittest.mock import Mock
 
 import msgspec
 import pytest
+from built import Nobody, substitute
 from msgspec.structs import replace
 
 from kvorum.cluster.create_join import Cluster, cluster_on
@@ -153,7 +154,7 @@ class World(Peers):
         host.world = self
         local = FakeLocalName(self.paths, host, self.etc)
         local.world = self
-        return Renaming(cluster_on(self.store, self.paths, host), local, self)
+        return Renaming(cluster_on(self.store, self.paths, lambda: None, host), local, self)
 
     def start_store(self) -> None:
         """Starts the store under the node name that the local corosync.conf lists.
@@ -244,9 +245,13 @@ async def test_a_node_is_not_renamed_while_ha_is_armed(
     await ctx.store.write("ha/resources.cfg", resources)
     await ctx.store.write(FILE, render_status(ManagerStatus(disarm=disarm), "n1", 0))
     await ctx.store.write(COMMANDS, orders)
-    ctx.services.add(Renaming, Renaming(ctx.service(Cluster), Mock(LocalName, hostname=lambda: "n1")))
-    ctx.services.add(HighAvailability, ManagedGuests(ctx.store))
-    ctx.services.add(TaskRunner, Mock(TaskRunner, running=list))
+    substitute(
+        ctx.services,
+        Renaming,
+        Renaming(ctx.service(Cluster), Mock(LocalName, hostname=lambda: "n1"), Nobody()),
+    )
+    substitute(ctx.services, HighAvailability, ManagedGuests(ctx.store))
+    substitute(ctx.services, TaskRunner, Mock(TaskRunner, running=list))
     request = renaming.rename(ctx, renaming.NewName(node="n1", name="hp", force=True))
     if refused:
         with pytest.raises(Conflict, match="ha-manager crm-command disarm-ha freeze"):

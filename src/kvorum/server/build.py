@@ -1,0 +1,462 @@
+"""Builds pvedaemon: creates each service, and passes it the services that it works with::
+
+    async with this_machine(store.node, paths, [PamRealm()]) as machine:
+        daemon = build(store, paths, machine, peers)
+        async with daemon.running():
+            ...  # serve ``daemon.caller``
+
+``build`` does no I/O and starts nothing. The tests build their nodes with the same function.
+
+A constructor gets all its collaborators as arguments. If two services need each other, the first one gets a
+``lambda`` that calls the second one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Callable, Mapping
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
+from dataclasses import dataclass
+from functools import partial
+
+from kvorum.access import (
+    AccessAuthority,
+    AuditLog,
+    Authentication,
+    Keys,
+    Providers,
+    PveRealm,
+    Realms,
+    SecondFactor,
+    Throttle,
+    find_realm,
+)
+from kvorum.backup import service as backup_service
+from kvorum.backup.jobs import watch as backup_watch
+from kvorum.backup.jobs.purge import JobsOfGuests
+from kvorum.backup.methods.restore import RestoreWork
+from kvorum.backup.methods.vzdump import start_job
+from kvorum.backup.restore.restore import Restores
+from kvorum.backup.restore_test.runner import RestoreTests
+from kvorum.backup.vzdump.defaults import DefaultsFile
+from kvorum.backup.vzdump.guest import GuestBackups
+from kvorum.backup.vzdump.hold import Holds
+from kvorum.backup.vzdump.job import BackupJobs
+from kvorum.backup.vzdump.reporter import BackupReporter
+from kvorum.cluster import service as cluster_service
+from kvorum.cluster.config_followed import wait_until_applied
+from kvorum.cluster.config_sync import CorosyncConfiguration
+from kvorum.cluster.create_join import Cluster, cluster_on
+from kvorum.cluster.links.changer import Relinker
+from kvorum.cluster.local_corosync import running_version
+from kvorum.cluster.qdevice.changer import Changer
+from kvorum.cluster.qdevice.corosync import CorosyncVote
+from kvorum.cluster.qdevice.follower import DeviceFollower
+from kvorum.cluster.qdevice.local import LocalDevice
+from kvorum.cluster.rename.local import LocalName
+from kvorum.cluster.rename.steps import Renaming
+from kvorum.cluster.saga import Journal
+from kvorum.cluster.watch.watcher import Watcher
+from kvorum.core.features import KEPT_CPU
+from kvorum.core.paths import Paths
+from kvorum.core.problems import Checks
+from kvorum.guests import emulation
+from kvorum.guests import service as guests_service
+from kvorum.guests.backup_jobs import GuestBackupJobs
+from kvorum.guests.change import Changes
+from kvorum.guests.clone.clone import Clones
+from kvorum.guests.clone.template import Templates
+from kvorum.guests.console import SerialPorts
+from kvorum.guests.console.spice import SpiceSessions
+from kvorum.guests.disk_move.reconcile import DiskReconciler
+from kvorum.guests.hibernate.hibernation import Hibernator
+from kvorum.guests.high_availability import HighAvailability
+from kvorum.guests.lifecycle.destroy import Removal
+from kvorum.guests.lifecycle.host_boot import HostGuests
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.lifecycle.stray_qemus import StrayQemus
+from kvorum.guests.migration.copies import Copies
+from kvorum.guests.migration.source import Services as MigrationServices
+from kvorum.guests.migration.target import Incoming
+from kvorum.guests.point_in_time import PointsInTime
+from kvorum.guests.qemu.late_removals import LateRemovals
+from kvorum.guests.qemu.runtime import RunFiles
+from kvorum.guests.qemu.starter import QemuStarter
+from kvorum.guests.replicated import GuestReplication
+from kvorum.guests.restoring import Restoring
+from kvorum.guests.snapshots.snapshots import Snapshots
+from kvorum.guests.volumes.leftovers import Leftovers
+from kvorum.guests.volumes.unfinished import Unfinished
+from kvorum.ha import notices as ha_notices
+from kvorum.ha import problems as ha_problems
+from kvorum.ha import service as ha_service
+from kvorum.ha.daemons.agent import GuestAgent
+from kvorum.ha.daemons.link import SOCKET as LRM_SOCKET
+from kvorum.ha.daemons.measurements import Measurements
+from kvorum.ha.daemons.node_guests import NodeGuests
+from kvorum.ha.managed import ManagedGuests
+from kvorum.ha.prospects import Prospects
+from kvorum.interface import Authority, Caller, Peers, Router, Services
+from kvorum.node import network_probe, network_problems, realm_sync
+from kvorum.node import service as node_service
+from kvorum.node.facts import Sampler
+from kvorum.node.history import Databases, Recorder
+from kvorum.node.host_files import HostFiles
+from kvorum.node.network_apply import NetworkChange
+from kvorum.node.network_host import NetworkHost
+from kvorum.node.resource_rows import ResourceRows
+from kvorum.node.services import ServiceControl
+from kvorum.node.updates import Updates
+from kvorum.notifications import service as notifications_service
+from kvorum.notifications.conditions import Conditions
+from kvorum.notifications.delivery import Deliveries
+from kvorum.notifications.notifier import Notifier
+from kvorum.notifications.senders import Senders
+from kvorum.problems import service as problems_service
+from kvorum.problems.runner import Runner as CheckRunner
+from kvorum.replication import service as replication_service
+from kvorum.replication.boot_tests import BootTests
+from kvorum.replication.copies import ReplicaCopies, clean_up_arrived
+from kvorum.replication.failover_disks import Failovers
+from kvorum.replication.last_state import LastStates
+from kvorum.replication.replicas import Replicas
+from kvorum.replication.requirements import Requirements
+from kvorum.replication.rollback import Rollback
+from kvorum.replication.runner import Runner
+from kvorum.replication.source import Sender
+from kvorum.replication.storages import StorageVolumes
+from kvorum.replication.target import Receiver
+from kvorum.server import packages
+from kvorum.server.machine import Machine
+from kvorum.server.peers import NodePeers
+from kvorum.storage import IncompleteVolumes, Storages
+from kvorum.storage import service as storage_service
+from kvorum.storage.problems import unsafe_smb_mounts
+from kvorum.store import ClusterLog, Severity, Store
+from kvorum.store.node_versions import node_versions
+from kvorum.tasks import TaskRunner
+from kvorum.tasks import service as tasks_service
+from kvorum.tasks.archive import Archive
+from kvorum.tasks.consoles import Consoles
+
+ROOT = "root@pam"
+Part = AbstractAsyncContextManager[None]
+"""A package's background work. It runs while the context is open."""
+
+
+@dataclass(frozen=True, slots=True)
+class Daemon:
+    """One pvedaemon, without its socket. It can run only once."""
+
+    services: Services
+    """The objects that API methods look up by type."""
+    router: Router
+    caller: Caller
+    parts: Mapping[str, Part]
+    """The background work, by package. The parts start in this order, and stop in the reverse order."""
+
+    @asynccontextmanager
+    async def running(self) -> AsyncIterator[None]:
+        """Run the daemon while the context is open.
+
+        When the context exits, tasks are cancelled and get time to clean up. VMs continue to run.
+        """
+        async with AsyncExitStack() as stack:
+            for part in self.parts.values():
+                await stack.enter_async_context(part)
+            yield
+
+
+@dataclass(frozen=True, slots=True)
+class _Base:
+    """The objects that nearly every package works with."""
+
+    store: Store
+    paths: Paths
+    services: Services
+    tasks: TaskRunner
+    cluster_log: ClusterLog
+    peers: Peers
+    storages: Storages
+
+    def warn(self, text: str) -> None:
+        """Write a warning to the cluster's log."""
+        self.cluster_log.note(ROOT, text, Severity.WARNING)
+
+
+@dataclass(frozen=True, slots=True)
+class _Guests:
+    manager: GuestManager
+    unfinished: Unfinished
+    incomplete: IncompleteVolumes
+    snapshots: Snapshots
+    hibernator: Hibernator
+    templates: Templates
+    points: PointsInTime
+    incoming: Incoming
+    late_removals: LateRemovals
+
+
+@dataclass(frozen=True, slots=True)
+class _Notifications:
+    notifier: Notifier
+    conditions: Conditions
+    part: Part
+
+
+@dataclass(frozen=True, slots=True)
+class _Replication:
+    runner: Runner
+    copies: Copies
+    failovers: Failovers
+    last_states: LastStates
+    part: Part
+
+
+@dataclass(frozen=True, slots=True)
+class _Backup:
+    holds: Holds
+    part: Part
+
+
+def build(
+    store: Store, paths: Paths, machine: Machine, other_nodes: Callable[[Authentication], Peers]
+) -> Daemon:
+    """Create the services of one pvedaemon.
+
+    ``other_nodes`` returns the connection to the other nodes. Its argument signs this node's calls.
+    """
+    services, router = Services(), Router(packages.methods())
+    authority, authentication = _access(store, machine, services)
+    tasks, cluster_log, tasks_part = _tasks(store, paths, services)
+    caller = Caller(store, services, authority, tasks, AuditLog(paths.audit_log))
+    peers = services.add(Peers, NodePeers(store, router, caller, other_nodes(authentication)))
+    storages = services.add(Storages, Storages(store, paths))
+    base = _Base(store, paths, services, tasks, cluster_log, peers, storages)
+
+    ha = services.add(HighAvailability, ManagedGuests(store))
+    guests = _guests(base, machine)
+    notifications = _notifications(base, machine)
+    replication = _replication(base, guests, notifications)
+    backup = _backup(base, guests, ha, notifications)
+    device = services.add(LocalDevice, LocalDevice(paths))
+
+    manager = guests.manager
+    recoverers = (guests.unfinished, guests.snapshots, guests.hibernator, guests.templates)
+    keepers = [replication.last_states]
+    services.add(
+        Leftovers, Leftovers(manager, storages, guests.unfinished, guests.incomplete, recoverers, keepers)
+    )
+    settle = partial(guests_service.recover_at_boot, manager, recoverers)
+    host = services.add(HostGuests, HostGuests(manager, tasks, paths.run / "guests-at-boot", settle, ha))
+
+    services.checks.add("smb-mounts", lambda: unsafe_smb_mounts(storages, store.node))
+    parts = {
+        "tasks": tasks_part,
+        "storage": storage_service.running(storages, store),
+        "guests": guests_service.running(
+            manager, host, guests.incoming, guests.late_removals, guests.hibernator, guests.points,
+            guests.incomplete, recoverers,
+        ),
+        "notifications": notifications.part,
+        "replication": replication.part,
+        "backup": backup.part,
+        "cluster": _cluster(base, authentication, device),
+        "ha": _ha(base, guests, host, replication, backup, notifications),
+        "node": _node(base, machine, manager),
+        "problems": _problems(base, machine, services.checks, manager, device),
+    }  # fmt: skip
+    return Daemon(services, router, caller, parts)
+
+
+def _access(store: Store, machine: Machine, services: Services) -> tuple[Authority, Authentication]:
+    authority = services.add(AccessAuthority, AccessAuthority(store))
+    services.add(Authority, authority)
+    services.add(Providers, Providers())
+    services.add(Realms, Realms([*machine.realms, PveRealm(store)], partial(find_realm, store)))
+    services.add(SecondFactor, SecondFactor(store))
+    services.add(Throttle, Throttle())
+    return authority, services.add(Authentication, Authentication(Keys(store), authority))
+
+
+def _tasks(store: Store, paths: Paths, services: Services) -> tuple[TaskRunner, ClusterLog, Part]:
+    changed = asyncio.Event()
+    archive = services.add(Archive, Archive(paths.log / "tasks"))
+    cluster_log = ClusterLog(store, "pvedaemon", save_path=paths.state / "clusterlog.json")
+    services.add(ClusterLog, cluster_log)
+
+    def write_log(user: str, text: str, ok: bool) -> None:
+        cluster_log.note(user, text, Severity.INFO if ok else Severity.ERROR)
+
+    tasks = services.add(TaskRunner, TaskRunner(lambda: store.node, archive, changed.set, write_log))
+    services.add(Consoles, Consoles())
+    return tasks, cluster_log, tasks_service.running(store, tasks, changed, cluster_log)
+
+
+def _guests(base: _Base, machine: Machine) -> _Guests:
+    add, storages, state = base.services.add, base.storages, base.paths.state
+    starter = QemuStarter(
+        machine.resources,
+        storages,
+        RunFiles(base.paths.guests_run),
+        machine.facts,
+        machine.find_accelerator,
+        check_not_elsewhere=StrayQemus(base.store).check_none,
+        has_old_nodes=lambda: not node_versions(base.store).all_have(KEPT_CPU),
+    )
+    manager: GuestManager = GuestManager(
+        base.store,
+        starter,
+        report_crash=lambda text: base.cluster_log.note(ROOT, text, Severity.ERROR),
+        before_operation=lambda vmid, purpose: points.release_disks(vmid, purpose),
+        wake=lambda config, log_line: hibernator.wake(config, log_line),
+    )
+    add(GuestManager, manager)
+    restore = DiskReconciler(manager, storages).restore
+    unfinished = add(Unfinished, Unfinished(manager, storages, state / "unfinished", restore))
+    incomplete = IncompleteVolumes(storages, state / "half-made", unfinished.check_name)
+    points: PointsInTime = add(PointsInTime, PointsInTime(manager, storages, state / "scratch"))
+    hibernator: Hibernator = add(Hibernator, Hibernator(manager, storages, unfinished))
+    add(Clones, Clones(manager, storages, unfinished))
+    add(SerialPorts, SerialPorts(manager))
+    add(SpiceSessions, SpiceSessions())
+    base.services.checks.add("kvm", lambda: emulation.check_kvm(manager), every_s=emulation.CHECK_EVERY_S)
+    return _Guests(
+        manager=manager,
+        unfinished=unfinished,
+        incomplete=add(IncompleteVolumes, incomplete),
+        snapshots=add(Snapshots, Snapshots(manager, storages, unfinished)),
+        hibernator=hibernator,
+        templates=add(Templates, Templates(manager, storages, state / "templates")),
+        points=points,
+        incoming=add(Incoming, Incoming(manager, storages, state)),
+        late_removals=add(LateRemovals, LateRemovals(manager, Changes(manager, storages, unfinished))),
+    )
+
+
+def _notifications(base: _Base, machine: Machine) -> _Notifications:
+    add, store = base.services.add, base.store
+    deliveries = Deliveries(
+        base.paths.state / "notifications", lambda waiting: notifier.send(waiting), base.warn
+    )
+    notifier: Notifier = add(Notifier, Notifier(store, Senders(store, machine.full_name), deliveries))
+    conditions = add(Conditions, Conditions(store, notifier.notify))
+    part = notifications_service.running(store, notifier, deliveries, conditions)
+    return _Notifications(notifier, conditions, part)
+
+
+def _replication(base: _Base, guests: _Guests, notifications: _Notifications) -> _Replication:
+    add, store, storages, state = base.services.add, base.store, base.storages, base.paths.state
+    manager, points, notify = guests.manager, guests.points, notifications.notifier.notify
+    folder = base.paths.run / "replication"
+    replicas = Replicas(StorageVolumes(storages, store), state / "replicas")
+    receiver: Receiver = Receiver(
+        store,
+        storages,
+        replicas,
+        folder,
+        is_busy=manager.is_held,
+        before_run=lambda request: last_states.begin(request),
+        on_renamed=lambda old, new: last_states.record_rename(old, new),
+    )
+    add(Receiver, receiver)
+    last_states: LastStates = add(LastStates, LastStates(manager, storages, receiver, state / "last-states"))
+    failovers = add(Failovers, Failovers(manager, storages, guests.unfinished, receiver))
+    sender = add(Sender, Sender(manager, storages, points, base.peers, folder))
+    arrived = partial(clean_up_arrived, manager, storages, receiver)
+    runner = add(Runner, Runner(store, sender, receiver, points, arrived, notify))
+    copies = add(Copies, ReplicaCopies(manager, storages, points, sender, receiver, runner.run))
+    tests = BootTests(manager, storages, guests.unfinished, replicas, state / "boot-tests", notify)
+    add(BootTests, tests)
+    add(Rollback, Rollback(manager, storages, sender, state / "unsaved-rollbacks"))
+    add(GuestReplication, Requirements(store, storages))
+    part = replication_service.running(runner, failovers, tests, sender, receiver)
+    return _Replication(runner, copies, failovers, last_states, part)
+
+
+def _backup(base: _Base, guests: _Guests, ha: HighAvailability, notifications: _Notifications) -> _Backup:
+    add, store, storages, state = base.services.add, base.store, base.storages, base.paths.state
+    manager, unfinished = guests.manager, guests.unfinished
+    restores = add(Restores, Restores(manager, storages, unfinished, state / "scratch", ha))
+    add(Restoring, RestoreWork(restores))
+    removal = Removal(manager, storages, unfinished)
+    tests = add(RestoreTests, RestoreTests(manager, storages, restores, removal, state / "restore-tests"))
+    holds = add(Holds, Holds(manager, storages, state / "backups"))
+    reporter = BackupReporter(store, notifications.notifier, add(DefaultsFile, DefaultsFile()))
+    backups = add(GuestBackups, GuestBackups(manager, storages, guests.points, holds))
+    add(BackupJobs, BackupJobs(manager, backups, reporter))
+    add(GuestBackupJobs, JobsOfGuests(store))
+    backup_watch.register(notifications.conditions, store)
+    start = partial(start_job, base.services, store)
+    part = backup_service.running(store, state / "backup-jobs.json", start, reporter, holds, tests)
+    return _Backup(holds, part)
+
+
+def _cluster(base: _Base, authentication: Authentication, device: LocalDevice) -> Part:
+    add, store, paths, peers = base.services.add, base.store, base.paths, base.peers
+    cluster = add(Cluster, cluster_on(store, paths, authentication.keep_root_logout))
+    follower = CorosyncConfiguration.of(cluster, peers, lambda reason: base.warn(f"corosync.conf: {reason}"))
+    applied = partial(wait_until_applied, store)
+    changer = Changer(store, peers, Journal(paths.state / "qdevice-change.json"), CorosyncVote(applied))
+    return cluster_service.running(
+        cluster,
+        add(CorosyncConfiguration, follower),
+        add(DeviceFollower, DeviceFollower(store, device, running_version)),
+        Watcher(store, base.warn),
+        add(Renaming, Renaming(cluster, LocalName(paths, cluster.host), peers)),
+        add(Changer, changer),
+        add(Relinker, Relinker(store, peers, applied)),
+    )
+
+
+def _ha(
+    base: _Base,
+    guests: _Guests,
+    host: HostGuests,
+    replication: _Replication,
+    backup: _Backup,
+    notifications: _Notifications,
+) -> Part:
+    services, store = base.services, base.store
+    services.add(Measurements, Measurements(base.paths.state))
+    services.add(Prospects, Prospects(store))
+    services.checks.add("watchdog", partial(ha_problems.watchdog_problems, store))
+    services.checks.add("fence-agents", partial(ha_problems.fence_problems, store), every_s=30)
+    ha_notices.register(notifications.conditions, store)
+    migration = MigrationServices(
+        guests.manager, base.storages, base.peers, guests.unfinished, replication.copies
+    )
+    node_guests = NodeGuests(migration, host, backup.holds, replication.runner, replication.failovers)
+    services.add(NodeGuests, node_guests)
+    agent = GuestAgent(
+        store,
+        node_guests,
+        base.tasks,
+        base.paths.run / LRM_SOCKET,
+        cluster_log=lambda text, severity: base.cluster_log.note(ROOT, text, severity),
+    )
+    return ha_service.running(agent)
+
+
+def _node(base: _Base, machine: Machine, manager: GuestManager) -> Part:
+    add, store, paths = base.services.add, base.store, base.paths
+    sampler = add(Sampler, Sampler(lambda: manager.starter.facts.accelerator))
+    recorder = add(Recorder, Recorder(store, sampler, Databases(paths.run / "rrd", paths.state / "rrd")))
+    files, network = add(HostFiles, machine.files), add(NetworkHost, NetworkHost())
+    probe = partial(network_probe.probe_reachability, store)
+    change = add(NetworkChange, NetworkChange(files, network, probe, paths.run / "network-change.json"))
+    add(Updates, Updates())
+    add(ResourceRows, ResourceRows(store))
+    base.services.checks.add(
+        network_problems.CHECK, lambda: network_problems.find(store, files, network, change)
+    )
+    control, realm_jobs = add(ServiceControl, ServiceControl()), realm_sync.scheduler(base.services, store)
+    return node_service.running(store, sampler, recorder, control, change, realm_jobs, base.warn)
+
+
+def _problems(
+    base: _Base, machine: Machine, checks: Checks, manager: GuestManager, device: LocalDevice
+) -> Part:
+    problems_service.add_checks(checks, base.storages, manager, device, installed=machine.installed)
+    runner = base.services.add(CheckRunner, CheckRunner(checks, base.store))
+    return problems_service.running(base.store, checks, runner, installed=machine.installed)

@@ -1,0 +1,68 @@
+"""Finds out what pvedaemon needs to know about its host before ``build`` can create the services."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager
+from dataclasses import dataclass
+
+from kvorum.access import Realm
+from kvorum.core.errors import KvorumError
+from kvorum.core.paths import Paths
+from kvorum.guests.qemu.accelerator import Accelerator, KvmTest
+from kvorum.guests.qemu.capabilities import BINARY, find_facts
+from kvorum.guests.qemu.commandline import NodeFacts
+from kvorum.guests.qemu.host_resources import HostResources, PlainHostResources, SystemHostResources
+from kvorum.node.host_files import HostFiles
+from kvorum.notifications.service import full_name
+from kvorum.systemd import Systemd
+
+log = logging.getLogger(__name__)
+
+
+@dataclass(frozen=True, slots=True)
+class Machine:
+    """The host on which a daemon runs."""
+
+    installed: bool
+    """Whether the daemon owns the host's name, clock and ports. ``kvorum serve`` does not."""
+    full_name: str
+    """The node's name with its domain."""
+    realms: Sequence[Realm]
+    """The realms that check the passwords of the host's own users."""
+    files: HostFiles
+    resources: HostResources
+    facts: NodeFacts
+    find_accelerator: Callable[[bool], Awaitable[Accelerator]]
+
+
+@asynccontextmanager
+async def this_machine(node: str, paths: Paths, realms: Sequence[Realm]) -> AsyncIterator[Machine]:
+    """Yields the host of this process.
+
+    If the daemon runs as root on an installed node, each guest's QEMU gets its own uid and a systemd scope.
+    Otherwise QEMU runs as the same user as the daemon.
+    """
+    async with AsyncExitStack() as stack:
+        installed = paths == Paths.system()
+        resources: HostResources = PlainHostResources()
+        if installed and os.geteuid() == 0:
+            resources = SystemHostResources(await stack.enter_async_context(Systemd()))
+        kvm_test = KvmTest(BINARY, paths.run / "accelerator.json")
+        name = await asyncio.to_thread(full_name, node)
+        yield Machine(installed, name, realms, HostFiles(), resources, await _facts(kvm_test), kvm_test.find)
+
+
+async def _facts(kvm_test: KvmTest) -> NodeFacts:
+    """Find out what QEMU supports. Without QEMU the daemon still runs, but starting a guest fails."""
+    try:
+        facts = await find_facts(kvm_test)
+    except KvorumError as error:
+        log.error("guests can't run on this node: %s", error)
+        return NodeFacts(BINARY, "", "tcg", {}, str(error), remedy="install qemu-system-x86")
+    reason = f": {facts.reason}" if facts.reason else ""
+    log.info("guests run with %s under QEMU %s%s", facts.accelerator, facts.version, reason)
+    return facts

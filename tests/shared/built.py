@@ -1,0 +1,67 @@
+"""Builds a node's services for a test, with the same function as pvedaemon."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from pathlib import Path
+from typing import TypeVar
+
+from command_lines import FACTS
+
+from kvorum.access import GeneratedPassword
+from kvorum.core.errors import Unreachable
+from kvorum.core.paths import Paths
+from kvorum.guests import GuestManager
+from kvorum.guests.qemu.accelerator import Accelerator
+from kvorum.guests.qemu.commandline import NodeFacts
+from kvorum.guests.qemu.host_resources import PlainHostResources
+from kvorum.interface import Peers, Services
+from kvorum.node.host_files import HostFiles
+from kvorum.server.build import Daemon, build
+from kvorum.server.machine import Machine
+from kvorum.store import Store
+
+S = TypeVar("S")
+PASSWORD = "root's password"
+
+
+class Nobody(Peers):
+    """The other nodes, none of which answers."""
+
+    async def call(
+        self, node: str, verb: str, path: str, parameters: Mapping[str, object] | None = None,
+        *, timeout: float = 10.0,
+    ) -> object:  # fmt: skip
+        raise Unreachable(f"node '{node}' can't be reached")
+
+
+def daemon_in(root: Path, store: Store, facts: NodeFacts = FACTS, peers: Peers | None = None) -> Daemon:
+    """Returns a daemon that keeps all its files below ``root``, and runs QEMU as the test's user."""
+
+    async def find_accelerator(load_module: bool) -> Accelerator:
+        now = daemon.services.get(GuestManager).starter.facts  # a test may have replaced the facts
+        return Accelerator(now.accelerator, now.reason, now.remedy, now.processor)
+
+    machine = Machine(
+        installed=False,
+        full_name=store.node,
+        realms=[GeneratedPassword(PASSWORD)],
+        files=HostFiles(root / "etc"),
+        resources=PlainHostResources(),
+        facts=facts,
+        find_accelerator=find_accelerator,
+    )
+    daemon = build(store, Paths.under(root), machine, lambda authentication: peers or Nobody())
+    return daemon
+
+
+def services_in(root: Path, store: Store) -> Services:
+    """Returns the services of a daemon whose background work does not run."""
+    return daemon_in(root, store).services
+
+
+def substitute(services: Services, kind: type[S], fake: S) -> S:
+    """Make the API methods use ``fake`` as the service ``kind``. The other services keep the real one."""
+    services.get(kind)
+    services._by_type[kind] = fake
+    return fake
