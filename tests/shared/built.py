@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import replace
 from pathlib import Path
-from typing import TypeVar
+from typing import Any, TypeVar
+from unittest.mock import AsyncMock
 
+import pytest
 from command_lines import FACTS
 
 from kvorum.access import GeneratedPassword
@@ -17,6 +20,7 @@ from kvorum.guests.qemu.commandline import NodeFacts
 from kvorum.guests.qemu.host_resources import PlainHostResources
 from kvorum.interface import Peers, Services
 from kvorum.node.host_files import HostFiles
+from kvorum.server import pvedaemon
 from kvorum.server.build import Daemon, build
 from kvorum.server.machine import Machine
 from kvorum.store import Store
@@ -46,6 +50,7 @@ def daemon_in(root: Path, store: Store, facts: NodeFacts = FACTS, peers: Peers |
         installed=False,
         full_name=store.node,
         realms=[GeneratedPassword(PASSWORD)],
+        sendmail=root / "sendmail",
         files=HostFiles(root / "etc"),
         resources=PlainHostResources(),
         facts=facts,
@@ -58,6 +63,17 @@ def daemon_in(root: Path, store: Store, facts: NodeFacts = FACTS, peers: Peers |
 def services_in(root: Path, store: Store) -> Services:
     """Returns the services of a daemon whose background work does not run."""
     return daemon_in(root, store).services
+
+
+def only_tasks_in_pvedaemon(patch: pytest.MonkeyPatch) -> None:
+    """Make ``pvedaemon.running`` skip QEMU's probe and all background work except that of the tasks."""
+
+    def with_fewer_parts(*arguments: Any) -> Daemon:
+        daemon = build(*arguments)
+        return replace(daemon, parts={"tasks": daemon.parts["tasks"]})
+
+    patch.setattr(pvedaemon, "build", with_fewer_parts)
+    patch.setattr("kvorum.server.machine.find_facts", AsyncMock(return_value=FACTS))
 
 
 def substitute(services: Services, kind: type[S], fake: S) -> S:

@@ -339,7 +339,8 @@ def _notifications(base: _Base, machine: Machine) -> _Notifications:
     deliveries = Deliveries(
         base.paths.state / "notifications", lambda waiting: notifier.send(waiting), base.warn
     )
-    notifier: Notifier = add(Notifier, Notifier(store, Senders(store, machine.full_name), deliveries))
+    senders = Senders(store, machine.full_name, machine.sendmail)
+    notifier: Notifier = add(Notifier, Notifier(store, senders, deliveries))
     conditions = add(Conditions, Conditions(store, notifier.notify))
     part = notifications_service.running(store, notifier, deliveries, conditions)
     return _Notifications(notifier, conditions, part)

@@ -8,6 +8,7 @@ import os
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass
+from pathlib import Path
 
 from kvorum.access import Realm
 from kvorum.core.errors import KvorumError
@@ -17,6 +18,7 @@ from kvorum.guests.qemu.capabilities import BINARY, find_facts
 from kvorum.guests.qemu.commandline import NodeFacts
 from kvorum.guests.qemu.host_resources import HostResources, PlainHostResources, SystemHostResources
 from kvorum.node.host_files import HostFiles
+from kvorum.notifications.senders import SENDMAIL
 from kvorum.notifications.service import full_name
 from kvorum.systemd import Systemd
 
@@ -33,6 +35,7 @@ class Machine:
     """The node's name with its domain."""
     realms: Sequence[Realm]
     """The realms that check the passwords of the host's own users."""
+    sendmail: Path
     files: HostFiles
     resources: HostResources
     facts: NodeFacts
@@ -53,7 +56,8 @@ async def this_machine(node: str, paths: Paths, realms: Sequence[Realm]) -> Asyn
             resources = SystemHostResources(await stack.enter_async_context(Systemd()))
         kvm_test = KvmTest(BINARY, paths.run / "accelerator.json")
         name = await asyncio.to_thread(full_name, node)
-        yield Machine(installed, name, realms, HostFiles(), resources, await _facts(kvm_test), kvm_test.find)
+        facts = await _facts(kvm_test)
+        yield Machine(installed, name, realms, SENDMAIL, HostFiles(), resources, facts, kvm_test.find)
 
 
 async def _facts(kvm_test: KvmTest) -> NodeFacts:

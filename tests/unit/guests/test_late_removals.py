@@ -186,7 +186,8 @@ async def test_a_guest_that_is_still_another_nodes_is_followed_without_a_warning
     async with monitor.listen("DEVICE_DELETED") as events:
         await monitor.execute("system_reset")
         await events.next(10)
-    guest.late_removals.follow(running)
+    guest.late_removals = LateRemovals(guest.node.manager, guest.changes)
+    guest.late_removals.start()
     await asyncio.sleep(0.1)
     assert "removal" not in caplog.text
     await store.transact([Rename(new_path, old_path)])

@@ -95,10 +95,9 @@ async def test_the_next_daemon_keeps_guest_and_disk_as_well(world: World, node: 
     await asyncio.wait_for(reached.wait(), 20)
     await move(world, node)
     await source.manager.detach()
-    source.manager = type(source.manager)(source.store, source.manager.starter)
+    source.rebuild()
     await attach_all(source.manager)
     await recover_source(source.manager, source.manager.require_running(100))
-    source.rebuild()
     restarted = source.unfinished
     await restarted.recover_interrupted()
     assert await restarted.interrupted() == []

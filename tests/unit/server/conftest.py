@@ -11,6 +11,7 @@ from pathlib import Path
 
 import aiohttp
 import pytest
+from built import only_tasks_in_pvedaemon
 from pydantic import Field
 
 from kvorum.access import Authentication, GeneratedPassword
@@ -303,7 +304,7 @@ async def cluster(
     tmp_path: Path, page: BuiltPage, monkeypatch: pytest.MonkeyPatch, ticket_key: dict[str, bytes]
 ) -> AsyncIterator[Cluster]:
     monkeypatch.setattr(packages, "METHODS", ("access", "tasks", "server"))
-    monkeypatch.setattr(packages, "SERVICES", ("tasks",))
+    only_tasks_in_pvedaemon(monkeypatch)
     real = packages.methods()
     selected = tuple(m for m in real if not m.path.startswith(("/storage", "/nodes/{node}/qemu")))
     monkeypatch.setattr(packages, "methods", lambda: (*selected, *TEST_METHODS))

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 import pytest
+from built import substitute
 
 from kvorum.cluster import node_fingerprint
 from kvorum.cluster.config_sync import VERSION_KEY
@@ -35,7 +36,7 @@ async def peer(cluster: Cluster) -> Cluster:
     store._published[VERSION_KEY] = dict.fromkeys(("n1", "n2"), (b"99", 1e12))
     service = cluster_on(store, cluster.n1.paths, lambda: None)
     service.host.write_authkey(b"key")
-    cluster.n1.services.add(ClusterService, service)
+    substitute(cluster.n1.services, ClusterService, service)
     return cluster
 
 

@@ -5,10 +5,11 @@ from pathlib import Path
 
 import aiohttp
 import pytest
+from built import only_tasks_in_pvedaemon
 
 from kvorum.access import GeneratedPassword
 from kvorum.core.paths import Paths
-from kvorum.server import packages, serve
+from kvorum.server import serve
 
 
 def free_port() -> int:
@@ -19,7 +20,7 @@ def free_port() -> int:
 
 async def test_serve_keeps_its_keys_over_a_restart(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A ticket stays valid after a restart, because the store keeps the signing keys on disk."""
-    monkeypatch.setattr(packages, "SERVICES", ("tasks",))
+    only_tasks_in_pvedaemon(monkeypatch)
     port, context = free_port(), ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     base = f"https://127.0.0.1:{port}/api2/json"

@@ -264,13 +264,14 @@ class Unfinished(Recoverer):
                 # The operation's final write may still be in flight. The store acknowledges this empty
                 # transaction after all earlier ones, so if that write isn't visible then, it has failed.
                 await self._store.transact((), who="root@pam")
+            if note.commit[0] and not await self._was_committed(*note.commit):
+                return None  # the guest has not left, so the volumes still belong to it
+            if not committed:
                 if note.creates_guest and self._is_being_created(note.vmid):
                     await self._manager.end(note.vmid, "its creation was interrupted")
                 await self._restore(note.vmid, [VolumeId.parse(name) for name in note.volumes])
             if note.creates_guest and await self._remove_configuration(note.vmid):
                 task_log.line(f"{prefix} was not completed; the configuration was removed")
-            if note.commit[0] and not await self._was_committed(*note.commit):
-                return None  # the guest has not left, so the volumes still belong to it
         except KvorumError as error:
             task_log.warn(f"{prefix}: can't clean up yet: {error}")
             return note
