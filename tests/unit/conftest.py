@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import itertools
-from collections.abc import Iterator
+import shutil
+from collections.abc import AsyncIterator, Iterator
 from functools import cache
+from typing import Any
 
 import pytest
 
@@ -18,6 +20,17 @@ _private_key = cache(signing.private_key)
 @cache
 def _rsa_key(number: int, *bits: int) -> certificates.Pair:
     return _make_rsa(*bits)
+
+
+@pytest.fixture
+async def three_nodes(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Any]:
+    """Yields a running cluster in this process (see ``tests/shared/three_nodes.py``)."""
+    from three_nodes import running_cluster  # loads the whole daemon, which most tests don't need
+
+    root = tmp_path_factory.mktemp("c")  # a socket's path has at most 107 bytes
+    async with running_cluster(root) as cluster:
+        yield cluster
+    shutil.rmtree(root)
 
 
 @pytest.fixture(autouse=True)

@@ -82,7 +82,9 @@ async def running(
             keep_running("recovery of guests", recovery.run),
             keep_running("locks of fenced nodes", manager.stale_locks.run),
             keep_running("recall of NFS delegations", Recalls(store, storages).run),
-            keep_running("the node's offer", lambda: offers.publish_forever(store, starter, storages)),
+            keep_running(
+                "the node's offer", lambda: offers.publish_forever(store, manager.starter, storages)
+            ),
             keep_running("guests' statistics", manager.publish_forever),
             *(
                 asyncio.create_task(_log_errors(label, coroutine), name=label)

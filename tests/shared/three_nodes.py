@@ -1,0 +1,450 @@
+"""A cluster of three nodes in one process, for tests in which features meet. It needs no root.
+
+    async def test_a_guest_fails_over(three_nodes: ThreeNodes) -> None:
+        await three_nodes.create(100, "n1", scsi0="shared:0.01")
+        await three_nodes.manage(100)
+        await three_nodes["n1"].kill()
+        await until(lambda: three_nodes.runs_on(100) in ("n2", "n3"))
+
+Each node runs the daemon from ``build``, and HA's LRM and CRM. Guests are real QEMUs with real disk images.
+The storage ``local`` is a directory of each node, and ``shared`` is one directory for all nodes.
+
+The store is in memory, calls between nodes are direct, and the watchdogs never reset a node. The background
+work of the package ``cluster`` does not run, because it drives Corosync. Methods that need Corosync or
+systemd belong in the lab.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+import logging
+import random
+import shutil
+import subprocess
+import time
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any, TypeVar
+
+import msgspec
+import psutil
+import pytest
+from built import daemon_in
+from guests_world import QEMU, NodeView, qemu_facts
+from stream_server import unix_server
+
+import kvorum
+from kvorum.core.background import cancelled_on_exit
+from kvorum.core.errors import DeadlineExceeded, KvorumError, NoQuorum, Unreachable
+from kvorum.core.features import own_advertised, render_version_file, version_file_path
+from kvorum.core.paths import Paths
+from kvorum.corosync import ConfiguredNode, new_cluster
+from kvorum.guests import GuestConfig, GuestManager, config_path, owners
+from kvorum.guests.qemu.commandline import NodeFacts
+from kvorum.ha import reports
+from kvorum.ha.changes import read_status
+from kvorum.ha.daemons import agent, watchdog_devices
+from kvorum.ha.daemons.crm import Crm
+from kvorum.ha.daemons.link import SOCKET
+from kvorum.ha.daemons.lrm import Lrm, listening
+from kvorum.ha.sentences import sentence
+from kvorum.ha.timing import Timing
+from kvorum.interface import Identity, Page, Peers, Where, plain, to_json
+from kvorum.interface.router import Route
+from kvorum.server.peers import form_fields
+from kvorum.store import Expect, File, Member, Membership, Operation, Write
+from kvorum.store.memory import MemoryStore
+from kvorum.systemd.descriptors import DescriptorStore
+from kvorum.tasks import TaskRunner
+
+log = logging.getLogger(__name__)
+S = TypeVar("S")
+Parameters = Mapping[str, object] | None
+NAMES = ("n1", "n2", "n3")
+DEADLINE_S = 90.0
+TIMING = Timing(interval=0.2, lease=2.0, watchdog=1.0, margin=0.5, silence=1.0, qdevice=0.5)
+_STORAGES = "storage.cfg"
+_facts: list[NodeFacts] = []
+
+
+async def until(condition: Callable[[], object]) -> None:
+    """Wait until ``condition`` returns a true value. Raises ``TimeoutError`` after ``DEADLINE_S``."""
+    async with asyncio.timeout(DEADLINE_S):
+        while not condition():
+            await asyncio.sleep(0.02)
+
+
+@dataclass(frozen=True, slots=True)
+class Task:
+    """A task that has ended."""
+
+    upid: str
+    succeeded: bool
+    status: str
+    log: str
+
+
+class TaskFailed(KvorumError):
+    """A task has failed. The message is the task's log."""
+
+
+class _Clock:
+    """HA's clock. It slows down with the event loop, so that a busy machine lets no lease expire."""
+
+    def __init__(self) -> None:
+        self._now = time.monotonic()
+
+    def __call__(self) -> float:
+        self._now += 1e-6
+        return self._now
+
+    async def run(self) -> None:
+        while True:
+            await asyncio.sleep(0.05)
+            self._now += 0.05
+
+
+class _View(NodeView):
+    """A node's view of the store during one boot. In storage.cfg, the folder ``NODE`` is the node's own."""
+
+    def __init__(self, node: str, shared: MemoryStore, root: Path) -> None:
+        super().__init__(node, shared)
+        self._any, self._own = f"{root}/NODE/".encode(), f"{root}/{node}/".encode()
+        self.alive = True
+
+    def read(self, path: str) -> File | None:
+        file = super().read(path)
+        if file is None or path != _STORAGES:
+            return file
+        return msgspec.structs.replace(file, data=file.data.replace(self._any, self._own))
+
+    async def transact(
+        self, operations: Sequence[Operation], expect: Sequence[Expect] = (), **options: Any
+    ) -> int:
+        await asyncio.sleep(0)  # a real write lets other tasks run
+        if not self.alive:
+            raise NoQuorum(f"node '{self.node}' is off")
+        operations = [
+            msgspec.structs.replace(step, data=step.data.replace(self._own, self._any))
+            if isinstance(step, Write) and step.path == _STORAGES
+            else step
+            for step in operations
+        ]
+        expect = [Expect(one.path, one.version) if one.path == _STORAGES else one for one in expect]
+        return await super().transact(operations, expect, **options)
+
+    async def publish(self, key: str, value: bytes, ttl: float = 30.0) -> None:
+        if self.alive:
+            await super().publish(key, value, ttl)
+
+    def die(self) -> None:
+        """Refuse all writes from now on, and withdraw what the node has published."""
+        self.alive = False
+        for by_node in self._published.values():
+            by_node.pop(self.node, None)
+
+
+class _Descriptors(DescriptorStore):
+    """Stands in for systemd's store of file descriptors."""
+
+    def _send(self, text: str, descriptors: Sequence[int]) -> None:
+        pass
+
+
+class Node(Peers):
+    """One node. As ``Peers``, it carries its daemon's calls to the other nodes."""
+
+    def __init__(self, cluster: ThreeNodes, name: str) -> None:
+        self._cluster, self.name = cluster, name
+        self.root = cluster.root / name
+        self.paths = Paths.under(self.root)
+        self.is_up = False
+        self._pvedaemon, self._ha = contextlib.AsyncExitStack(), contextlib.AsyncExitStack()
+        self._requests: set[asyncio.Task[object]] = set()
+
+    def service(self, kind: type[S]) -> S:
+        """Returns a service of the node's current daemon."""
+        return self.daemon.services.get(kind)
+
+    def images(self) -> list[str]:
+        """Returns the names of the disk images in the node's storage ``local``."""
+        return sorted(path.name for path in self.paths.state.glob("vz/images/*/*") if path.is_file())
+
+    async def boot(self) -> None:
+        """Switch the node on, and wait until its daemons run. Guests with ``onboot`` are not started."""
+        cluster = self._cluster
+        for folder in (self.paths.run, self.paths.state):
+            folder.mkdir(parents=True, exist_ok=True)
+        self.store = _View(self.name, cluster.store, cluster.root)
+        cluster.set_online(self.name, True)
+        watchdog = self.paths.run / "watchdog"
+        await self._ha.enter_async_context(unix_server(_read_all, watchdog))
+        lrm = Lrm(
+            self.store, self.paths, _Descriptors("unused", {}), timing=TIMING, watchdog=str(watchdog),
+            clock=cluster.clock,
+        )  # fmt: skip
+        crm = Crm(
+            self.store, self.paths.run / SOCKET, timing=TIMING, clock=cluster.clock,
+            on_event=lambda event: log.warning("HA on %s: %s", self.name, sentence(event)),
+        )  # fmt: skip
+        self._ha.callback(lambda: [link.close() for link in lrm._links])  # as when its process ends
+        await self._ha.enter_async_context(listening(lrm, self.paths.run))
+        work = asyncio.create_task(lrm.run()), asyncio.create_task(crm.run())
+        await self._ha.enter_async_context(cancelled_on_exit(*work))
+        await self._start_daemon()
+        await until(lambda: self.name in reports.lrm_reports(self.store))
+
+    async def restart_daemon(self) -> None:
+        """Restart pvedaemon in order, as an upgrade does. Its tasks are cancelled, and the guests go on."""
+        await self._stop_daemon()
+        await self._start_daemon()
+
+    async def kill(self) -> None:
+        """Cut the node's power. Its guests die, and its files stay as they are at this moment."""
+        self.store.die()
+        self._cluster.set_online(self.name, False)
+        self._kill_processes()
+        # A cancelled task cleans up, which a dead node can't. So put the files back afterwards.
+        kept = self.root.with_suffix(".kept")
+        shutil.rmtree(kept, ignore_errors=True)
+        subprocess.run(["cp", "--archive", self.root, kept], check=False)  # a temporary file may vanish
+        await self.close()
+        shutil.rmtree(self.root)
+        kept.rename(self.root)
+        shutil.rmtree(self.paths.run)
+
+    async def close(self) -> None:
+        """End the node's daemons and guests."""
+        try:
+            self._kill_processes()
+            await self._ha.aclose()
+            await self._stop_daemon()
+        finally:
+            self._kill_processes()
+
+    async def _start_daemon(self) -> None:
+        daemon = daemon_in(self.root, self.store, self._cluster.facts, self)
+        parts = {name: part for name, part in daemon.parts.items() if name != "cluster"}
+        self.daemon = replace(daemon, parts=parts)
+        await self._pvedaemon.enter_async_context(self.daemon.running())
+        self.is_up = True
+
+    async def _stop_daemon(self) -> None:
+        self.is_up = False
+        async with cancelled_on_exit(*self._requests):
+            pass
+        await self._pvedaemon.aclose()
+
+    def _kill_processes(self) -> None:
+        """Kill the node's guests, and this process's other descendants that use the node's files."""
+        guests = self.service(GuestManager).all_running() if self.is_up else []
+        pids = {guest.process.pid for guest in guests if not guest.process.ended.is_set()}
+        for child in psutil.Process().children(recursive=True):
+            with contextlib.suppress(psutil.Error):
+                if f"{self.root}/" in " ".join(child.cmdline()):
+                    pids.add(child.pid)
+        for pid in pids:
+            with contextlib.suppress(psutil.Error):
+                psutil.Process(pid).kill()
+
+    async def answer(
+        self, identity: Identity, verb: str, path: str, parameters: Parameters, timeout: float
+    ) -> Any:
+        """Run an API method on this node, and return its answer as a client would decode it."""
+
+        async def handle() -> object:
+            match, pairs = self.daemon.router.match(verb, path), form_fields(parameters or {})
+            self.daemon.caller.authorise(match, identity, pairs)
+            result = await self.daemon.caller.call(match, identity, pairs)
+            return json.loads(to_json(plain(result.rows if isinstance(result, Page) else result)))
+
+        if not (self.is_up and self.store.alive):
+            raise Unreachable(f"can't reach node '{self.name}'")
+        request = asyncio.create_task(handle())
+        self._requests.add(request)
+        request.add_done_callback(self._requests.discard)
+        await asyncio.wait([request], timeout=timeout)
+        if not request.done():
+            raise DeadlineExceeded(f"node '{self.name}' did not answer '{verb} {path}' within {timeout:g} s")
+        if request.cancelled():
+            raise Unreachable(f"node '{self.name}' did not complete its answer")
+        return request.result()
+
+    async def call(
+        self, node: str, verb: str, path: str, parameters: Parameters = None, *, timeout: float = 10.0
+    ) -> object:
+        if not self.store.alive or node not in NAMES:
+            raise Unreachable(f"can't reach node '{node}'")
+        identity = Identity(f"{self.name}@node", node=self.name)
+        return await self._cluster[node].answer(identity, verb, path, parameters, max(timeout, DEADLINE_S))
+
+
+async def _read_all(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    while await reader.read(4096):
+        pass
+
+
+class ThreeNodes:
+    """The nodes n1, n2 and n3."""
+
+    def __init__(self, root: Path, facts: NodeFacts) -> None:
+        self.root, self.facts, self.clock = root, facts, _Clock()
+        # HA's heartbeats use a fixed port, so each cluster gets loopback addresses of its own.
+        network = "127.{}.{}".format(*random.SystemRandom().sample(range(1, 255), 2))
+        members = tuple(Member(name, id, f"{network}.{id}", False) for id, name in enumerate(NAMES, 1))
+        self.store = MemoryStore("n1", Membership("test", members, True, 1, config_version=1))
+        self.nodes = {name: Node(self, name) for name in NAMES}
+
+    def __getitem__(self, name: str) -> Node:
+        return self.nodes[name]
+
+    async def start(self) -> None:
+        """Write the cluster's files, and boot all nodes."""
+        first, *others = (
+            ConfiguredNode(member.name, member.nodeid, 1, {0: member.address})
+            for member in self.store.membership.members
+        )
+        configuration = new_cluster("test", first)
+        for other in others:
+            configuration = configuration.with_node(other)
+        await self.store.write("corosync.conf", configuration.text)
+        content = "\tcontent images,backup,iso,snippets\n"
+        local = f"dir: local\n\tpath {self.root}/NODE/state/vz\n{content}"
+        shared = f"dir: shared\n\tpath {self.root}/shared\n{content}\tshared 1\n"
+        await self.store.write(_STORAGES, f"{local}\n{shared}")
+        version = render_version_file(own_advertised(kvorum.__version__))
+        for name in NAMES:
+            await self.store.write(version_file_path(name), version)
+        for name in NAMES:
+            self.set_online(name, True)
+        await asyncio.gather(*(node.boot() for node in self.nodes.values()))
+
+    def set_online(self, name: str, online: bool) -> None:
+        """Tell the store that a node has come or gone. Two nodes have quorum."""
+        before, changed = self.store.membership, msgspec.structs.replace
+        members = tuple(changed(m, online=online) if m.name == name else m for m in before.members)
+        quorate = sum(member.online for member in members) >= 2
+        self.store.set_membership(
+            changed(before, members=members, quorate=quorate, settled=quorate, version=before.version + 1)
+        )
+
+    # The API
+
+    async def call(
+        self, verb: str, path: str, parameters: Parameters = None, *, on: str = "", user: str = "root@pam"
+    ) -> Any:
+        """Call an API method as ``user``, and return its answer. Raises the method's error.
+
+        The request goes to the node ``on``, or to the first node that is up. That node forwards it as usual.
+        """
+        node = self[on] if on else next(node for node in self.nodes.values() if node.is_up)
+        match = node.daemon.router.match(verb, path)
+        if isinstance(match.target, Route) and match.target.method.where is Where.NODE:
+            node = self.nodes.get(match.values["node"], node)
+        return await node.answer(Identity(user), verb, path, parameters, DEADLINE_S)
+
+    async def wait(self, upid: str) -> Task:
+        """Wait until a task has ended, successfully or not."""
+        tasks = self[upid.split(":")[1]].service(TaskRunner)
+        record = await tasks.wait(upid, DEADLINE_S)
+        return Task(upid, record.succeeded, record.status, "\n".join(await tasks.lines(upid)))
+
+    async def run(self, verb: str, path: str, parameters: Parameters = None, **options: str) -> Task:
+        """Call a method that starts a task, and wait for the task. Raises ``TaskFailed`` if it fails."""
+        task = await self.wait(await self.call(verb, path, parameters, **options))
+        if not task.succeeded:
+            raise TaskFailed(task.log)
+        return task
+
+    async def tasks(self, node: str, type: str) -> list[Task]:
+        """Wait for a node's tasks of one type, such as ``qmigrate``. Returns them, the oldest first."""
+        records = [record for record in self[node].service(TaskRunner).latest() if record.upid.type == type]
+        return [await self.wait(str(record.upid)) for record in reversed(records)]
+
+    # Guests
+
+    def node_of(self, vmid: int) -> str:
+        """Returns the node that has a guest's configuration."""
+        return owners(self.store.guests())[vmid]
+
+    def runs_on(self, vmid: int) -> str:
+        """Returns the node on which a guest runs, or "". Fails if the guest runs twice."""
+        managers = {name: node.service(GuestManager) for name, node in self.nodes.items() if node.is_up}
+        guests = {name: manager.running(vmid) for name, manager in managers.items()}
+        nodes = [name for name, guest in guests.items() if guest is not None and guest.status == "running"]
+        assert len(nodes) <= 1, f"VM {vmid} runs on {nodes}"
+        return nodes[0] if nodes else ""
+
+    def vm(self, vmid: int) -> str:
+        """Returns a guest's path in the API, such as ``/nodes/n1/qemu/100``."""
+        return f"/nodes/{self.node_of(vmid)}/qemu/{vmid}"
+
+    def config(self, vmid: int) -> GuestConfig:
+        """Returns a guest's configuration."""
+        file = self.store.read(config_path(self.node_of(vmid), vmid))
+        assert file is not None
+        return GuestConfig.parse(vmid, file.text)
+
+    async def create(self, vmid: int, node: str = "n1", **settings: object) -> None:
+        """Create a tiny guest with no operating system. Pass disks like ``scsi0="local:0.01"``."""
+        tiny = {"memory": 32, "vga": "none", "scsihw": "virtio-scsi-pci"}
+        await self.run("POST", f"/nodes/{node}/qemu", {"vmid": vmid, **tiny, **settings})
+
+    async def write(self, vmid: int, byte: int, key: str = "scsi0") -> None:
+        """Fill the second 64 KiB of a running guest's disk with ``byte``, as the guest would."""
+        monitor = self[self.node_of(vmid)].service(GuestManager).require_running(vmid).monitor
+        for command in (f"write -P {byte} 64k 64k", "flush"):
+            line = {"command-line": f'qemu-io -d {key} "{command}"'}
+            assert not (await monitor.execute("human-monitor-command", line)).strip()
+
+    def read(self, vmid: int, key: str = "scsi0") -> int:
+        """Returns the byte that ``write`` has left on a guest's disk."""
+        volume = self.config(vmid).disks[key].volume
+        assert volume is not None
+        local = self[self.node_of(vmid)].paths.state / "vz"
+        image = (self.root / "shared" if volume.storage == "shared" else local) / "images" / volume.name
+        command = ["qemu-io", "-r", "-U", "-f", image.suffix[1:], "-c", "read -v 64k 1", str(image)]
+        return int(subprocess.run(command, check=True, capture_output=True, text=True).stdout.split()[1], 16)
+
+    async def replicate(self, vmid: int, target: str, number: int = 0) -> None:
+        """Create a replication job that is never due, and run it once."""
+        job = {"id": f"{vmid}-{number}", "type": "local", "target": target, "schedule": "2099-1-1"}
+        await self.call("POST", "/cluster/replication", job)
+        await self.run_replication(vmid, number)
+
+    async def run_replication(self, vmid: int, number: int = 0) -> Task:
+        """Run a replication job, like ``pvesr run``."""
+        return await self.run("POST", f"/kvorum/nodes/{self.node_of(vmid)}/replication/{vmid}-{number}/run")
+
+    async def manage(self, vmid: int, state: str = "started") -> None:
+        """Put a guest under HA, and wait until it is in the requested state."""
+        await self.call("POST", "/cluster/ha/resources", {"sid": f"vm:{vmid}", "state": state})
+        await until(lambda: self.ha_state(vmid) == state and bool(self.runs_on(vmid)) == (state == "started"))
+
+    def ha_state(self, vmid: int) -> str:
+        """Returns the state in which the HA manager sees a guest, or "" if it does not know the guest."""
+        status = read_status(self.store).resources.get(f"vm:{vmid}")
+        return str(status.state) if status is not None else ""
+
+
+@contextlib.asynccontextmanager
+async def running_cluster(root: Path) -> AsyncIterator[ThreeNodes]:
+    """Yields a cluster in the folder ``root``, whose path must be short enough for sockets."""
+    if not shutil.which(QEMU):
+        pytest.skip("no qemu-system-x86_64 here")
+    if not _facts:
+        _facts.append(await qemu_facts())
+    cluster = ThreeNodes(root, _facts[0])
+    async with contextlib.AsyncExitStack() as stack:
+        patch = stack.enter_context(pytest.MonkeyPatch.context())
+        patch.setattr(watchdog_devices, "SYS", root)  # so that the test machine's watchdogs are never used
+        patch.setattr(agent, "time", SimpleNamespace(monotonic=cluster.clock, time=time.time))
+        await stack.enter_async_context(cancelled_on_exit(asyncio.create_task(cluster.clock.run())))
+        for node in cluster.nodes.values():
+            stack.push_async_callback(node.close)
+        await cluster.start()
+        yield cluster
