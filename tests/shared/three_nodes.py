@@ -421,9 +421,11 @@ class ThreeNodes:
         return await self.run("POST", f"/kvorum/nodes/{self.node_of(vmid)}/replication/{vmid}-{number}/run")
 
     async def manage(self, vmid: int, state: str = "started") -> None:
-        """Put a guest under HA, and wait until it is in the requested state."""
+        """Put a guest under HA, and wait until it is in the requested state and HA protects it."""
         await self.call("POST", "/cluster/ha/resources", {"sid": f"vm:{vmid}", "state": state})
         await until(lambda: self.ha_state(vmid) == state and bool(self.runs_on(vmid)) == (state == "started"))
+        if state == "started":
+            await until(lambda: read_status(self.store).resources[f"vm:{vmid}"].seen)
 
     def ha_state(self, vmid: int) -> str:
         """Returns the state in which the HA manager sees a guest, or "" if it does not know the guest."""
