@@ -20,6 +20,7 @@ from kvorum.cluster.create_join import cluster_on
 from kvorum.core.errors import Unreachable
 from kvorum.core.paths import Paths
 from kvorum.interface import Peers
+from kvorum.server.cluster_files import CLUSTER_FILES
 from kvorum.store import StoreClient
 from kvorum.store.daemon import running_store
 
@@ -45,7 +46,7 @@ async def main(name: str, root: Path, peers: Mapping[str, Path]) -> None:
         running_store(paths, node=name, fuse=True, corosync=True),
         StoreClient(paths.store_socket) as store,
     ):
-        cluster = cluster_on(store, paths, lambda: None)
+        cluster = cluster_on(store, paths, CLUSTER_FILES, lambda: None)
 
         async def restart() -> None:
             print("restart", flush=True)

@@ -18,6 +18,7 @@ from kvorum.cluster.create_join import cluster_on
 from kvorum.cluster.status import explain_view, nodes_block, read_cluster_view, status_block
 from kvorum.core.paths import Paths
 from kvorum.corosync import Configuration
+from kvorum.server.cluster_files import CLUSTER_FILES
 from kvorum.store.memory import MemoryStore
 
 
@@ -80,7 +81,9 @@ async def test_new_votes_in_the_store_reach_every_corosync(ring: object, tmp_pat
         paths.corosync.symlink_to(node.directory / "etc")
         store = MemoryStore(node.name)
         await store.write("corosync.conf", new.text)
-        follower = CorosyncConfiguration.of(cluster_on(store, paths, lambda: None), Nobody(), print)
+        follower = CorosyncConfiguration.of(
+            cluster_on(store, paths, CLUSTER_FILES, lambda: None), Nobody(), print
+        )
         with ring.inside(number):
             assert follower.apply()
     async with asyncio.timeout(20):

@@ -4,14 +4,18 @@ from __future__ import annotations
 
 import itertools
 import shutil
-from collections.abc import AsyncIterator, Iterator
+import sys
+from collections.abc import AsyncIterator, Iterator, Sequence
 from functools import cache
+from types import FrameType
 from typing import Any
 
 import pytest
 
 from kvorum.access import signing
 from kvorum.cluster import certificates
+from kvorum.store import Operation, Write
+from kvorum.store.memory import MemoryStore
 
 _make_rsa = certificates.make_rsa
 _private_key = cache(signing.private_key)
@@ -49,3 +53,33 @@ def reused_rsa_keys() -> Iterator[None]:
         patch.setattr(certificates, "make_rsa", lambda *bits: _rsa_key(next(numbers), *bits))
         patch.setattr(signing, "private_key", _private_key)
         yield
+
+
+_PASS_ON = ("kvorum.store.api", "kvorum.store.edits", "guests_world")
+"""The modules that only pass on the writes of their callers."""
+_WRITE_ANY_FILE = ("kvorum.store.fuse", "kvorum.store.locks", "kvorum.cluster.methods.history")
+"""The modules that write the files that an administrator or another program asks for."""
+
+
+@pytest.fixture(autouse=True)
+def undeclared_writes() -> Iterator[list[str]]:
+    """Fails a test in which Kvorum's own code writes a file in /etc/pve that no package has declared."""
+    found: list[str] = []
+    transact = MemoryStore.transact
+
+    async def checked(self: MemoryStore, operations: Sequence[Operation], *args: Any, **more: Any) -> int:
+        frame: FrameType | None = sys._getframe(1)
+        while frame is not None and frame.f_globals["__name__"] in _PASS_ON:
+            frame = frame.f_back
+        writer = frame.f_globals["__name__"] if frame is not None else ""
+        if writer.startswith("kvorum.") and not writer.startswith(_WRITE_ANY_FILE):
+            from kvorum.server.cluster_files import CLUSTER_FILES  # imports nearly all packages
+
+            paths = (operation.path for operation in operations if isinstance(operation, Write))
+            found.extend(f"{writer} writes '{path}'" for path in paths if CLUSTER_FILES.find(path) is None)
+        return await transact(self, operations, *args, **more)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(MemoryStore, "transact", checked)
+        yield found
+    assert not found, "declare these files in the package's cluster_files.py"

@@ -3,7 +3,7 @@
 from kvorum.access.audit import AuditLog
 from kvorum.access.authentication import Authentication, Credentials
 from kvorum.access.authority import AccessAuthority
-from kvorum.access.changes import put_in_pool, read_users, remove_with_rights
+from kvorum.access.changes import put_in_pool, read_users
 from kvorum.access.configured_realms import find_realm
 from kvorum.access.edits import rights_on_guest
 from kvorum.access.files.user_cfg import Pool, UserConfig
@@ -37,7 +37,6 @@ __all__ = [
     "network_of",
     "put_in_pool",
     "read_users",
-    "remove_with_rights",
     "rights_on_guest",
     "stored_password",
 ]

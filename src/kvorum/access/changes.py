@@ -14,7 +14,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from typing import Protocol, TypeVar
 
-from kvorum.access.edits import add_members, remove_guest, remove_user, require_user
+from kvorum.access.edits import add_members, remove_user, require_user
 from kvorum.access.files import domains_cfg, secrets_cfg, tfa_cfg, user_cfg
 from kvorum.access.files.domains_cfg import RealmConfig
 from kvorum.access.files.secrets_cfg import Shadow, TokenSecrets
@@ -22,7 +22,6 @@ from kvorum.access.files.tfa_cfg import TfaConfig
 from kvorum.access.files.user_cfg import UserConfig
 from kvorum.store import (
     Edit,
-    File,
     Operation,
     Store,
     edit_files,
@@ -146,20 +145,3 @@ async def put_in_pool(store: Store, pool: str, vmid: int, *, who: str) -> None:
         draft.users = add_members(draft.users, pool, (vmid,), ())
 
     await change(store, edit, who=who)
-
-
-async def remove_with_rights(store: Store, config: File, vmid: int, *, who: str) -> None:
-    """Remove a guest together with its permissions and pool membership, all in one transaction.
-
-    ``config`` is the guest's configuration, which must not have changed. Raises the same errors as
-    ``Store.transact``.
-    """
-
-    def change_files(files: Edit) -> None:
-        files.check_unchanged(config)
-        files.delete(config.path)
-        before = UserConfig.parse(files.text(user_cfg.FILE))
-        if (after := remove_guest(before, vmid)) is not before:
-            files.write(user_cfg.FILE, after.render())
-
-    await edit_files(store, change_files, who=who)

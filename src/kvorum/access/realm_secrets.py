@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from kvorum.store import Delete, Operation, Store, Write
 
+FILE = "priv/realm/{name}.pw"
+
 
 def secret_of(store: Store, realm: str) -> str:
     """Returns a realm's secret, or "" if it has none."""
@@ -22,4 +24,4 @@ def drop_secret(store: Store, realm: str) -> list[Operation]:
 
 
 def _path(realm: str) -> str:
-    return f"priv/realm/{realm}.pw"
+    return FILE.format(name=realm)

@@ -33,6 +33,7 @@ from kvorum.core.paths import Paths
 from kvorum.corosync import Configuration
 from kvorum.storage import Storages
 from kvorum.store import Delete, Expect, Store, Write
+from kvorum.store.cluster_files import ClusterFiles
 
 QUORUM_WAIT_S = 60.0
 CONFIGURATION = "corosync.conf"
@@ -64,6 +65,7 @@ class Cluster:
 
     store: Store
     paths: Paths
+    files: ClusterFiles
     host: Host
     journal: Journal
     withdrawals: Withdrawals
@@ -89,12 +91,18 @@ class Cluster:
 
 
 def cluster_on(
-    store: Store, paths: Paths, on_database_replaced: Callable[[], None], host: Host | None = None
+    store: Store,
+    paths: Paths,
+    files: ClusterFiles,
+    on_database_replaced: Callable[[], None],
+    host: Host | None = None,
 ) -> Cluster:
     """Returns this node's ``Cluster``, which keeps its records in the state directory."""
     journal = Journal(paths.state / "cluster-change.json")
     withdrawals = Withdrawals(paths.state / "cluster-withdrawals.json")
-    return Cluster(store, paths, host or Host(store, paths), journal, withdrawals, on_database_replaced)
+    return Cluster(
+        store, paths, files, host or Host(store, paths), journal, withdrawals, on_database_replaced
+    )
 
 
 def check_no_cluster_change(cluster: Cluster) -> None:

@@ -8,7 +8,7 @@ recorded in ``Section.problems`` and does not affect the other sections.
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from kvorum.core.plain_text import (
@@ -117,6 +117,14 @@ class Section:
         return _section(
             self.line, self.above, _joined([*body[:insert_at], *new_lines, *body[insert_at:]]), self.below
         )
+
+    def rewritten(self, keys: Collection[str], change: Callable[[str], str]) -> Section:
+        """Returns the section with ``change`` applied to the values of ``keys``, and the same spacing."""
+        body = list(self.body)
+        for offset, key, value in _options(self.body):
+            if key in keys and value:
+                body[offset] = change(value).join(body[offset].rsplit(value, 1))
+        return self if tuple(body) == self.body else _section(self.line, self.above, body, self.below)
 
 
 @dataclass(frozen=True, slots=True)

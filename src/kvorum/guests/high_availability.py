@@ -79,10 +79,6 @@ class HighAvailability(ABC):
                 f"(ha-manager remove vm:{vmid})"
             )
 
-    @abstractmethod
-    async def forget(self, vmid: int, who: str) -> None:
-        """Remove a destroyed guest from HA."""
-
 
 def high_availability(ctx: Context) -> HighAvailability:
     """Returns the daemon's ``HighAvailability`` service."""

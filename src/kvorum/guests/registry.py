@@ -14,7 +14,8 @@ from kvorum.core.errors import Conflict, KvorumError
 from kvorum.core.memo import MemoEach
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.errors import GuestError
-from kvorum.store import Delete, Expect, File, Store, Write, expect_digest
+from kvorum.store import Delete, Edit, Expect, File, Store, Write, edit_files, expect_digest
+from kvorum.store.cluster_files import ClusterFiles, RemovedGuest
 
 _NAME = re.compile(r"(\d+)\.conf")
 _PATH = re.compile(r"nodes/([^/]+)/qemu-server/(\d+)\.conf")
@@ -158,15 +159,18 @@ class Registry:
         await self.store.transact([Delete(file.path)], [Expect(file.path, file.version)], who=who)
         self._written.pop(vmid, None)
 
-    async def destroy(self, vmid: int, who: str) -> None:
-        """Remove a guest's configuration and all permissions on the guest.
+    async def destroy(self, vmid: int, files: ClusterFiles, *, purge: bool, who: str) -> None:
+        """Remove a guest's configuration and its mentions in other ``files``, all in one transaction.
 
-        The permissions must go, because a new guest with the same id would inherit them.
+        A new guest with the same id would otherwise inherit permissions, firewall rules and the like.
         """
         file = self.file(vmid)
-        from kvorum.access import remove_with_rights  # only pvedaemon removes guests
 
-        await remove_with_rights(self.store, file, vmid, who=who)
+        def change(edit: Edit) -> None:
+            edit.check_unchanged(file)
+            files.remove_guest(edit, RemovedGuest(vmid, purge))
+
+        await edit_files(self.store, change, who=who)
         self._written.pop(vmid, None)
 
     async def _write(self, config: GuestConfig, expect: Expect, who: str) -> None:

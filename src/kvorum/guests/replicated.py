@@ -28,10 +28,6 @@ class GuestReplication(ABC):
         Raises ``KvorumError`` if the guest has replication jobs and ``purge`` is false.
         """
 
-    @abstractmethod
-    async def forget(self, vmid: int, who: str) -> None:
-        """Request the removal of a destroyed guest's replication jobs and replicas."""
-
 
 def guest_replication(ctx: Context) -> GuestReplication:
     """Returns the daemon's ``GuestReplication`` service."""

@@ -11,7 +11,7 @@ The module also queues orders for the HA manager (``queue_order``).
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TypeVar
 
 from kvorum.core.errors import KvorumError
@@ -110,13 +110,10 @@ def forget(files: Draft, sid: str, *, purge: bool = True) -> None:
     """Remove a resource. ``purge`` also removes it from all rules, and deletes rules that become empty."""
     files.resources = files.resources.removed(sid)
     for section in files.rules.file.sections if purge else ():
-        sids = config.members(section)
-        if sid not in sids:
-            continue
-        if remaining := ",".join(other for other in sids if other != sid):
-            files.rules = files.rules.changed(section.id, {"resources": remaining})
-        else:
-            files.rules = files.rules.removed(section.id)
+        if (rule := config.without_member(section, sid)) is None:
+            files.rules = replace(files.rules, file=files.rules.file.without(section))
+        elif rule is not section:
+            files.rules = replace(files.rules, file=files.rules.file.replaced(section, rule))
 
 
 def is_arm_pending(store: Store) -> bool:

@@ -170,6 +170,14 @@ def members(section: Section) -> list[str]:
     return [f"vm:{word}" if word.isdigit() else word for word in _words(section, "resources")]
 
 
+def without_member(rule: Section, sid: str) -> Section | None:
+    """Returns a rule without the resource ``sid``, or ``None`` if that was the rule's only resource."""
+    if sid not in members(rule):
+        return rule
+    others = ",".join(other for other in members(rule) if other != sid)
+    return rule.rewritten(("resources",), lambda _: others) if others else None
+
+
 def _words(section: Section, key: str) -> list[str]:
     """Split an option's value at commas, semicolons and spaces."""
     return section.options.get(key, "").replace(",", " ").replace(";", " ").split()

@@ -16,7 +16,6 @@ from kvorum.ha import config, status_file
 from kvorum.ha.changes import (
     Draft,
     change,
-    forget,
     is_arm_pending,
     queue_order,
     read_file,
@@ -126,11 +125,6 @@ class ManagedGuests(HighAvailability):
                 f"VM {vmid} is managed by HA. Remove it from HA first (ha-manager remove vm:{vmid}), or "
                 "destroy it with --purge."
             )
-
-    async def forget(self, vmid: int, who: str) -> None:
-        """See ``HighAvailability``."""
-        if sid_of(vmid) in self._resources.of(self._store.read(RESOURCES)):
-            await change(self._store, lambda files: forget(files, sid_of(vmid)), who=who)
 
     async def _submit_request(self, sid: str, request: HaRequest, log: TaskLog) -> None:
         store, who = self._store, request.who

@@ -13,13 +13,12 @@ import time
 from pathlib import Path
 
 import kvorum
-from kvorum.node import datacenter, facts, installed, network, record
+from kvorum.node import facts, installed, network, record
 from kvorum.store import Store
+from kvorum.store.cluster_files import ClusterFiles
 
-_FILES = ("storage.cfg", "datacenter.cfg", "corosync.conf", "replication.cfg", "jobs.cfg")
 
-
-async def gather(store: Store) -> str:
+async def gather(store: Store, files: ClusterFiles) -> str:
     """Returns the text of the report. A section that can't be read shows the error instead."""
     membership = store.membership
     members = "".join(
@@ -37,11 +36,7 @@ async def gather(store: Store) -> str:
         ("status", json.dumps(status, indent=1) + "\n"),
         ("network", await asyncio.to_thread(_network)),
     ]
-    for name in _FILES:
-        file = store.read(name)
-        if file is not None:
-            text = datacenter.without_password(file.text) if name == datacenter.FILE else file.text
-            parts.append((f"/etc/pve/{name}", text))
+    parts += [(f"/etc/pve/{path}", text) for path, text in files.report(store)]
     guests = store.names(f"nodes/{store.node}/qemu-server")
     parts.append(("guests", "".join(f"{name}\n" for name in guests)))
     return "\n".join(f"==== {title} ====\n{text}" for title, text in parts)

@@ -15,6 +15,7 @@ from kvorum.node.history import Recorder
 from kvorum.node.network_apply import NetworkChange
 from kvorum.node.services import ServiceControl
 from kvorum.store import Store
+from kvorum.store.cluster_files import ClusterFiles
 from kvorum.store.node_versions import update_version_files
 from kvorum.tasks.scheduler import Scheduler
 
@@ -24,6 +25,7 @@ log = logging.getLogger(__name__)
 @asynccontextmanager
 async def running(
     store: Store,
+    files: ClusterFiles,
     sampler: Sampler,
     recorder: Recorder,
     control: ServiceControl,
@@ -40,7 +42,7 @@ async def running(
         keep_running("publish node record", lambda: _publish(sampler, store)),
         keep_running("note nodes' versions", lambda: _track_node_versions(store)),
         keep_running("record history", recorder.run),
-        keep_running("watch the cluster's files", lambda: edited_files.watch(store, warn)),
+        keep_running("watch the cluster's files", lambda: edited_files.watch(store, files, warn)),
         keep_running("realm-sync jobs", realm_jobs.run),
     ]
     try:

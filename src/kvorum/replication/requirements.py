@@ -10,11 +10,11 @@ from collections.abc import Mapping
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.guests.config import Disk
 from kvorum.guests.replicated import GuestReplication
-from kvorum.replication.jobs import FILE, Job, changed, jobs
+from kvorum.replication.jobs import Job, jobs
 from kvorum.replication.replicas import ReplicationError
 from kvorum.replication.storages import snapshot_format
 from kvorum.storage import Storages
-from kvorum.store import Edit, Store, edit_files
+from kvorum.store import Store
 
 
 def check_storage(storages: Storages, key: str, storage: str, target: str) -> None:
@@ -61,13 +61,6 @@ class Requirements(GuestReplication):
                 f"VM {vmid} has replication job '{guest_jobs[0].id}'; remove the job first (pvesr delete "
                 f"{guest_jobs[0].id}), or destroy the VM with --purge"
             )
-
-    async def forget(self, vmid: int, who: str) -> None:
-        def change(edit: Edit) -> None:
-            for job in self._jobs(vmid):
-                edit.write(FILE, changed(edit.text(FILE), job.id, {"remove_job": "full"}))
-
-        await edit_files(self._store, change, who=who)
 
     def _jobs(self, vmid: int) -> list[Job]:
         return [job for job in jobs(self._store).values() if job.vmid == vmid and not job.removing]

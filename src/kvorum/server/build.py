@@ -33,7 +33,6 @@ from kvorum.access import (
 )
 from kvorum.backup import service as backup_service
 from kvorum.backup.jobs import watch as backup_watch
-from kvorum.backup.jobs.purge import JobsOfGuests
 from kvorum.backup.methods.restore import RestoreWork
 from kvorum.backup.methods.vzdump import start_job
 from kvorum.backup.restore.restore import Restores
@@ -62,7 +61,6 @@ from kvorum.core.paths import Paths
 from kvorum.core.problems import Checks
 from kvorum.guests import emulation
 from kvorum.guests import service as guests_service
-from kvorum.guests.backup_jobs import GuestBackupJobs
 from kvorum.guests.change import Changes
 from kvorum.guests.clone.clone import Clones
 from kvorum.guests.clone.template import Templates
@@ -127,12 +125,14 @@ from kvorum.replication.source import Sender
 from kvorum.replication.storages import StorageVolumes
 from kvorum.replication.target import Receiver
 from kvorum.server import packages
+from kvorum.server.cluster_files import CLUSTER_FILES
 from kvorum.server.machine import Machine
 from kvorum.server.peers import NodePeers
 from kvorum.storage import IncompleteVolumes, Storages
 from kvorum.storage import service as storage_service
 from kvorum.storage.problems import unsafe_smb_mounts
 from kvorum.store import ClusterLog, Severity, Store
+from kvorum.store.cluster_files import ClusterFiles
 from kvorum.store.node_versions import node_versions
 from kvorum.tasks import TaskRunner
 from kvorum.tasks import service as tasks_service
@@ -232,6 +232,7 @@ def build(
     caller = Caller(store, services, authority, tasks, AuditLog(paths.audit_log))
     peers = services.add(Peers, NodePeers(store, router, caller, other_nodes(authentication)))
     storages = services.add(Storages, Storages(store, paths))
+    services.add(ClusterFiles, CLUSTER_FILES)
     base = _Base(store, paths, services, tasks, cluster_log, peers, storages)
 
     ha = services.add(HighAvailability, ManagedGuests(store))
@@ -307,6 +308,7 @@ def _guests(base: _Base, machine: Machine) -> _Guests:
     manager: GuestManager = GuestManager(
         base.store,
         starter,
+        CLUSTER_FILES,
         report_crash=lambda text: base.cluster_log.note(ROOT, text, Severity.ERROR),
         before_operation=lambda vmid, purpose: points.release_disks(vmid, purpose),
         wake=lambda config, log_line: hibernator.wake(config, log_line),
@@ -386,7 +388,6 @@ def _backup(base: _Base, guests: _Guests, ha: HighAvailability, notifications: _
     reporter = BackupReporter(store, notifications.notifier, add(DefaultsFile, DefaultsFile()))
     backups = add(GuestBackups, GuestBackups(manager, storages, guests.points, holds))
     add(BackupJobs, BackupJobs(manager, backups, reporter))
-    add(GuestBackupJobs, JobsOfGuests(store))
     backup_watch.register(notifications.conditions, store)
     start = partial(start_job, base.services, store)
     part = backup_service.running(store, state / "backup-jobs.json", start, reporter, holds, tests)
@@ -395,7 +396,7 @@ def _backup(base: _Base, guests: _Guests, ha: HighAvailability, notifications: _
 
 def _cluster(base: _Base, authentication: Authentication, device: LocalDevice) -> Part:
     add, store, paths, peers = base.services.add, base.store, base.paths, base.peers
-    cluster = add(Cluster, cluster_on(store, paths, authentication.keep_root_logout))
+    cluster = add(Cluster, cluster_on(store, paths, CLUSTER_FILES, authentication.keep_root_logout))
     follower = CorosyncConfiguration.of(cluster, peers, lambda reason: base.warn(f"corosync.conf: {reason}"))
     applied = partial(wait_until_applied, store)
     changer = Changer(store, peers, Journal(paths.state / "qdevice-change.json"), CorosyncVote(applied))
@@ -452,7 +453,9 @@ def _node(base: _Base, machine: Machine, manager: GuestManager) -> Part:
         network_problems.CHECK, lambda: network_problems.find(store, files, network, change)
     )
     control, realm_jobs = add(ServiceControl, ServiceControl()), realm_sync.scheduler(base.services, store)
-    return node_service.running(store, sampler, recorder, control, change, realm_jobs, base.warn)
+    return node_service.running(
+        store, CLUSTER_FILES, sampler, recorder, control, change, realm_jobs, base.warn
+    )
 
 
 def _problems(

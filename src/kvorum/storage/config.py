@@ -144,8 +144,13 @@ class StorageConfig:
         return replace(self, entries=tuple(e for e in self.entries if e.id != storage), file=file)
 
 
+def parse_sections(text: str) -> SectionFile:
+    """Splits the text of storage.cfg into its sections, without checking the settings."""
+    return SectionFile.parse(text, _TYPES, _KEYS)
+
+
 def _parse(text: str) -> StorageConfig:
-    file = SectionFile.parse(text, _TYPES, _KEYS)
+    file = parse_sections(text)
     entries: dict[str, StorageEntry] = {}
     file_problems = [(0, str(problem)) for problem in file.problems]
     for section in file.sections:

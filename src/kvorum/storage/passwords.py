@@ -10,11 +10,12 @@ from kvorum.store import Delete, Operation, Store, Write
 
 _FILES = {
     # The .cred file is an older location, which is read as a fallback. It may also have a line username=….
-    "password": ("priv/storage/{}.pw", "priv/{}.cred"),
-    "server-password": ("priv/storage/{}.login",),
+    "password": ("priv/storage/{name}.pw", "priv/{name}.cred"),
+    "server-password": ("priv/storage/{name}.login",),
 }
 SECRETS = tuple(_FILES)
 """The settings that are secrets."""
+PASSWORD_FILES = tuple(path for paths in _FILES.values() for path in paths)
 
 
 def password_of(store: Store, storage: str, setting: str = "password") -> str:
@@ -45,4 +46,4 @@ def drop_passwords(store: Store, storage: str, *settings: str) -> list[Operation
 
 
 def _paths(storage: str, setting: str) -> list[str]:
-    return [path.format(storage) for path in _FILES[setting]]
+    return [path.format(name=storage) for path in _FILES[setting]]

@@ -31,6 +31,7 @@ from kvorum.core.errors import Conflict, KvorumError, ParameterError, Unreachabl
 from kvorum.core.paths import Paths
 from kvorum.corosync import Configuration, ConfiguredNode, CorosyncBusy, CorosyncGone, Running, new_cluster
 from kvorum.interface import Context, Identity, Peers, Services
+from kvorum.server.cluster_files import CLUSTER_FILES
 from kvorum.store import Member, Membership
 from kvorum.store.fuse.corosync_conf import REFUSED
 from kvorum.store.memory import MemoryStore
@@ -105,7 +106,7 @@ async def store() -> MemoryStore:
 
 @pytest.fixture
 def cluster(store: MemoryStore, tmp_path: Path) -> Cluster:
-    cluster = cluster_on(store, Paths.under(tmp_path), lambda: None)
+    cluster = cluster_on(store, Paths.under(tmp_path), CLUSTER_FILES, lambda: None)
     cluster.host.write_authkey(b"secret")
     cluster.host.write_configuration(OLD.text)
     return cluster

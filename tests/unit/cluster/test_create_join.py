@@ -16,6 +16,7 @@ from kvorum.cluster.withdrawal import Withdrawal
 from kvorum.core.errors import Conflict, Unreachable
 from kvorum.core.paths import Paths
 from kvorum.corosync import ConfiguredNode, new_cluster
+from kvorum.server.cluster_files import CLUSTER_FILES
 from kvorum.storage.passwords import drop_passwords, password_of, put_password
 from kvorum.store import Member, Membership
 from kvorum.store.memory import MemoryStore
@@ -103,7 +104,7 @@ def node(tmp_path: Path) -> tuple[Cluster, FakeHost, MemoryStore]:
     paths.database.write_text("old")
     paths.database.with_name("config.db-wal").write_text("wal")
     host = FakeHost(store, paths)
-    return cluster_on(store, paths, lambda: None, host), host, store
+    return cluster_on(store, paths, CLUSTER_FILES, lambda: None, host), host, store
 
 
 def alone_as_before(host: FakeHost, store: MemoryStore) -> bool:

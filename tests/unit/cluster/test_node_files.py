@@ -25,6 +25,7 @@ from kvorum.cluster.service import renew
 from kvorum.core.errors import NoQuorum
 from kvorum.core.paths import Paths
 from kvorum.interface import Context, Identity, Services
+from kvorum.server.cluster_files import CLUSTER_FILES
 from kvorum.store import Member, Membership
 from kvorum.store.memory import MemoryStore
 
@@ -209,7 +210,7 @@ async def test_a_certificate_is_regenerated_on_request(tmp_path: Path) -> None:
     store, paths = MemoryStore("n1"), Paths.under(tmp_path)
     await ensure_node_files(store, paths)
     services = Services()
-    services.add(Cluster, cluster_on(store, paths, lambda: None))
+    services.add(Cluster, cluster_on(store, paths, CLUSTER_FILES, lambda: None))
     ctx = Context(store, services, Identity("root@pam"), Everything())
     first = node_fingerprint(store, "n1")
     unforced = await page_certificates.update_certificates(ctx, page_certificates.Renewal(node="n1"))

@@ -7,13 +7,12 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 
 import pytest
+from declared_files import cleaned, renamed
 
 from kvorum.access import edits
 from kvorum.access.files.domains_cfg import RealmConfig
 from kvorum.access.files.secrets_cfg import Shadow, TokenSecrets
 from kvorum.access.files.user_cfg import UserConfig
-from kvorum.cluster.leave.node_references import Names, cleaned
-from kvorum.cluster.rename.names import renamed
 from kvorum.core import plain_text
 from kvorum.core.options_file import OptionsFile
 from kvorum.corosync import Configuration
@@ -186,7 +185,7 @@ CASES: Mapping[str, tuple[bytes, Callable[[bytes, Path], bytes], list[bytes], li
     ),
     "ha/rules.cfg, after a node has left": (
         SECTIONS % (b"node-affinity", b"resources", b"node-affinity", b"resources"),
-        in_store(lambda text: cleaned("ha/rules.cfg", text, Names("n1", ()))[0]),
+        in_store(lambda text: cleaned("ha/rules.cfg", text, "n1")[0]),
         [b"\tnodes  n1,n2\t\n"],
         [b"\tnodes  n2\t\n"],
     ),

@@ -13,6 +13,7 @@ from kvorum.cluster.vmid_remap import Renumbering, carry_out, draft, free_ids
 from kvorum.core.errors import Conflict, KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.core.paths import Paths
+from kvorum.server.cluster_files import CLUSTER_FILES
 from kvorum.storage import Storages
 from kvorum.storage.kinds.zfspool.storage import ZfsPoolStorage
 from kvorum.store.memory import MemoryStore
@@ -265,4 +266,4 @@ class Peer:
 
 @pytest.fixture
 def make_joining() -> Callable[[Node], Cluster]:
-    return lambda node: cluster_on(node.store, node.paths, lambda: None)
+    return lambda node: cluster_on(node.store, node.paths, CLUSTER_FILES, lambda: None)

@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Literal
 from unittest.mock import AsyncMock
 
+import declared_files
 import pytest
 from built import services_in
 from command_lines import FACTS
@@ -118,8 +119,8 @@ async def test_a_guest_leaves_ha_when_it_is_destroyed_and_only_then(store: Memor
         guests.check_destroy(100, purge=False)
     guests.check_destroy(100, purge=True)
     guests.check_destroy(102, purge=False)
-    await guests.forget(100, "root@pam")
-    await guests.forget(102, "root@pam")
+    await declared_files.purge(store, 100)
+    await declared_files.purge(store, 102)
     assert text(store, "ha/resources.cfg") == "vm: 101\n\tstate ignored\n"
 
 

@@ -10,6 +10,8 @@ from kvorum.node.host_files import HostFiles
 from kvorum.node.network_apply import NetworkChange
 from kvorum.node.network_host import NetworkHost
 from kvorum.node.network_rollback import Reachability
+from kvorum.server.cluster_files import CLUSTER_FILES
+from kvorum.store.cluster_files import ClusterFiles
 from kvorum.store.memory import MemoryStore
 
 
@@ -33,6 +35,7 @@ class Rights:
 def context(etc: Path | None = None, *granted: str) -> Context:
     """Returns the context for a method call. ``granted`` limits the caller's privileges."""
     services = Services()
+    services.add(ClusterFiles, CLUSTER_FILES)
     if etc is not None:
         (etc / "network").mkdir(parents=True, exist_ok=True)
         files = HostFiles(etc)

@@ -12,6 +12,7 @@ import pytest
 from kvorum.access.files.user_cfg import Grant, UserConfig
 from kvorum.core.options_file import OptionsFile
 from kvorum.node import edited_files
+from kvorum.server.cluster_files import CLUSTER_FILES
 from kvorum.store.memory import MemoryStore
 
 
@@ -74,7 +75,7 @@ from kvorum.store.memory import MemoryStore
     ],
 )
 def test_an_error_is_named_with_its_line(path: str, text: str, messages: list[str]) -> None:
-    problems = edited_files.problems(path, text)
+    problems = edited_files.problems(CLUSTER_FILES, path, text)
     assert len(problems) == len(messages)
     for problem, expected in zip(problems, messages, strict=True):
         assert problem.startswith(expected)
@@ -84,7 +85,7 @@ async def test_an_error_is_reported_once_when_it_is_written(caplog: pytest.LogCa
     store = MemoryStore("n1")
     await store.write("datacenter.cfg", "old rubbish\n")
     reports: asyncio.Queue[str] = asyncio.Queue()
-    watching = asyncio.create_task(edited_files.watch(store, reports.put_nowait))
+    watching = asyncio.create_task(edited_files.watch(store, CLUSTER_FILES, reports.put_nowait))
     async with asyncio.timeout(10):
         while "old rubbish" not in caplog.text:
             await asyncio.sleep(0)

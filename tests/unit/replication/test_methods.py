@@ -8,6 +8,7 @@ from pathlib import Path
 from types import SimpleNamespace
 from unittest.mock import AsyncMock
 
+import declared_files
 import msgspec
 import pytest
 from built import services_in
@@ -297,7 +298,7 @@ async def test_a_replicated_guest_is_destroyed_only_together_with_its_jobs(ctx: 
     with pytest.raises(KvorumError, match="replication job '100-0'; remove the job first"):
         requirements.check_destroy(100, purge=False)
     requirements.check_destroy(100, purge=True)
-    await requirements.forget(100, "root@pam")
+    await declared_files.purge(ctx.store, 100)
     assert "remove_job full" in text(ctx)
     requirements.check_destroy(100, purge=False)
 

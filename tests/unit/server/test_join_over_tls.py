@@ -17,6 +17,7 @@ from kvorum.cluster.remote import RemoteNode
 from kvorum.core.errors import AuthenticationError, KvorumError
 from kvorum.corosync import Configuration, ConfiguredNode, new_cluster
 from kvorum.server import packages
+from kvorum.server.cluster_files import CLUSTER_FILES
 
 if TYPE_CHECKING:
     from conftest import Cluster
@@ -34,7 +35,7 @@ async def peer(cluster: Cluster) -> Cluster:
     config = config.with_node(ConfiguredNode("n2", 2, 1, {0: "127.0.0.2"}))
     await store.write("corosync.conf", config.text)
     store._published[VERSION_KEY] = dict.fromkeys(("n1", "n2"), (b"99", 1e12))
-    service = cluster_on(store, cluster.n1.paths, lambda: None)
+    service = cluster_on(store, cluster.n1.paths, CLUSTER_FILES, lambda: None)
     service.host.write_authkey(b"key")
     substitute(cluster.n1.services, ClusterService, service)
     return cluster

@@ -29,6 +29,7 @@ from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.ids import VolumeId
 from kvorum.guests import GuestConfig, GuestError, GuestManager
 from kvorum.guests.cloudinit import CloudInit
+from kvorum.guests.cluster_files import FIREWALL_FILE
 from kvorum.guests.config import Disk
 from kvorum.guests.config.drives import free_key, is_own
 from kvorum.guests.high_availability import HaRequest, HighAvailability
@@ -128,7 +129,7 @@ class Restores:
                 else:
                     await self._extract(prepared, new_disks, rate_kib_s, log)
                     await self._registry.replace(before, after, who=who)
-            store, rules = self._registry.store, f"firewall/{vmid}.fw"
+            store, rules = self._registry.store, FIREWALL_FILE.format(vmid=vmid)
             if prepared.plan.firewall:
                 await store.transact([Write.of(rules, prepared.plan.firewall)], who=who)
             elif existing is not None and store.read(rules) is not None:

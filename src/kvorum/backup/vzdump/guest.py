@@ -20,6 +20,7 @@ from kvorum.backup.worker.jobs import Packed
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.guests import GuestConfig, GuestManager
+from kvorum.guests.cluster_files import FIREWALL_FILE
 from kvorum.guests.config import Disk
 from kvorum.guests.config.devices import render_size
 from kvorum.guests.config.drives import is_cloudinit
@@ -182,7 +183,7 @@ class GuestBackups:
 
         The configuration files are a mapping from file name to text.
         """
-        firewall = self._manager.store.read(f"firewall/{point.vmid}.fw")
+        firewall = self._manager.store.read(FIREWALL_FILE.format(vmid=point.vmid))
         devices = {key: f"drive-{key}{'-backup' if key == 'tpmstate0' else ''}" for key in point.disks}
         configs = {CONFIG: self._config_text(point.config, devices)}
         if firewall is not None:

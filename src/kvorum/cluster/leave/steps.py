@@ -35,7 +35,7 @@ class Leaving:
             return
         store = self.cluster.store
         try:
-            removal = await remove(store, store.node, self.notes["who"])
+            removal = await remove(store, self.cluster.files, store.node, self.notes["who"])
         except (OutcomeUnknown, NoQuorum) as error:
             self.log(f"{error}; checking whether the change took effect")
             await _wait_until_removed(self.cluster)

@@ -68,7 +68,7 @@ async def admit_node(ctx: Context, request: Admission, who: str, secret: str | N
     for _ in range(_ATTEMPTS):
         if not outcome_unknown and _is_left_over(store, request):
             # An earlier join of this node was interrupted, so remove the node's old entry first.
-            await remove_failed_join(store, request.node, who)
+            await remove_failed_join(cluster, request.node, who)
         await _wait_for_other_joins(store, request.node, deadline)
         if not store.membership.quorate and not outcome_unknown:
             raise NoQuorum(f"no quorum, so no node can be added: {_no_quorum_reason(store, request.node)}")

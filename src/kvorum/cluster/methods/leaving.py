@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable
 from typing import TypedDict
 
 from pydantic import Field
@@ -19,10 +18,7 @@ from kvorum.cluster.leave.removal import guests_of, own_fingerprint, remove
 from kvorum.cluster.leave.steps import leave
 from kvorum.cluster.methods.models import configuration_of, configured
 from kvorum.cluster.quorum_wait import wait_quorate
-from kvorum.core.errors import Conflict, KvorumError, NoQuorum
-from kvorum.guests.backup_jobs import guest_backup_jobs
-from kvorum.guests.high_availability import high_availability
-from kvorum.guests.replicated import guest_replication
+from kvorum.core.errors import Conflict, NoQuorum
 from kvorum.interface import (
     Anyone,
     Boolean,
@@ -89,7 +85,7 @@ async def delnode(ctx: Context, p: Removal) -> None:
         # The node never finished its join, so it can't have guests of the cluster.
         await asyncio.to_thread(expect_votes, old.without_node(p.node).total_votes)
         await wait_quorate(store)
-    removal = await remove(store, p.node, ctx.identity.name, leaver.guests)
+    removal = await remove(store, ctx.service(Cluster).files, p.node, ctx.identity.name, leaver.guests)
     if removal is None:
         return
     _log_to_cluster(ctx, f"node '{p.node}' was removed from the cluster", *removal.notes)
@@ -99,7 +95,6 @@ async def delnode(ctx: Context, p: Removal) -> None:
             f"the disk of '{p.node}' still has the keys of the cluster; if others may get access to it, "
             "run 'pvecm keys renew'",
         )
-        await _purge(ctx, leaver.guests)
     if removal.configuration is not None:
         await wait_until_applied(store, removal.configuration.config_version)
 
@@ -158,19 +153,6 @@ async def was_removed(ctx: Context, p: Known) -> RemovedRow | None:
     file = ctx.store.read(removed.FILE)
     record = removed.find(file.text, p.fingerprint) if file is not None and _is_member(ctx.store) else None
     return RemovedRow(node=record.node, time=record.time, by=record.by) if record else None
-
-
-async def _purge(ctx: Context, guests: Iterable[str]) -> None:
-    """Remove guests from HA and from jobs, as ``qm destroy --purge`` does. Errors go to the cluster's log."""
-    for vmid in filter(str.isdecimal, guests):
-        try:
-            await high_availability(ctx).forget(int(vmid), ctx.identity.name)
-            await guest_replication(ctx).forget(int(vmid), ctx.identity.name)
-            await guest_backup_jobs(ctx).forget(int(vmid), ctx.identity.name)
-        except KvorumError as error:
-            _log_to_cluster(
-                ctx, f"HA or a job may still name the removed VM {vmid} ({error}); remove it there"
-            )
 
 
 def _is_member(store: Store) -> bool:

@@ -12,6 +12,7 @@ from typing import TypedDict
 from pydantic import Field
 
 from kvorum.access import Throttle
+from kvorum.cluster.create_join import Cluster
 from kvorum.cluster.join_token import FILE, SECRET_BYTES, JoinToken, TokenRecord, Tokens, states
 from kvorum.cluster.methods.admitting import admit_node, guest_paths, request_of
 from kvorum.cluster.methods.information import join_rows
@@ -167,7 +168,7 @@ async def withdraw_by_token(ctx: Context, p: Withdraw) -> None:
     async with ctx.service(Throttle).attempt(ctx.identity.address, _WITHDRAWAL_THROTTLE_KEY):
         if not _tokens(ctx.store).was_used_by(p.secret, p.node):
             raise AuthenticationError(f"node '{p.node}' did not use this join token")
-    await remove_failed_join(ctx.store, p.node, f"node {p.node}")
+    await remove_failed_join(ctx.service(Cluster), p.node, f"node {p.node}")
 
 
 def _tokens(store: Store) -> Tokens:

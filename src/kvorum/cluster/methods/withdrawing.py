@@ -4,21 +4,22 @@ from __future__ import annotations
 
 import asyncio
 
+from kvorum.cluster.create_join import Cluster
 from kvorum.cluster.expected_votes import expect_votes
 from kvorum.cluster.leave.removal import guests_of, own_fingerprint, remove
 from kvorum.cluster.methods.models import OneNode, configured
 from kvorum.cluster.quorum_wait import wait_quorate
 from kvorum.core.errors import Conflict
 from kvorum.interface import Context, RootOnly, method
-from kvorum.store import Store
 
 
-async def remove_failed_join(store: Store, node: str, who: str) -> None:
+async def remove_failed_join(cluster: Cluster, node: str, who: str) -> None:
     """Remove a node whose join has failed. Call this after the node's Corosync has stopped.
 
     If the cluster has no quorum, the node's votes are first subtracted from the expected votes. Raises
     ``Conflict`` if the node is online. Also raises the errors of ``Store.transact``.
     """
+    store = cluster.store
     if store.membership.is_online(node):
         raise Conflict(
             f"node '{node}' is online, so its join can't be withdrawn; remove the node instead (pvecm leave)"
@@ -31,7 +32,7 @@ async def remove_failed_join(store: Store, node: str, who: str) -> None:
     if not store.membership.quorate:
         await asyncio.to_thread(expect_votes, old.without_node(node).total_votes)
         await wait_quorate(store)
-    await remove(store, node, who, guests_of(store, node))
+    await remove(store, cluster.files, node, who, guests_of(store, node))
 
 
 @method("POST", "/kvorum/cluster/nodes/{node}/withdraw", permission=RootOnly(), protected=True)
@@ -40,4 +41,4 @@ async def withdraw(ctx: Context, p: OneNode) -> None:
 
     That node makes this call itself, after it has stopped its Corosync.
     """
-    await remove_failed_join(ctx.store, p.node, ctx.identity.name)
+    await remove_failed_join(ctx.service(Cluster), p.node, ctx.identity.name)

@@ -53,11 +53,12 @@ class _Steps:
 
     async def rename_in_store(self) -> None:
         notes, new, local = self.notes, self.notes["new"], self.renaming.local
-        store = self.renaming.cluster.store
+        store, files = self.renaming.cluster.store, self.renaming.cluster.files
         try:
             full_name = local.full_name(new)
-            transaction = await rename(store, notes["old"], new, notes["who"], addresses_here(), full_name)
-            notes["configuration"] = transaction.configuration
+            notes["configuration"] = await rename(
+                store, files, notes["old"], new, notes["who"], addresses_here(), full_name
+            )
         except (OutcomeUnknown, NoQuorum) as error:
             self.log(f"{error}; checking whether the change took effect")
             if not await _took_effect(self.renaming, notes):

@@ -53,13 +53,14 @@ class Removal:
         self,
         vmid: int,
         *,
+        purge: bool = False,
         unreferenced: bool = False,
         kept: Container[str] = (),
         skiplock: bool = False,
         who: str,
         log: TaskLog,
     ) -> None:
-        """Destroy the guest and its volumes.
+        """Destroy the guest and its volumes. ``purge`` also takes the guest out of the backup jobs.
 
         If ``unreferenced`` is set, also removes volumes that have the guest's id but appear in no
         configuration. Such a volume stays if it is listed in ``kept``. An example is an old disk that
@@ -70,7 +71,7 @@ class Removal:
             unreferenced_volumes = await self._unreferenced(config, kept, log) if unreferenced else []
             # Remove the configuration before the volumes, so that a crash can't leave a guest without disks.
             async with self._unfinished.operation(vmid, "destroy", volumes=own_volumes(config), log=log):
-                await self._manager.registry.destroy(vmid, who)
+                await self._manager.registry.destroy(vmid, self._manager.cluster_files, purge=purge, who=who)
             # Leaving this block removes the unreferenced volumes. They have an operation of their own,
             # because they must be kept if the configuration can't be removed.
             async with self._unfinished.operation(vmid, "destroy", volumes=unreferenced_volumes, log=log):

@@ -41,6 +41,7 @@ from kvorum.guests.registry import Registry
 from kvorum.guests.status.records import Records
 from kvorum.guests.status.statistics import GuestRecord
 from kvorum.store import Store
+from kvorum.store.cluster_files import ClusterFiles
 
 log = logging.getLogger(__name__)
 
@@ -57,6 +58,7 @@ class GuestManager:
         self,
         store: Store,
         starter: QemuStarter,
+        files: ClusterFiles,
         *,
         report_crash: LogLine,
         before_operation: BeforeOperation,
@@ -70,6 +72,7 @@ class GuestManager:
         """
         self.store = store
         self.starter = starter
+        self.cluster_files = files
         self.registry = Registry(store)
         self._running: dict[int, RunningGuest] = {}
         self._watchers: dict[int, asyncio.Task[None]] = {}

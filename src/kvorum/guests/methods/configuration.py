@@ -8,7 +8,6 @@ from pydantic import Field
 
 from kvorum.access import put_in_pool, read_users, rights_on_guest
 from kvorum.core.errors import ParameterError
-from kvorum.guests.backup_jobs import guest_backup_jobs
 from kvorum.guests.change import Changes, ConfigChange, LogLine
 from kvorum.guests.cloudinit.settings import MASK
 from kvorum.guests.config import Disk, GuestConfig, options, pending
@@ -251,12 +250,8 @@ async def destroy(ctx: Context, p: DestroyParameters) -> Work:
         unreferenced = p.destroy_unreferenced_disks
         kept = await ctx.service(Leftovers).kept_volumes() if unreferenced else ()
         await removal.destroy(
-            p.vmid, unreferenced=unreferenced, kept=kept, skiplock=p.skiplock, who=who, log=log
+            p.vmid, purge=p.purge, unreferenced=unreferenced, kept=kept, skiplock=p.skiplock, who=who, log=log
         )
-        await high_availability(ctx).forget(p.vmid, who)
-        await guest_replication(ctx).forget(p.vmid, who)
-        if p.purge:
-            await guest_backup_jobs(ctx).forget(p.vmid, who)
 
     return Work("qmdestroy", str(p.vmid), run)
 

@@ -17,6 +17,7 @@ from kvorum.node.methods.models import AUDIT, CLUSTER_AUDIT, CLUSTER_MODIFY, Nod
 from kvorum.node.services import ServiceControl
 from kvorum.node.version import VERSION, Version
 from kvorum.store import edit_file
+from kvorum.store.cluster_files import ClusterFiles
 
 _POWER = Privilege("/nodes/{node}", "Sys.PowerMgmt")
 _TAP = re.compile(r"tap(?P<vmid>\d+)i(?P<card>\d+)")
@@ -143,7 +144,7 @@ async def node_report(ctx: Context, p: NodePath) -> str:
     It covers versions, cluster members, usage, network interfaces, the main configuration files of the
     cluster, and a list of the node's guests.
     """
-    return await report.gather(ctx.store)
+    return await report.gather(ctx.store, ctx.service(ClusterFiles))
 
 
 @method(

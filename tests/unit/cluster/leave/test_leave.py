@@ -22,6 +22,7 @@ from kvorum.core.errors import Conflict, OutcomeUnknown
 from kvorum.core.paths import Paths
 from kvorum.corosync import Configuration, ConfiguredNode, new_cluster
 from kvorum.interface import Context
+from kvorum.server.cluster_files import CLUSTER_FILES
 from kvorum.store import Delete, Member, Membership
 from kvorum.store.memory import MemoryStore
 
@@ -77,7 +78,7 @@ async def node(tmp_path: Path) -> tuple[Cluster, FakeHost, MemoryStore]:
     host.write_authkey(b"key")
     paths.database.write_text("the cluster's")
     paths.database.with_name("config.db-wal").write_text("wal")
-    return cluster_on(store, paths, lambda: None, host), host, store
+    return cluster_on(store, paths, CLUSTER_FILES, lambda: None, host), host, store
 
 
 def nobody_was_asked(*_: object) -> object:
@@ -97,7 +98,7 @@ async def test_a_qdevice_that_does_not_suit_the_remaining_nodes_is_reported() ->
     store = MemoryStore("n1")
     text = new_cluster("home", N1).with_node(N3)
     await store.write("corosync.conf", with_device(text, Device("10.0.0.9", "ffsplit", 1)).text)
-    done = await remove(store, "n3", "root@pam")
+    done = await remove(store, CLUSTER_FILES, "n3", "root@pam")
     assert done is not None
     assert any("ffsplit with 1 vote, which does not fit 1 node; set it up" in note for note in done.notes)
 
@@ -109,14 +110,14 @@ async def test_only_the_name_of_a_removed_node_remains_in_the_list_of_former_nod
     await store.write("nodes/n3/priv/secret", b"x")
     await store.write("storage.cfg", "dir: a\n\tpath /a\n\tnodes n3\n")
     fingerprint = own_fingerprint(store, "n3")
-    done = await remove(store, "n3", "root@pam")
+    done = await remove(store, CLUSTER_FILES, "n3", "root@pam")
     assert done is not None and "storage 'a' existed only on node 'n3'" in done.notes[0]
     assert store.names("nodes") == () and store.read("storage.cfg").text == ""  # type: ignore[union-attr]
     file = store.read("corosync.conf")
     assert file is not None and [n.name for n in Configuration.read(file.text).nodes] == ["n1"]
     notice = store.read(removed.FILE)
     assert notice is not None and removed.find(notice.text, fingerprint.lower()) is not None
-    assert await remove(store, "n3", "root@pam") is None
+    assert await remove(store, CLUSTER_FILES, "n3", "root@pam") is None
 
 
 async def test_guests_that_are_removed_with_their_node_lose_their_permissions_and_pool(
@@ -126,7 +127,7 @@ async def test_guests_that_are_removed_with_their_node_lose_their_permissions_an
     await store.write("nodes/n3/qemu-server/100.conf", "memory: 64\n")
     acl = "".join(f"acl:1:{path}:joe@pve:PVEVMUser:\n" for path in ("/nodes/n3", "/vms/100", "/vms/101"))
     await store.write("user.cfg", f"user:joe@pve:1:0::::::\npool:web::100,101::\n{acl}")
-    await remove(store, "n3", "root@pam", ("100",))
+    await remove(store, CLUSTER_FILES, "n3", "root@pam", ("100",))
     users = read_users(store)
     assert [grant.path for grant in users.grants] == ["/vms/101"] and users.pools["web"].vms == {101}
 
@@ -161,7 +162,7 @@ async def test_the_records_of_a_removed_node_and_its_guests_go_with_it(
     for path in ("ha/fence/n1", "ha/fence/n3", "ha/failover/100", "ha/failover/101"):
         await store.write(path, "{}")
     await store.write("nodes/n3/qemu-server/100.conf", "memory: 64\n")
-    await remove(store, "n3", "root@pam", ("100",))
+    await remove(store, CLUSTER_FILES, "n3", "root@pam", ("100",))
     assert store.names("ha/fence") == ("n1",) and store.names("ha/failover") == ("101",)
 
 
@@ -177,7 +178,7 @@ async def test_the_password_of_a_removed_storage_is_deleted_unless_it_decrypts_b
     )
     for name in ("own.pw", "both.pw", "vault.pw", "vault.login"):
         await store.write(f"priv/storage/{name}", "password=x\n")
-    done = await remove(store, "n3", "root@pam")
+    done = await remove(store, CLUSTER_FILES, "n3", "root@pam")
     assert sorted(store.names("priv/storage")) == ["both.pw", "vault.pw"]
     assert done is not None and any("the password of storage 'vault' stays" in note for note in done.notes)
 
@@ -189,7 +190,7 @@ async def test_a_nodes_join_token_is_removed_with_the_node(
     tokens, used_token, _ = Tokens().with_new_token("root@pam", 10, 1.0)
     tokens, other, _ = tokens.bind_to_node(used_token, "n3", 2.0).with_new_token("root@pam", 10, 3.0)
     await store.write(join_token.FILE, tokens.text())
-    await remove(store, "n3", "root@pam")
+    await remove(store, CLUSTER_FILES, "n3", "root@pam")
     file = store.read(join_token.FILE)
     assert file is not None and Tokens.read(file.text).rows == (other,)
 
@@ -202,7 +203,7 @@ async def test_a_node_whose_join_never_ended_keeps_its_token(
     tokens, used_token, _ = Tokens().with_new_token("root@pam", 10, 1.0)
     text = tokens.bind_to_node(used_token, "n3", 2.0).text()
     await store.write(join_token.FILE, text)
-    await remove(store, "n3", "root@pam")
+    await remove(store, CLUSTER_FILES, "n3", "root@pam")
     file = store.read(join_token.FILE)
     assert file is not None and file.text == text
 
@@ -213,8 +214,8 @@ async def test_a_guest_that_arrives_at_the_last_moment_prevents_its_nodes_remova
     _, _, store = node
     await store.write("nodes/n3/qemu-server/100.conf", "memory: 64\n")
     with pytest.raises(Conflict, match="VM 100 moved to node 'n3' in the meantime"):
-        await remove(store, "n3", "root@pam")
-    assert await remove(store, "n3", "root@pam", ("100",)) is not None
+        await remove(store, CLUSTER_FILES, "n3", "root@pam")
+    assert await remove(store, CLUSTER_FILES, "n3", "root@pam", ("100",)) is not None
     assert store.read("nodes/n3/qemu-server/100.conf") is None
 
 
@@ -229,7 +230,7 @@ async def test_the_last_node_keeps_its_files(
     node: tuple[Cluster, FakeHost, MemoryStore],
 ) -> None:
     cluster, host, store = node
-    await remove(store, "n1", "root@pam")
+    await remove(store, CLUSTER_FILES, "n1", "root@pam")
     await store.write("nodes/n3/qemu-server/100.conf", "memory: 64\n")
     await leave(cluster, "root@pam", lambda _: None, removed=False, last=True)
     assert host.database.read_text() == "the cluster's"

@@ -12,11 +12,12 @@ import itertools
 import pytest
 from relink_world import PowerCut, World, configuration
 
-from kvorum.cluster.leave.removal import draft
+from kvorum.cluster.leave.removal import remove
 from kvorum.cluster.links.pending_change import FILE, PendingLinkChange
 from kvorum.cluster.links.readdress import Readdress, is_temporarily_removed, refusals
 from kvorum.core.errors import Conflict, KvorumError
 from kvorum.corosync import Configuration
+from kvorum.server.cluster_files import CLUSTER_FILES
 
 OLD = configuration()
 NEW_ADDRESS = "10.5.0.3"
@@ -188,13 +189,11 @@ async def test_all_checks_run_before_anything_is_changed(world: World) -> None:
         await world.relinker().check(moving(address="10.0.0.2"))
 
 
-async def test_a_node_that_is_removed_is_not_listed_again(world: World) -> None:
+@pytest.mark.parametrize("node", ["n2", "n3"])
+async def test_a_node_that_is_removed_is_not_listed_again(world: World, node: str) -> None:
     await world.store.write(FILE, PendingLinkChange(moving(), "n2").text())
-    removal = draft(world.store, "n3", "root@pam", 0.0)
-    other = draft(world.store, "n2", "root@pam", 0.0)
-    assert removal is not None and other is not None
-    assert FILE in [operation.path for operation in removal.operations]
-    assert FILE not in [operation.path for operation in other.operations]
+    assert await remove(world.store, CLUSTER_FILES, node, "root@pam") is not None
+    assert (world.store.read(FILE) is None) == (node == "n3")
 
 
 @pytest.mark.parametrize("force", [False, True])

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from pathlib import Path
+from typing import Any
 from unittest.mock import Mock
 
 import msgspec
@@ -18,7 +19,6 @@ from kvorum.cluster.node_files import ensure_node_files
 from kvorum.cluster.rename.local import LocalName
 from kvorum.cluster.rename.names import FORMER, present_name
 from kvorum.cluster.rename.steps import RENAME, Renaming, recover_rename, rename_node
-from kvorum.cluster.rename.transaction import draft
 from kvorum.cluster.saga import SequenceFailed
 from kvorum.core.errors import Conflict, OutcomeUnknown
 from kvorum.core.paths import Paths
@@ -31,6 +31,7 @@ from kvorum.ha.status_file import FILE, render_status
 from kvorum.interface import Context, Peers
 from kvorum.replication import failover
 from kvorum.replication.failover import Failover
+from kvorum.server.cluster_files import CLUSTER_FILES
 from kvorum.store import Expect, File, Member, Membership, Operation
 from kvorum.store.memory import MemoryStore
 from kvorum.store.rename_marker import RENAMING, listed_name
@@ -154,7 +155,7 @@ class World(Peers):
         host.world = self
         local = FakeLocalName(self.paths, host, self.etc)
         local.world = self
-        return Renaming(cluster_on(self.store, self.paths, lambda: None, host), local, self)
+        return Renaming(cluster_on(self.store, self.paths, CLUSTER_FILES, lambda: None, host), local, self)
 
     def start_store(self) -> None:
         """Starts the store under the node name that the local corosync.conf lists.
@@ -317,10 +318,16 @@ async def test_a_node_that_was_removed_meanwhile_keeps_its_name(world: World) ->
     assert world.hostname == "n3"
 
 
-async def test_a_file_that_comes_meanwhile_is_not_left_behind(world: World) -> None:
-    plan = draft(world.store, "n3", "hp", "root@pam", 0, ["10.0.0.3"], "hp")
-    await world.store.write("nodes/n3/qemu-server/101.conf", "memory: 64\n")
-    with pytest.raises(Conflict):
-        await world.store.transact(plan.operations, plan.expect)
+async def test_a_file_that_comes_meanwhile_is_not_left_behind(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    transact = world.store.transact
+
+    async def overtaken(*arguments: Any, **options: Any) -> int:
+        monkeypatch.setattr(world.store, "transact", transact)
+        await world.store.write("nodes/n3/qemu-server/101.conf", "memory: 64\n")
+        return await transact(*arguments, **options)
+
+    monkeypatch.setattr(world.store, "transact", overtaken)
     await rename_node(world.renaming(), "hp", "root@pam", world.log.append)
     assert world.store.read("nodes/hp/qemu-server/101.conf") is not None

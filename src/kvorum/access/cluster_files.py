@@ -1,0 +1,56 @@
+"""Declares the files in /etc/pve that hold users, realms, their secrets and the keys of tickets."""
+
+from __future__ import annotations
+
+from kvorum.access import keys, realm_secrets, sessions
+from kvorum.access.edits import remove_guest
+from kvorum.access.files import domains_cfg, secrets_cfg, tfa_cfg, user_cfg
+from kvorum.access.files.user_cfg import UserConfig
+from kvorum.core import sections
+from kvorum.core.plain_text import lines
+from kvorum.store.cluster_files import ClusterFile, RemovedGuest, RemovedNode
+
+
+def _is_on_node(line: str, node: str) -> bool:
+    """Returns whether a line of user.cfg is an ACL entry for ``/nodes/NODE`` or a path below it."""
+    parts = line.split(":")
+    return parts[0] == "acl" and len(parts) > 2 and f"{parts[2].strip()}/".startswith(f"/nodes/{node}/")
+
+
+def _rename_node(text: str, old: str, new: str) -> str:
+    return "".join(
+        line.replace(f"/nodes/{old}", f"/nodes/{new}", 1) if _is_on_node(line, old) else line
+        for line in lines(text)
+    )
+
+
+def _remove_node(text: str, node: RemovedNode) -> str:
+    """Remove the node's ACL entries, so that a later node of the same name does not inherit them."""
+    kept = [line for line in lines(text) if not _is_on_node(line, node.name)]
+    if count := len(lines(text)) - len(kept):
+        node.notes.append(f"{count} permissions on /nodes/{node.name} were removed")
+    return "".join(kept)
+
+
+def _remove_guest(text: str, guest: RemovedGuest) -> str:
+    before = UserConfig.parse(text)
+    after = remove_guest(before, guest.vmid)
+    return text if after is before else after.render()
+
+
+FILES = (
+    ClusterFile(
+        user_cfg.FILE,
+        check=lambda text: UserConfig.parse(text).problems,
+        rename_node=_rename_node,
+        remove_node=_remove_node,
+        remove_guest=_remove_guest,
+    ),
+    ClusterFile(domains_cfg.FILE, check=sections.problems),
+    ClusterFile(realm_secrets.FILE),
+    ClusterFile(secrets_cfg.SHADOW),
+    ClusterFile(secrets_cfg.TOKENS),
+    ClusterFile(tfa_cfg.FILE),
+    ClusterFile(sessions.FILE),
+    *map(ClusterFile, (keys.PRIVATE, keys.PUBLIC, keys.PREVIOUS, keys.WWW)),
+)

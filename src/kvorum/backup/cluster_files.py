@@ -1,0 +1,63 @@
+"""Declares jobs.cfg, whose backup jobs name nodes and guests, and the files with the state of jobs."""
+
+from __future__ import annotations
+
+import re
+
+from kvorum.backup.jobs import JOB_TYPE, overdue
+from kvorum.backup.jobs.coverage import selections
+from kvorum.core import plain_text, sections
+from kvorum.core.sections import Section
+from kvorum.store.cluster_files import ClusterFile, NodeOptions, RemovedGuest, change_sections
+from kvorum.tasks import scheduler
+
+_NODE = NodeOptions(
+    ("node",),
+    "job '{id}' ran only on node '{node}' and was disabled",
+    orphan=lambda job: job.changed({"enabled": "0"}, {"node"}),
+)
+
+
+def _remove_from_jobs(text: str, guest: RemovedGuest) -> str:
+    """Remove a purged guest from every backup job that lists it. A job left without guests is deleted."""
+    if not guest.purge:
+        return text
+    return change_sections(text, lambda job: _without(job, guest.vmid) if job.type == JOB_TYPE else job)
+
+
+def _without(job: Section, vmid: int) -> Section | None:
+    """Returns the job with a guest removed from its ``vmid`` and ``exclude`` lists.
+
+    Returns ``None`` if that guest was the only one that the job selected.
+    """
+    updated = job
+    for key in ("vmid", "exclude"):
+        vmids = re.findall(r"[^,;\s]+", job.options.get(key, ""))
+        if str(vmid) not in vmids:
+            continue
+        if others := [other for other in vmids if other != str(vmid)]:
+            updated = updated.changed({key: ",".join(others)})
+        else:
+            # ``exclude`` implies ``all``. When ``exclude`` is removed, set ``all`` so that the job still
+            # selects all guests.
+            updated = updated.changed({"all": "1"} if key == "exclude" else {}, {key})
+    return updated if selections(updated.options) or updated is job else None
+
+
+def _remove_state(text: str, guest: RemovedGuest) -> str:
+    states = overdue.decode(plain_text.encode(text))
+    return text if states.pop(guest.vmid, None) is None else overdue.encode(states).decode()
+
+
+FILES = (
+    ClusterFile(
+        scheduler.FILE,
+        check=sections.problems,
+        report=str,
+        rename_node=_NODE.rename,
+        remove_node=_NODE.remove,
+        remove_guest=_remove_from_jobs,
+    ),
+    ClusterFile(scheduler.SHARED_FILE),
+    ClusterFile(overdue.FILE, remove_guest=_remove_state),
+)

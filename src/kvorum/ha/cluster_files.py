@@ -1,0 +1,144 @@
+"""Declares the files in /etc/pve that hold the settings and the state of HA."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Callable
+from functools import partial
+
+from kvorum.core.plain_text import lines
+from kvorum.core.sections import Section, SectionFile
+from kvorum.ha import config, status_file
+from kvorum.ha.changes import COMMANDS
+from kvorum.ha.config import FENCING, GROUPS, RESOURCES, RULES, HaFile
+from kvorum.ha.daemons import late_resets, records
+from kvorum.ha.daemons.fence_agents import secret_path
+from kvorum.ha.model import Move
+from kvorum.ha.orders import MaintenanceOrder, OffOrder, ResourceOrder, parse_order
+from kvorum.store.cluster_files import (
+    ClusterFile,
+    NodeOptions,
+    RemovedGuest,
+    RemovedNode,
+    change_sections,
+    rename_in_json,
+)
+
+
+def _parser(path: str) -> Callable[[str], SectionFile]:
+    return lambda text: HaFile.parse(path, text).file
+
+
+_RULE_REMOVED = "HA rule '{id}' was only for node '{node}' and was removed"
+_RULE_NODES = NodeOptions(("nodes",), _RULE_REMOVED, _parser(RULES))
+_GROUP_NODES = NodeOptions(("nodes",), _RULE_REMOVED, _parser(GROUPS))
+_FENCED_NODE = NodeOptions(
+    ("node",), "fence device '{id}' was for node '{node}' and was removed", _parser(FENCING)
+)
+
+
+def _sid(guest: RemovedGuest) -> str:
+    return f"vm:{guest.vmid}"
+
+
+def _remove_resource(text: str, guest: RemovedGuest) -> str:
+    def change(resource: Section) -> Section | None:
+        return None if f"{resource.type}:{resource.id}" == _sid(guest) else resource
+
+    return change_sections(text, change, _parser(RESOURCES))
+
+
+def _remove_from_rules(text: str, guest: RemovedGuest) -> str:
+    return change_sections(text, lambda rule: config.without_member(rule, _sid(guest)), _parser(RULES))
+
+
+def _remove_fence_devices(text: str, node: RemovedNode) -> str:
+    """Remove the devices that switch the node off, and their secrets."""
+    new = _FENCED_NODE.remove(text, node)
+    before, after = ({device.id for device in _FENCED_NODE.parse(each).sections} for each in (text, new))
+    for device in sorted(before - after):
+        node.edit.delete(secret_path(device))
+    return new
+
+
+def _rename_in_status(text: str, old: str, new: str) -> str:
+    text = re.sub(rf'("cmd":\s*"(?:migrate|relocate) [^\s"]+ ){re.escape(old)}"', rf'\g<1>{new}"', text)
+    fields = ("node", "target", "master_node", "maintenance_node", "failed_nodes", "avoided_nodes")
+    return rename_in_json(text, old, new, fields=fields, keyed_fields=("node_status", "node_request"))
+
+
+def _remove_from_status(text: str, node: RemovedNode) -> str:
+    try:
+        status = json.loads(text)
+    except ValueError:
+        return text
+    changed = False
+    if isinstance(status, dict):
+        for value in status.values():
+            if isinstance(value, dict) and value.pop(node.name, None) is not None:
+                changed = True
+    return json.dumps(status) if changed else text
+
+
+def _subjects(line: str) -> tuple[str, str]:
+    """Returns the resource and the node that a queued order names. Either may be empty."""
+    try:
+        order = parse_order(line)
+    except ValueError:
+        return "", ""
+    match order:
+        case ResourceOrder(sid, action):
+            return sid, action.target if isinstance(action, Move) else ""
+        case MaintenanceOrder(node) | OffOrder(node):
+            return "", node
+    return "", ""
+
+
+def _rename_in_orders(text: str, old: str, new: str) -> str:
+    return "".join(
+        new.join(line.rsplit(old, 1)) if _subjects(line)[1] == old else line for line in lines(text)
+    )
+
+
+def _remove_node_orders(text: str, node: RemovedNode) -> str:
+    return "".join(line for line in lines(text) if _subjects(line)[1] != node.name)
+
+
+def _remove_guest_orders(text: str, guest: RemovedGuest) -> str:
+    return "".join(line for line in lines(text) if _subjects(line)[0] != _sid(guest))
+
+
+FILES = (
+    ClusterFile(RESOURCES, check=partial(config.problems, RESOURCES), remove_guest=_remove_resource),
+    ClusterFile(
+        RULES,
+        check=partial(config.problems, RULES),
+        rename_node=_RULE_NODES.rename,
+        remove_node=_RULE_NODES.remove,
+        remove_guest=_remove_from_rules,
+    ),
+    ClusterFile(
+        GROUPS,
+        check=partial(config.problems, GROUPS),
+        rename_node=_GROUP_NODES.rename,
+        remove_node=_GROUP_NODES.remove,
+    ),
+    ClusterFile(
+        FENCING,
+        check=partial(config.problems, FENCING),
+        rename_node=_FENCED_NODE.rename,
+        remove_node=_remove_fence_devices,
+    ),
+    ClusterFile(secret_path("{name}")),
+    # The manager itself drops a guest from its status when the guest leaves ha/resources.cfg.
+    ClusterFile(status_file.FILE, rename_node=_rename_in_status, remove_node=_remove_from_status),
+    ClusterFile(
+        COMMANDS,
+        rename_node=_rename_in_orders,
+        remove_node=_remove_node_orders,
+        remove_guest=_remove_guest_orders,
+    ),
+    ClusterFile(records.path("{node}")),
+    ClusterFile(late_resets.path("{node}")),
+)

@@ -1,0 +1,37 @@
+"""Declares replication.cfg and the records of failovers."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from kvorum.core import sections
+from kvorum.core.sections import Section
+from kvorum.replication import failover, jobs
+from kvorum.store.cluster_files import ClusterFile, NodeOptions, RemovedGuest, change_sections, rename_in_json
+
+_ENDS = ("source", "target")
+_NODES = NodeOptions(_ENDS, "replication job '{id}' was to or from node '{node}' and was removed")
+
+
+def _remove_guest(text: str, guest: RemovedGuest) -> str:
+    """Mark the guest's jobs for removal. Each job's target removes the replica, and then the job."""
+
+    def change(job: Section) -> Section:
+        if job.id.partition("-")[0] != str(guest.vmid) or "remove_job" in job.options:
+            return job
+        return job.changed({"remove_job": "full"})
+
+    return change_sections(text, change)
+
+
+FILES = (
+    ClusterFile(
+        jobs.FILE,
+        check=sections.problems,
+        report=str,
+        rename_node=_NODES.rename,
+        remove_node=_NODES.remove,
+        remove_guest=_remove_guest,
+    ),
+    ClusterFile(f"{failover.FOLDER}/{{vmid}}", rename_node=partial(rename_in_json, fields=_ENDS)),
+)

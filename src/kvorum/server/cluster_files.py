@@ -1,0 +1,26 @@
+"""Joins the packages' declarations of their files in /etc/pve (see ``store/cluster_files.py``)."""
+
+from kvorum.access import cluster_files as access
+from kvorum.backup import cluster_files as backup
+from kvorum.cluster import cluster_files as cluster
+from kvorum.guests import cluster_files as guests
+from kvorum.ha import cluster_files as ha
+from kvorum.node import cluster_files as node
+from kvorum.notifications import cluster_files as notifications
+from kvorum.replication import cluster_files as replication
+from kvorum.storage import cluster_files as storage
+from kvorum.store.cluster_files import ClusterFiles
+
+CLUSTER_FILES = ClusterFiles(
+    (
+        *storage.FILES,
+        *node.FILES,
+        *cluster.FILES,
+        *replication.FILES,
+        *backup.FILES,
+        *access.FILES,
+        *guests.FILES,
+        *ha.FILES,
+        *notifications.FILES,
+    )
+)

@@ -1,0 +1,238 @@
+"""Defines how a file in /etc/pve is declared, and applies cluster-wide changes to all declared files.
+
+Each package lists its files in its module ``cluster_files``::
+
+    FILES = (
+        ClusterFile("status.cfg", check=sections.problems, report=str),
+        ClusterFile("firewall/{vmid}.fw"),
+    )
+
+``server/cluster_files.py`` joins these lists. Renaming a node, removing a node, destroying a guest, checking
+hand edits and the node's report know no other files. To change a file, use ``store/edits.py``.
+"""
+
+from __future__ import annotations
+
+import functools
+import json
+import re
+from collections.abc import Callable, Collection, Iterable, Iterator
+from dataclasses import dataclass, field
+
+from kvorum.core.sections import Section, SectionFile
+from kvorum.store.api import Rename, Store
+from kvorum.store.edits import Edit
+
+_NODE_FOLDER = "nodes/{node}/"
+
+
+@dataclass(frozen=True, slots=True)
+class RemovedNode:
+    """A node that is being removed from the cluster."""
+
+    name: str
+    addresses: Collection[str]
+    joined: bool
+    """Whether the node finished its join. Otherwise it may try again."""
+    edit: Edit
+    """The removal's transaction, for changes to further files."""
+    notes: list[str] = field(default_factory=list)
+    """Collects a sentence for each setting that the administrator loses."""
+
+
+@dataclass(frozen=True, slots=True)
+class RemovedGuest:
+    """A guest that is being destroyed, or removed together with its node."""
+
+    vmid: int
+    purge: bool
+    """Whether the guest also leaves the backup jobs."""
+
+
+@dataclass(frozen=True, slots=True)
+class ClusterFile:
+    """Declares one file, or one family of files. Each function gets the text of an existing file.
+
+    The functions must accept any text, because people edit the files. They change only the lines concerned.
+    """
+
+    path: str
+    """The path below /etc/pve. ``{node}``, ``{vmid}`` and ``{name}`` each stand for a part of a name.
+
+    A file with ``{node}`` in its path is renamed and deleted with that node. A file with ``{vmid}`` is
+    deleted with that guest.
+    """
+    check: Callable[[str], Iterable[object]] | None = None
+    """Returns the errors in a hand-edited file, each as ``line N: …``."""
+    report: Callable[[str], str] | None = None
+    """Returns the text for the node's report, without secrets. ``str`` shows the whole file."""
+    rename_node: Callable[[str, str, str], str] | None = None
+    """Returns the text with a node's new name. The further arguments are the old and the new name."""
+    remove_node: Callable[[str, RemovedNode], str | None] | None = None
+    """Returns the text without a node, or ``None`` to delete the file."""
+    remove_guest: Callable[[str, RemovedGuest], str] | None = None
+    """Returns the text without a guest. The next guest with that id must inherit nothing."""
+
+    def matches(self, path: str) -> bool:
+        """Returns whether this declaration covers ``path``."""
+        return _pattern(self.path).fullmatch(path) is not None
+
+
+class ClusterFiles:
+    """All files that Kvorum keeps in /etc/pve."""
+
+    def __init__(self, files: Iterable[ClusterFile]) -> None:
+        self.declared = tuple(files)
+
+    def find(self, path: str) -> ClusterFile | None:
+        """Returns the declaration of a path, or ``None`` if it has none."""
+        return next((file for file in self.declared if file.matches(path)), None)
+
+    def checked_paths(self, store: Store) -> list[str]:
+        """Returns the paths of the existing files that have a ``check``."""
+        return [path for file in self.declared if file.check for path in _existing(store, file.path)]
+
+    def report(self, store: Store) -> Iterator[tuple[str, str]]:
+        """Yields the path and the text of each file that belongs in the node's report."""
+        for file in self.declared:
+            if file.report is not None:
+                for path in _existing(store, file.path):
+                    yield path, file.report(Edit(store).text(path))
+
+    def rename_node(self, edit: Edit, old: str, new: str) -> None:
+        """Give a node its new name in all files. The caller moves the node's own folder."""
+        for file in self.declared:
+            if file.rename_node is not None:
+                for path in _remaining(edit, file.path):
+                    edit.update(path, file.rename_node(edit.text(path), old, new))
+            if "{node}" in file.path and not file.path.startswith(_NODE_FOLDER):
+                before, after = (file.path.replace("{node}", name) for name in (old, new))
+                for path in _remaining(edit, before):
+                    match = _pattern(before).fullmatch(path)
+                    assert match is not None
+                    edit.add(Rename(path, after.format(**match.groupdict())))
+
+    def remove_node(self, node: RemovedNode) -> None:
+        """Remove a node from all files, in ``node.edit``."""
+        edit = node.edit
+        for file in self.declared:
+            if "{node}" in file.path:
+                for path in _remaining(edit, file.path.replace("{node}", node.name)):
+                    edit.delete(path)
+            if file.remove_node is not None:
+                for path in _remaining(edit, file.path):
+                    if (text := file.remove_node(edit.text(path), node)) is None:
+                        edit.delete(path)
+                    else:
+                        edit.update(path, text)
+
+    def remove_guest(self, edit: Edit, guest: RemovedGuest) -> None:
+        """Remove a guest from all files, and delete its own files, including its configuration."""
+        for file in self.declared:
+            if "{vmid}" in file.path:
+                for path in _remaining(edit, file.path.replace("{vmid}", str(guest.vmid))):
+                    edit.delete(path)
+            if file.remove_guest is not None:
+                for path in _remaining(edit, file.path):
+                    edit.update(path, file.remove_guest(edit.text(path), guest))
+
+
+@dataclass(frozen=True, slots=True)
+class NodeOptions:
+    """Renames and removes a node in the options of a section file, such as ``nodes a,b:2`` or ``target a``.
+
+    A section that names only the removed node can't simply lose the option, because it would then apply to
+    all nodes. Such a section is an orphan.
+    """
+
+    keys: tuple[str, ...]
+    note: str
+    """Tells the administrator what happened to an orphan. It may contain ``{id}`` and ``{node}``."""
+    parse: Callable[[str], SectionFile] = SectionFile.parse
+    orphan: Callable[[Section], Section | None] = lambda section: None
+    """Returns what becomes of an orphan. ``None`` removes the section."""
+
+    def rename(self, text: str, old: str, new: str) -> str:
+        """See ``ClusterFile.rename_node``."""
+
+        def renamed(value: str) -> str:
+            return re.sub(rf"(?<![^,;\s]){re.escape(old)}(?![^,;\s:])", new, value)
+
+        return change_sections(text, lambda section: section.rewritten(self.keys, renamed), self.parse)
+
+    def remove(self, text: str, node: RemovedNode) -> str:
+        """See ``ClusterFile.remove_node``."""
+
+        def without(value: str) -> str:
+            entries = re.findall(r"[^,;\s]+", value)
+            others = [entry for entry in entries if entry.partition(":")[0] != node.name]
+            return value if others == entries else ",".join(others)
+
+        def change(section: Section) -> Section | None:
+            if any(key in section.options and not without(section.options[key]) for key in self.keys):
+                node.notes.append(self.note.format(id=section.id, node=node.name))
+                return self.orphan(section)
+            return section.rewritten(self.keys, without)
+
+        return change_sections(text, change, self.parse)
+
+
+def change_sections(
+    text: str,
+    change: Callable[[Section], Section | None],
+    parse: Callable[[str], SectionFile] = SectionFile.parse,
+) -> str:
+    """Returns a section file's text with ``change`` applied to each named section. ``None`` removes it."""
+    before = after = parse(text)
+    for section in before.sections:
+        if section.id and (new := change(section)) is not section:
+            after = after.without(section) if new is None else after.replaced(section, new)
+    return text if after is before else after.render()
+
+
+def rename_in_json(
+    text: str, old: str, new: str, *, fields: Collection[str], keyed_fields: Collection[str] = ()
+) -> str:
+    """Returns a JSON text with a node's new name. An invalid text stays unchanged.
+
+    ``fields`` hold a node's name or a list of names, and ``keyed_fields`` hold an object whose keys are
+    names. Other values stay, because a node may be called like one of them, for example ``online``.
+    """
+
+    def renamed(value: object, name: str) -> object:
+        if isinstance(value, dict) and name in keyed_fields:
+            return {new if key == old else key: item for key, item in value.items()}
+        if isinstance(value, dict):
+            return {key: renamed(item, key) for key, item in value.items()}
+        if isinstance(value, list):
+            return [renamed(item, name) for item in value]
+        return new if value == old and name in fields else value
+
+    try:
+        before = json.loads(text)
+    except ValueError:
+        return text
+    after = renamed(before, "")
+    return text if after == before else json.dumps(after, indent=1) + "\n"
+
+
+@functools.lru_cache(maxsize=256)
+def _pattern(template: str) -> re.Pattern[str]:
+    return re.compile(re.sub(r"\\{(node|vmid|name)\\}", r"(?P<\1>[^/]+)", re.escape(template)))
+
+
+def _existing(store: Store, template: str) -> list[str]:
+    """Returns the paths of the files that match a declared path."""
+    paths = [""]
+    for part in template.split("/"):
+        paths = [
+            f"{folder}/{name}" if folder else name
+            for folder in paths
+            for name in (filter(_pattern(part).fullmatch, store.names(folder)) if "{" in part else (part,))
+        ]
+    return [path for path in paths if store.read(path) is not None]
+
+
+def _remaining(edit: Edit, template: str) -> list[str]:
+    """Like ``_existing``, but leaves out the files that the edit has deleted."""
+    return [path for path in _existing(edit.store, template) if edit.exists(path)]
