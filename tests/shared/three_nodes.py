@@ -45,6 +45,7 @@ from kvorum.core.paths import Paths
 from kvorum.corosync import ConfiguredNode, new_cluster
 from kvorum.guests import GuestConfig, GuestManager, config_path, owners
 from kvorum.guests.qemu.commandline import NodeFacts
+from kvorum.guests.registry import missing_folders
 from kvorum.ha import reports
 from kvorum.ha.changes import read_status
 from kvorum.ha.daemons import agent, watchdog_devices
@@ -181,6 +182,7 @@ class Node(Peers):
             folder.mkdir(parents=True, exist_ok=True)
         self.store = _View(self.name, cluster.store, cluster.root)
         cluster.set_online(self.name, True)
+        await cluster.store.transact(missing_folders(cluster.store, self.name))  # as pve-cluster does
         watchdog = self.paths.run / "watchdog"
         await self._ha.enter_async_context(unix_server(_read_all, watchdog))
         lrm = Lrm(

@@ -14,7 +14,7 @@ from kvorum.core.errors import Conflict, KvorumError
 from kvorum.core.memo import MemoEach
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.errors import GuestError
-from kvorum.store import Delete, Edit, Expect, File, Store, Write, edit_files, expect_digest
+from kvorum.store import Delete, Edit, Expect, File, MakeDirectory, Store, Write, edit_files, expect_digest
 from kvorum.store.cluster_files import ClusterFiles, RemovedGuest
 
 _NAME = re.compile(r"(\d+)\.conf")
@@ -26,6 +26,15 @@ _LOCK = re.compile(r"^lock:\s*(\S+)\s*$", re.MULTILINE)
 def config_path(node: str, vmid: int) -> str:
     """Returns the path of a guest's configuration on a node."""
     return f"nodes/{node}/qemu-server/{vmid}.conf"
+
+
+def missing_folders(store: Store, *nodes: str) -> list[MakeDirectory]:
+    """Returns the operations that must precede the move of configurations to these nodes.
+
+    A move fails if the node has no folder for guests. pve-cluster creates the folder only when it starts.
+    """
+    missing = sorted({node for node in nodes if "qemu-server" not in store.names(f"nodes/{node}")})
+    return [MakeDirectory(f"nodes/{node}/qemu-server") for node in missing]
 
 
 def lock_of(text: str) -> str:

@@ -21,6 +21,7 @@ from kvorum.guests import GuestConfig, GuestManager, config_path, owners
 from kvorum.guests.config import Disk
 from kvorum.guests.fit import Guest, Node, Offer, ReplicaDisk, Verdict, Way, judge, offers
 from kvorum.guests.hibernate.state import awake
+from kvorum.guests.registry import missing_folders
 from kvorum.guests.volumes.references import replaced
 from kvorum.guests.volumes.unfinished import Unfinished, VolumeOperation
 from kvorum.interface import TaskLog
@@ -30,7 +31,7 @@ from kvorum.replication.replica import Point, Replica, same_guest
 from kvorum.replication.replicas import ReplicationError
 from kvorum.replication.target import Receiver
 from kvorum.storage import Storages, convert, make_durable
-from kvorum.store import Expect, MakeDirectory, Operation, Rename, Store, Write
+from kvorum.store import Expect, Operation, Rename, Store, Write
 
 
 async def take_over(
@@ -95,9 +96,7 @@ async def take_over(
                     guest=failover.identity(after), volumes=needs.disks, uuid=needs.uuid,
                 )  # fmt: skip
                 operations.append(Write(failover.path(vmid), msgspec.json.encode(record)))
-            if "qemu-server" not in store.names(f"nodes/{node}"):
-                operations.insert(0, MakeDirectory(f"nodes/{node}/qemu-server"))
-            await store.transact(operations, [Expect.of(file)], who=who)
+            await store.transact([*missing_folders(store, node), *operations], [Expect.of(file)], who=who)
         log.line(
             f"VM {vmid} is now on node '{node}', as it was at "
             f"{time.strftime('%F %T', time.localtime(point.at))}"

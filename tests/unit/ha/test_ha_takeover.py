@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import time
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import msgspec
 import pytest
 
+from kvorum.core.errors import Conflict
 from kvorum.guests import GuestConfig
 from kvorum.ha.crm import Transaction
 from kvorum.ha.daemons.crm import Crm
@@ -69,11 +71,30 @@ async def test_an_old_replica_on_the_guests_own_node_does_not_count() -> None:
     assert ReplicaFacts(store).copies(100, file) == {}
 
 
-async def test_the_manager_writes_a_takeover_from_a_replica_and_reports_the_data_loss(tmp_path: Path) -> None:
+async def test_a_decision_that_the_store_keeps_refusing_is_logged_and_not_repeated_at_once(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    store = MemoryStore("n1")
+    await store.write(FROM, "memory: 64\n")
+    await store.write("ha/resources.cfg", "vm: 100\n")
+    monkeypatch.setattr(store, "transact", AsyncMock(side_effect=Conflict("the store is full")))
+    crm = Crm(store, tmp_path / "socket", on_event=lambda event: None)
+    await crm._round()
+    assert crm._changed.is_set() and not caplog.text
+    crm._changed.clear()
+    await crm._round()
+    assert not crm._changed.is_set() and "can't write a decision: the store is full" in caplog.text
+
+
+@pytest.mark.parametrize("has_folder", [True, False])
+async def test_the_manager_writes_a_takeover_from_a_replica_and_reports_the_data_loss(
+    tmp_path: Path, has_folder: bool
+) -> None:
     store = MemoryStore("n2")
     text = "memory: 64\nscsi0: local:100/vm-100-disk-0.qcow2,size=1G\n"
     await store.write(FROM, text)
-    await store.transact([MakeDirectory("nodes/n2/qemu-server")])
+    if has_folder:
+        await store.transact([MakeDirectory("nodes/n2/qemu-server")])
     needs = failover.needs(GuestConfig.parse(100, text), ())
     assert needs is not None
     copy = Copy(job="100-0", vmid=100, guest=needs.guest, at=time.time() - 12, disks=needs.disks)

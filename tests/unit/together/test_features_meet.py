@@ -6,6 +6,7 @@ import pytest
 from three_nodes import ThreeNodes, until
 
 from kvorum.core.errors import PermissionDenied, Unreachable
+from kvorum.guests.fit import offers
 
 LOCAL = "local:0.01,format=qcow2"
 
@@ -68,3 +69,7 @@ async def test_a_user_has_the_same_rights_on_every_node(three_nodes: ThreeNodes)
     )
     await three_nodes.run("POST", start, on="n3", user="ann@pve")
     assert three_nodes.runs_on(100) == "n2"
+
+
+async def test_every_daemon_publishes_what_its_node_offers(three_nodes: ThreeNodes) -> None:
+    await until(lambda: offers.read(three_nodes["n1"].store).keys() == {"n1", "n2", "n3"})

@@ -26,12 +26,12 @@ from kvorum.guests.errors import GuestError
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.qemu import block_nodes
 from kvorum.guests.qemu.firmware import guest_visible_bytes
-from kvorum.guests.registry import config_path
+from kvorum.guests.registry import config_path, missing_folders
 from kvorum.guests.volumes.unfinished import Unfinished, VolumeOperation
 from kvorum.interface import TaskLog
 from kvorum.storage import StorageError, StorageKind, Storages, convert, make_durable
 from kvorum.storage.disks import not_a_base_error
-from kvorum.store import Expect, MakeDirectory, Operation, Rename, Write
+from kvorum.store import Expect, Operation, Rename, Write
 
 SIZE_DEADLINE_S = 30.0
 
@@ -298,10 +298,7 @@ class Clones:
             config_path(self._store.node, options.newid),
             config_path(options.node, options.newid),
         )
-        folder = target_path.rpartition("/")[0]
-        operations: list[Operation] = []
-        if self._store.read(folder) is None and options.node not in self._store.names("nodes"):
-            operations.append(MakeDirectory(folder))
+        operations: list[Operation] = [*missing_folders(self._store, options.node)]
         operations += [Rename(source_path, target_path), Write.of(target_path, final.document.render())]
         file = self._registry.file(options.newid)
         await self._store.transact(operations, [Expect(source_path, file.version)], who=who)

@@ -18,9 +18,9 @@ from kvorum.core.waiting import until_first
 from kvorum.guests.errors import MigrationFailed
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.migration.request import Answer, Request
-from kvorum.guests.registry import config_path
+from kvorum.guests.registry import config_path, missing_folders
 from kvorum.interface import Peers
-from kvorum.store import Expect, MakeDirectory, Operation, Rename, Store, Write
+from kvorum.store import Expect, Operation, Rename, Store, Write
 
 PREPARE_DEADLINE_S = 60.0
 ABORT_DEADLINE_S = 30.0
@@ -90,9 +90,8 @@ async def move_configuration(
     transaction may or may not have succeeded.
     """
     source = config_path(store.node, vmid)
-    operations: list[Operation] = [Rename(source, config_path(target, vmid)), write]
-    if "qemu-server" not in store.names(f"nodes/{target}"):
-        operations.insert(0, MakeDirectory(f"nodes/{target}/qemu-server"))
+    operations: list[Operation] = [*missing_folders(store, target)]
+    operations += [Rename(source, config_path(target, vmid)), write]
     expect = [Expect(source, version)]
     try:
         await store.transact(operations, expect, who=who, timeout=COMMIT_TIMEOUT_S)

@@ -20,6 +20,7 @@ from pathlib import Path
 
 from kvorum.core.errors import Conflict, KvorumError
 from kvorum.core.memo import Memo
+from kvorum.guests.registry import missing_folders
 from kvorum.ha import changes, reports
 from kvorum.ha.ballots import Ballots
 from kvorum.ha.changes import COMMANDS, parse_record
@@ -87,6 +88,8 @@ class Crm:
         """
         self._last_inputs: object = None
         self._again_at: float | None = None
+        self._conflict_version: int | None = None
+        """The store's version in the latest round whose decisions the store refused."""
         self._device = DeviceVote()
 
     async def run(self) -> None:
@@ -233,8 +236,12 @@ class Crm:
             return True
         try:
             await store.transact(operations, expect, who="root@pam")
-        except Conflict:
-            self._changed.set()  # something has changed in the meantime, so decide again
+        except Conflict as error:
+            if self._conflict_version == stored.version:  # an immediate round would fail in the same way
+                log.warning("can't write a decision: %s", error)
+            else:
+                self._changed.set()  # something has changed in the meantime, so decide again
+            self._conflict_version = stored.version
             return True
         except KvorumError as error:
             log.warning("can't write a decision: %s", error)
@@ -328,6 +335,7 @@ class Crm:
             operations.append(Write.of(RESOURCES, file.render()))
             expected.add(RESOURCES)
         configs = self._facts.configs(transaction.owner_versions)
+        operations += missing_folders(store, *(each.target for each in decisions.takeovers))
         for decision in decisions.takeovers:
             if decision.sid in configs and decision.point is None:
                 guest_file = configs[decision.sid][1]
