@@ -23,8 +23,8 @@ from dataclasses import dataclass, field
 from kvorum.core import plain_text
 from kvorum.core.errors import Conflict
 from kvorum.core.ids import VolumeId
-from kvorum.guests.config.drives import owner
 from kvorum.storage import StorageError, Storages
+from kvorum.storage.names import owner
 from kvorum.store import Delete, Expect, Operation, Store, Write
 
 FIRST = 100

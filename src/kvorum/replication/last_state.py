@@ -33,7 +33,7 @@ from kvorum.replication.replica import PREFIX, Replica, same_guest
 from kvorum.replication.replicas import ReplicationError
 from kvorum.replication.storages import LAST_STATE, snapshot_format
 from kvorum.replication.target import Receiver, Request
-from kvorum.storage import NotADiskImage, NoVolume, StorageError, Storages, convert, make_durable
+from kvorum.storage import NotADiskImage, NoVolume, StorageError, Storages, convert, make_durable, names
 
 CONVERT_WAIT_S = 60.0
 """How long a replication run waits for this node to turn a failed-over VM's old disks into a replica.
@@ -167,7 +167,7 @@ class LastStates(Keeper):
         if await self._exists(old):
             if snapshot not in await kind.snapshots(old):
                 await kind.snapshot(old, snapshot)
-            await kind.hand_over(old, vmid, _name_suffix(new, vmid))
+            await kind.hand_over(old, vmid, names.suffix(new, vmid))
 
     async def _copy(
         self, old: VolumeId, new: VolumeId, size: int, replica: Replica, volumes: Mapping[str, str]
@@ -179,7 +179,7 @@ class LastStates(Keeper):
             made = (*volumes.values(), *([str(volume)] if volume is not None else []))
             replicas.register(msgspec.structs.replace(replica, all_volumes=made))
 
-        format, name = snapshot_format(kind), f"vm-{replica.vmid}-{_name_suffix(new, replica.vmid)}"
+        format, name = snapshot_format(kind), f"vm-{replica.vmid}-{names.suffix(new, replica.vmid)}"
         made = await kind.allocate(replica.vmid, size, format, name, on_reserve)
         await convert(kind.path(old), kind.format(old), ("-n", "-O", format, str(kind.path(made))))
         await asyncio.to_thread(make_durable, kind.path(made))
@@ -295,8 +295,3 @@ def _snapshot(record: Failover) -> str:
     of the failed node's last heartbeat. A manual takeover uses the time of the restore point.
     """
     return LAST_STATE + time.strftime("%Y%m%d-%H%M%S", time.gmtime(record.at + record.lost_s))
-
-
-def _name_suffix(volume: VolumeId, vmid: int) -> str:
-    """Returns the part of a volume's name after its guest's id."""
-    return str(volume).rpartition(f"-{vmid}-")[2].partition(".")[0]

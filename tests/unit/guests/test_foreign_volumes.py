@@ -18,10 +18,11 @@ from stand_ins import Everything
 
 from kvorum.core.errors import KvorumError
 from kvorum.guests.config import Disk, GuestConfig
-from kvorum.guests.config.drives import is_foreign, owned, owner
+from kvorum.guests.config.drives import is_foreign, owned
 from kvorum.guests.errors import MigrationFailed
 from kvorum.interface import Context, Identity, Work
 from kvorum.server import packages
+from kvorum.storage.names import owner
 
 pytestmark = pytest.mark.skipif(not shutil.which(guests_world.QEMU), reason="no QEMU here")
 

@@ -14,7 +14,6 @@ from kvorum.backup.worker.jobs import Archive
 from kvorum.core.errors import ParameterError, PermissionDenied
 from kvorum.core.ids import VolumeId
 from kvorum.guests import GuestManager
-from kvorum.guests.config.drives import content
 from kvorum.guests.methods.cluster_options import mac_prefix
 from kvorum.guests.methods.configuration import check_may_create
 from kvorum.guests.methods.parameters import GuestPath
@@ -26,6 +25,7 @@ from kvorum.guests.restoring import RestoreOptions, Restoring
 from kvorum.interface import Boolean, Command, Context, RootOnly, StorageName, TaskLog, Where, Work, method
 from kvorum.storage import Storages
 from kvorum.storage.kinds.restic.storage import ResticStorage
+from kvorum.storage.names import content
 from kvorum.storage.prune import parse_backup_name
 
 

@@ -17,6 +17,7 @@ from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import is_cloudinit, is_disk_key
 from kvorum.guests.qemu.firmware import guest_visible_bytes
 from kvorum.guests.volumes.creation import MAC_PREFIX, with_generated_values
+from kvorum.storage.names import extension
 
 CONFIG, FIREWALL = "qemu-server.conf", "qemu-server.fw"
 _MAP = re.compile(r"qmdump#map:([a-z]+\d+):([^:\s]+):([^:\s]*):([^:\s]*):")
@@ -133,7 +134,7 @@ def _archive_disks(config: GuestConfig, devices: Mapping[str, int]) -> tuple[Arc
         disk = config.disks.get(key, Disk("none", {}))
         volume = disk.volume
         storage = storage or (volume.storage if volume is not None else "")
-        format = format or (volume.name.rpartition(".")[2] if volume is not None else "")
+        format = format or (extension(volume) if volume is not None else "")
         if not is_cloudinit(disk):
             disks.append(ArchiveDisk(key, device, guest_visible_bytes(key, size), storage, format, disk))
     return tuple(disks)

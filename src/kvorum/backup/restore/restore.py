@@ -31,7 +31,7 @@ from kvorum.guests import GuestConfig, GuestError, GuestManager
 from kvorum.guests.cloudinit import CloudInit
 from kvorum.guests.cluster_files import FIREWALL_FILE
 from kvorum.guests.config import Disk
-from kvorum.guests.config.drives import free_key, is_own
+from kvorum.guests.config.drives import free_key
 from kvorum.guests.high_availability import HaRequest, HighAvailability
 from kvorum.guests.lifecycle.destroy import Removal
 from kvorum.guests.point_in_time import storage_daemon
@@ -41,6 +41,7 @@ from kvorum.guests.volumes.references import own_volumes
 from kvorum.guests.volumes.unfinished import CREATE_LOCK, Unfinished, VolumeOperation
 from kvorum.interface import TaskLog
 from kvorum.storage import Source, StorageError, StorageKind, Storages, make_durable
+from kvorum.storage.names import is_own
 from kvorum.store import Delete, Write
 
 

@@ -19,12 +19,13 @@ from kvorum.guests.cloudinit import documents
 from kvorum.guests.cloudinit.disc import VOLUME_BYTES, disc
 from kvorum.guests.cloudinit.settings import MASK, SECTION, Cloud, current_settings
 from kvorum.guests.config import Disk, GuestConfig
-from kvorum.guests.config.drives import is_cloudinit, owner
+from kvorum.guests.config.drives import is_cloudinit
 from kvorum.guests.errors import GuestError
 from kvorum.storage import StorageError, StorageKind, Storages, convert, make_durable
 from kvorum.storage.host import mount_table
 from kvorum.storage.images.image_locks import SMB_TYPES
 from kvorum.storage.kind import OnReserve, ignore_reservation
+from kvorum.storage.names import owner
 
 _MAX_SNIPPET_BYTES = 1 << 20
 _DEADLINE_S = 20.0

@@ -10,6 +10,7 @@ from urllib.parse import unquote
 from kvorum.core import property_string
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config.hardware import check_known_keys
+from kvorum.storage.names import content
 
 CUSTOM = ("meta", "network", "user", "vendor")
 _KEY = re.compile(
@@ -72,7 +73,7 @@ def custom(text: str) -> dict[str, VolumeId]:
     check_known_keys(parts, "cicustom", CUSTOM)
     volumes = {key: VolumeId.parse(value) for key, value in parts.items()}
     for key, volume in volumes.items():
-        if not volume.name.startswith("snippets/"):
+        if content(volume) != "snippets":
             raise ValueError(f"{key}={volume} is not a snippet; write STORAGE:snippets/NAME")
     return volumes
 

@@ -7,20 +7,11 @@ volume is attached twice.
 from __future__ import annotations
 
 import contextlib
-import re
 from collections.abc import Iterable, Mapping
 
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config.devices import BUSES, STATE_DISKS, Disk
-
-_CLOUDINIT = re.compile(r"(?:.*/)?vm-\d+-cloudinit(?:\.[a-z0-9]+)?")
-_BASE = re.compile(r"(?:\d+/)?base-\d+-[^/]+/")
-"""Matches the name of the base volume at the start of a linked clone's volume name.
-
-In ``base-100-disk-0/vm-101-disk-0``, it matches ``base-100-disk-0/``.
-"""
-_FOLDER = re.compile(r"(\d+)/[^/]+")
-_FILE = re.compile(r"(?:\d+/)?(?:vm|base)-(\d+)-[^/]+")
+from kvorum.storage.names import content, is_cloudinit_volume, is_own, owner
 
 _NON_DISK_CONTENT = {
     "iso": "an ISO image; add media=cdrom to use it as a CD",
@@ -50,8 +41,7 @@ def parse_drives(settings: Mapping[str, str]) -> dict[str, Disk]:
 def is_cloudinit(disk: Disk) -> bool:
     """Returns whether this is a cloud-init drive. Its content can be generated again at any time."""
     volume = disk.volume
-    name = volume.name if volume is not None else ""
-    return name == "cloudinit" or _CLOUDINIT.fullmatch(name) is not None
+    return volume is not None and (volume.name == "cloudinit" or is_cloudinit_volume(volume))
 
 
 def migrates_without_copy(key: str, disk: Disk, *, running: bool) -> bool:
@@ -61,31 +51,6 @@ def migrates_without_copy(key: str, disk: Disk, *, running: bool) -> bool:
     needs no copy either, because it is transferred with the guest's memory.
     """
     return is_cloudinit(disk) or (running and key == "tpmstate0")
-
-
-def owner(volume: VolumeId) -> int | None:
-    """Returns the id of the guest that owns a volume, according to the volume's name.
-
-    The id is taken from the folder (``100/disk.raw``), or from the file name if there is no folder
-    (``vm-100-disk-0``). Returns ``None`` if the volume is not a guest's image, for example an ISO image.
-
-    The guest might not exist: the Kubernetes CSI plugin, for example, names its volumes after an unused id.
-    """
-    name = _own_name(volume)
-    match = _FOLDER.fullmatch(name) or _FILE.fullmatch(name)
-    return int(match[1]) if match else None
-
-
-def base_owner(volume: VolumeId) -> int | None:
-    """Returns the id of the guest that owns a linked clone's base volume; ``None`` for other volumes."""
-    base = _BASE.match(volume.name)
-    return owner(VolumeId(volume.storage, base[0].removesuffix("/"))) if base else None
-
-
-def content(volume: VolumeId) -> str:
-    """Returns a volume's content type, judging by the volume's name: ``images``, ``iso``, ``backup``, …"""
-    folder, slash, _ = volume.name.partition("/")
-    return folder if slash and folder in _NON_DISK_CONTENT else "images"
 
 
 def content_type_error(disk: Disk) -> str:
@@ -109,16 +74,6 @@ def is_foreign(vmid: int, disk: Disk) -> bool:
     """
     is_cd = disk.is_cdrom or is_cloudinit(disk)
     return disk.volume is not None and not is_cd and owner(disk.volume) != vmid
-
-
-def is_own(vmid: int, volume: VolumeId) -> bool:
-    """Returns whether a volume certainly belongs to this guest, so that it may be removed with the guest.
-
-    The file name must contain the guest's id, as in ``vm-100-disk-0``. If the volume is in a folder, the
-    folder must be named after the same id.
-    """
-    file = _FILE.fullmatch(_own_name(volume))
-    return file is not None and int(file[1]) == vmid == owner(volume)
 
 
 def owned(vmid: int, disk: Disk) -> VolumeId | None:
@@ -164,12 +119,6 @@ def free_key(family: str, taken: Iterable[str]) -> str:
     """Returns the first free key of a numbered family, such as ``unused2`` for ``unused``."""
     used = frozenset(taken)
     return next(key for number in range(10_000) if (key := f"{family}{number}") not in used)
-
-
-def _own_name(volume: VolumeId) -> str:
-    """Returns a volume's name without the prefix that names a linked clone's base volume."""
-    base = _BASE.match(volume.name)
-    return volume.name[base.end() :] if base else volume.name
 
 
 def _drives(settings: Mapping[str, str]) -> dict[str, Disk]:

@@ -18,6 +18,7 @@ from kvorum.core.ids import VolumeId
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.errors import GuestError
 from kvorum.storage import Storages
+from kvorum.storage.names import content
 
 log = logging.getLogger(__name__)
 
@@ -40,7 +41,7 @@ async def run(storages: Storages, config: GuestConfig, phase: Phase, log_line: L
     if "hookscript" not in config.settings:
         return
     volume = VolumeId.parse(config.settings["hookscript"])
-    if not volume.name.startswith("snippets/"):
+    if content(volume) != "snippets":
         raise GuestError(f"hookscript: '{volume}' is not a snippet; write STORAGE:snippets/NAME")
     kind = storages.of(volume)
     path = kind.path(volume)

@@ -17,11 +17,11 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.features import FILE_SERVER_LOCKS
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import GuestConfig
-from kvorum.guests.config.drives import owner
 from kvorum.guests.registry import config_path
 from kvorum.guests.status.statistics import read_records
 from kvorum.storage import Storages
 from kvorum.storage.images import delegations
+from kvorum.storage.names import owner
 from kvorum.store import Store
 from kvorum.store.node_versions import node_versions
 

@@ -10,9 +10,10 @@ from collections.abc import Iterable, Mapping
 
 from kvorum.core.errors import PermissionDenied
 from kvorum.guests.config import Disk, GuestConfig, Nic, cloud
-from kvorum.guests.config.drives import content, is_cloudinit, is_disk_key, parse_drives
+from kvorum.guests.config.drives import is_cloudinit, is_disk_key, parse_drives
 from kvorum.guests.config.hardware import Usb
 from kvorum.interface import Context
+from kvorum.storage.names import content
 
 _PRIVILEGES = {
     "VM.Config.CPU": (

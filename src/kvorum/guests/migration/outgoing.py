@@ -10,7 +10,7 @@ from kvorum.core import plain_text
 from kvorum.core.features import FILE_SERVER_LOCKS
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import Disk, GuestConfig
-from kvorum.guests.config.drives import is_cloudinit, is_disk_key, owner
+from kvorum.guests.config.drives import is_cloudinit, is_disk_key
 from kvorum.guests.errors import GuestError
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.migration import secret
@@ -23,6 +23,7 @@ from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.qemu.peripherals import TPM_BYTES
 from kvorum.guests.volumes.references import volume_references
 from kvorum.storage import Storages
+from kvorum.storage.names import owner
 from kvorum.store.node_versions import node_versions
 
 SIZE_DEADLINE_S = 60.0

@@ -33,7 +33,7 @@ from kvorum.guests.migration.request import (
 from kvorum.guests.migration.session import Session
 from kvorum.guests.qemu.disks import node_name
 from kvorum.guests.qemu.guest import RunningGuest
-from kvorum.storage import StorageError, Storages
+from kvorum.storage import StorageError, Storages, names
 
 
 class Preparation:
@@ -117,11 +117,12 @@ class Preparation:
         if is_cloudinit(Disk(disk.volid, {})):  # this drive is generated, so an old one can be replaced
             return await CloudInit(self._storages).allocate(vmid, disk.storage, on_reserve, volume)
         kind = self._storages.get(disk.storage)
-        name = volume.name.rpartition("/")[2]
         format = disk.format if disk.format in kind.capabilities.formats else None
         try:
             # The copy of a base volume gets a new, unused number, and is named base-… only when complete.
-            same_name = name if format == disk.format and not name.startswith("base-") else None
+            same_name = (
+                names.file_name(volume) if format == disk.format and not names.is_base(volume) else None
+            )
             return await kind.allocate(vmid, disk.size, format, same_name, on_reserve)
         except StorageError:
             return await kind.allocate(vmid, disk.size, format, on_reserve=on_reserve)

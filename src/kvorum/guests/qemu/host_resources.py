@@ -20,12 +20,12 @@ from typing import TYPE_CHECKING
 
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import GuestConfig, Nic
-from kvorum.guests.config.drives import owner
 from kvorum.guests.errors import GuestError
 from kvorum.guests.qemu.kvm_host import device_groups
 from kvorum.guests.qemu.nic import tap
 from kvorum.guests.qemu.nic.arguments import Link
 from kvorum.guests.qemu.process import Identity, control_groups, find_by_uid_range
+from kvorum.storage.names import owner
 from kvorum.systemd import Systemd
 
 if TYPE_CHECKING:

@@ -21,7 +21,7 @@ import psutil
 
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import Disk, GuestConfig
-from kvorum.guests.config.drives import content_type_error, owner
+from kvorum.guests.config.drives import content_type_error
 from kvorum.guests.errors import GuestConfigError, GuestError, QmpLost, QmpRefused, StartFailed
 from kvorum.guests.qemu import descriptors, locks, tpm, usb
 from kvorum.guests.qemu.accelerator import Accelerator
@@ -46,8 +46,9 @@ from kvorum.guests.qemu.process import Process, last_output, set_affinity, start
 from kvorum.guests.qemu.qmp import Monitor
 from kvorum.guests.qemu.runtime import RunFiles, RunRecord, rebuild_record, with_cpu
 from kvorum.guests.qemu.throttle import limited
-from kvorum.storage import StorageError, StorageKind, Storages, supports_guest_direct_io
+from kvorum.storage import Storages, supports_guest_direct_io
 from kvorum.storage.images.delegations import open_to_read
+from kvorum.storage.names import is_base, owner
 
 log = logging.getLogger(__name__)
 
@@ -401,7 +402,7 @@ class QemuStarter:
         direct = await asyncio.to_thread(_direct_io, path, format)
         if direct is None:
             raise GuestError(f"VM {vmid}: {key}: volume '{disk.file}' does not exist ('{path}')")
-        if volume is not None and _is_base(kind, volume):
+        if volume is not None and is_base(volume):
             raise GuestError(
                 f"VM {vmid}: {key}: '{volume}' is the disk of a template and can't be changed; clone the "
                 "template"
@@ -446,14 +447,6 @@ class QemuStarter:
                 f"VM {vmid}: {key} needs its base disk '{base}', which does not exist ('{path}')"
             )
         return Drive(str(path), kind.format(base), direct)
-
-
-def _is_base(kind: StorageKind, volume: VolumeId) -> bool:
-    """Returns whether a volume's name marks it as a template's disk, which is the base of linked clones."""
-    try:
-        return kind.name_as_base(volume) == volume
-    except StorageError:
-        return False
 
 
 async def _kill(processes: Sequence[Process]) -> None:

@@ -26,14 +26,9 @@ from kvorum.guests.volumes.settling import Recoverer
 from kvorum.guests.volumes.unfinished import Unfinished
 from kvorum.interface import TaskLog
 from kvorum.storage import IncompleteVolumes, Storages, Volume
+from kvorum.storage.names import is_generated
 
 LogLine = Callable[[str], None]
-_GUEST_VOLUME_NAME = re.compile(r".*[:/](?:vm|base)-\d+-(?:disk-\d+|cloudinit|state-[\w-]+)(?:\.[a-z0-9]+)?")
-"""Matches the names that Kvorum gives to guests' volumes.
-
-Volumes with other names were created by users or other programs, and are never reported as unused. For
-example, the Kubernetes CSI plugin creates ``vm-9998-pvc-…`` although there is no VM 9998.
-"""
 _CLEANUP_HINT = (
     "the node cleans up when the cluster has quorum and the storage answers, or when you run "
     "'qm disk cleanup'"
@@ -232,7 +227,7 @@ def strays(
     leftovers = []
     for volume in sorted(volumes, key=lambda item: item.volid):
         vmid, volid = volume.vmid, volume.volid
-        if not vmid or volid in known or vmid in busy or not _GUEST_VOLUME_NAME.fullmatch(volid):
+        if not vmid or volid in known or vmid in busy or not is_generated(VolumeId.parse(volid)):
             continue
         kind, remedy = "unnamed", f"run: qm disk rescan --vmid {vmid}"
         if vmid not in guests and volid.partition(":")[0] in local:

@@ -17,9 +17,10 @@ from dataclasses import dataclass, replace
 
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import Disk, GuestConfig
-from kvorum.guests.config.drives import is_cloudinit, is_disk_key, is_foreign, is_own, owned, owner
+from kvorum.guests.config.drives import is_cloudinit, is_disk_key, is_foreign, owned
 from kvorum.guests.config.pending import SECTION
 from kvorum.guests.errors import GuestError
+from kvorum.storage.names import is_own, owner
 
 _MEMORY = "vmstate"
 

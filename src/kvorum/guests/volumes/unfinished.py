@@ -27,13 +27,13 @@ from kvorum.core import durable
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.core.intents import Intent, IntentLog
-from kvorum.guests.config.drives import is_own
 from kvorum.guests.errors import GuestError
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.volumes.in_use import guests_naming
 from kvorum.guests.volumes.settling import Recoverer
 from kvorum.interface import TaskLog
-from kvorum.storage import StorageError, Storages
+from kvorum.storage import StorageError, Storages, names
+from kvorum.storage.names import is_own
 
 log = logging.getLogger(__name__)
 
@@ -309,7 +309,9 @@ class Unfinished(Recoverer):
         try:
             volume = VolumeId.parse(old)
             async with asyncio.timeout(FREE_DEADLINE_S):
-                await self._storages.of(volume).hand_over(volume, vmid, _name_suffix(new, vmid))
+                await self._storages.of(volume).hand_over(
+                    volume, vmid, names.suffix(VolumeId.parse(new), vmid)
+                )
         except (KvorumError, TimeoutError) as error:
             reason = str(error) or f"its storage did not answer within {FREE_DEADLINE_S:g} s"
             task_log.warn(
@@ -361,12 +363,7 @@ def _storage_and_file(volume: VolumeId) -> tuple[str, str]:
 
     A linked clone's name has the form ``BASE/FILE``. In that case, the file name is only ``FILE``.
     """
-    return volume.storage, volume.name.rpartition("/")[2]
-
-
-def _name_suffix(volume: str, vmid: int) -> str:
-    """Returns the part of a volume's name after the guest's id, such as ``disk-3``."""
-    return volume.rpartition(f"-{vmid}-")[2].partition(".")[0]
+    return volume.storage, names.file_name(volume)
 
 
 class DaemonLog:

@@ -29,6 +29,7 @@ from kvorum.storage.kinds.network import client
 from kvorum.storage.kinds.network.worker import Call
 from kvorum.storage.model import Part, Source, StorageStatus, Verification, Volume
 from kvorum.storage.mounts import Mount, Mounts
+from kvorum.storage.names import is_base
 
 MOUNTS = "/mnt/pve"
 """The directory below which network storages are mounted by default."""
@@ -153,7 +154,7 @@ class NetworkStorage(DirectoryStorage):
         return cast(VolumeId, await self._call("clone", volume, snapshot, vmid, on_reserve=on_reserve))
 
     async def clones(self, volume: VolumeId) -> tuple[VolumeId, ...]:
-        return cast(tuple[VolumeId, ...], await self._call("clones", volume)) if self._is_base(volume) else ()
+        return cast(tuple[VolumeId, ...], await self._call("clones", volume)) if is_base(volume) else ()
 
     @contextlib.asynccontextmanager
     async def reading(self, volume: VolumeId, snapshot: str | None = None) -> AsyncIterator[Source]:
@@ -182,12 +183,6 @@ class NetworkStorage(DirectoryStorage):
                 f"'{volume}' is locked by a running VM, or by a node that has failed; stop that VM, or "
                 "start the volume's VM with 'qm start' to learn more"
             )
-
-    def _is_base(self, volume: VolumeId) -> bool:
-        try:
-            return self.name_as_base(volume) == volume
-        except StorageError:
-            return False
 
     async def _call(self, method: str, *arguments: object, **callbacks: Callable[[Any], None]) -> object:
         """Run a method of ``worker.MountedDirectory`` in a process of its own."""
