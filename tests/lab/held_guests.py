@@ -14,6 +14,8 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
+from kvorum.storage import volumes
+
 sys.path.insert(0, str(Path(__file__).parent))  # Python runs in isolated mode (-I)
 
 from held_daemon import CONTROL_DIR, reach
@@ -22,7 +24,7 @@ from kvorum.guests.clone import clone, running
 from kvorum.guests.disk_move import mirror, move
 from kvorum.guests.hibernate import hibernation
 from kvorum.guests.lifecycle.manager import GuestManager
-from kvorum.guests.snapshots import memory, snapshots
+from kvorum.guests.snapshots import memory
 from kvorum.guests.snapshots.disks import Disks
 from kvorum.guests.volumes.unfinished import Unfinished, VolumeOperation
 from kvorum.storage.images import disk_files, operations
@@ -41,10 +43,7 @@ PATCHED: Sequence[tuple[Any, str, str]] = (
     (disk_files, "remove", "an image is removed"),
     (clone, "convert", "a disk is copied"),
     (move, "convert", "a disk is copied"),
-    (clone, "make_durable", "the copy is on disk"),
-    (move, "make_durable", "the copy is on disk"),
-    (snapshots, "make_durable", "the memory is on disk"),
-    (hibernation, "make_durable", "the memory is on disk"),
+    (volumes, "make_durable", "the new volume is on disk"),
     (hibernation, "start_incoming_qemu", "QEMU waits for the memory"),
     (running, "mirror_disks", "the copies are in step"),
     (running, "finish_disks", "the copies are of one instant"),

@@ -257,6 +257,7 @@ class Changes:
                 config = await self._save_hotplugged(guest, config, after, key, who)
                 continue
             log_line(f"{key}: {errors[key]}")
+            await self._manager.starter.volumes.close_unused(guest)
         if errors:
             raise ParameterError(errors)
 
@@ -288,7 +289,9 @@ class Changes:
             old_volumes = _volumes(config, (config.to_destroy & {key}) | _cloudinit_drives(config, {key}))
             async with self._unfinished.operation(config.vmid, "removal of a drive", volumes=old_volumes):
                 await self._registry.replace(config, after, who=who)
+                guest.config = after  # the clean-up closes the volumes that are no longer drives
         guest.config = after
+        await self._manager.starter.volumes.close_unused(guest)
         return after
 
 

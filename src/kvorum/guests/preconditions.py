@@ -91,5 +91,5 @@ async def _check_drive(storages: Storages, disk: Disk) -> None:
         return
     kind.check_new(disk.options.get("format"))
     if source is not None:
-        image = await asyncio.to_thread(source_of, storages, source)
-        await check_importable(image, raw=disk.options.get("format") == "raw")
+        async with source_of(storages, source) as image:
+            await check_importable(image, raw=disk.options.get("format") == "raw")

@@ -18,7 +18,7 @@ from kvorum.guests.config.devices import boot_order
 from kvorum.guests.volumes.unfinished import Unfinished
 from kvorum.interface import TaskLog
 from kvorum.replication.replicas import Replicas
-from kvorum.storage import Storages, convert, make_durable
+from kvorum.storage import Storages, convert
 
 _OMITTED_KEYS = re.compile(r"(ipconfig|unused)\d+|watchdog")
 
@@ -62,12 +62,14 @@ async def clone(
                 size = await kind.size(source)
                 volume = await kind.allocate(newid, size, format, on_reserve=operation.record_volume)
                 log.line(f"{key}: copying '{source}' to '{volume}'")
-                async with kind.reading(source, point.snapshot) as reading:
-                    target = ("-n", "--target-is-zero", "-O", format, str(kind.path(volume)))
+                async with (
+                    storages.volumes.reading(source, "a clone", point.snapshot) as reading,
+                    storages.volumes.writing(volume, "a clone") as written,
+                ):
+                    target = written.as_target(is_zero=True)
                     await convert(
                         reading.path, reading.format, target, snapshot=reading.snapshot, progress=log.progress
                     )
-                await asyncio.to_thread(make_durable, kind.path(volume))
                 new_disks[key] = str(disk.with_volume(volume, size))
             await manager.registry.replace(new, new.edit(new_disks, frozenset({"lock"})), who=who)
     log.line(

@@ -33,7 +33,7 @@ from kvorum.replication.replica import PREFIX, Replica, same_guest
 from kvorum.replication.replicas import ReplicationError
 from kvorum.replication.storages import LAST_STATE, snapshot_format
 from kvorum.replication.target import Receiver, Request
-from kvorum.storage import NotADiskImage, NoVolume, StorageError, Storages, convert, make_durable, names
+from kvorum.storage import NotADiskImage, NoVolume, StorageError, Storages, convert, names
 
 CONVERT_WAIT_S = 60.0
 """How long a replication run waits for this node to turn a failed-over VM's old disks into a replica.
@@ -181,8 +181,11 @@ class LastStates(Keeper):
 
         format, name = snapshot_format(kind), f"vm-{replica.vmid}-{names.suffix(new, replica.vmid)}"
         made = await kind.allocate(replica.vmid, size, format, name, on_reserve)
-        await convert(kind.path(old), kind.format(old), ("-n", "-O", format, str(kind.path(made))))
-        await asyncio.to_thread(make_durable, kind.path(made))
+        async with (
+            self._storages.volumes.open(old, "a replication") as source,
+            self._storages.volumes.writing(made, "a replication") as target,
+        ):
+            await convert(source.path, source.format, target.as_target())
         return str(made)
 
     def _supports_snapshots(self, volume: VolumeId) -> bool:

@@ -30,7 +30,7 @@ from kvorum.replication.remote import connect_nbd
 from kvorum.replication.replicas import ReplicationError
 from kvorum.replication.serving import Endpoint
 from kvorum.replication.source import MIB, Sender, replicated, size_of
-from kvorum.storage import Source, Storages
+from kvorum.storage import Storages
 
 LOCK = "rollback"
 
@@ -169,15 +169,16 @@ class Rollback:
             log.warn(f"{key} is omitted, because {side} has no such disk")
         if not disks.keys() & keys:
             raise ReplicationError(f"VM {config.vmid} has none of the disks of this restore point")
-        for key in disks.keys() & keys:
-            volume = disks[key].volume
-            assert volume is not None
-            kind = self._storages.of(volume)
-            nodes[key] = storage_daemon.node(Source(kind.path(volume), kind.format(volume)), read_only=False)
-        path = self._sender.folder / f"{config.vmid}.back"
-        with storage_daemon.listening(path) as server:
-            async with storage_daemon.serving(server, nodes):
-                yield {key: PointDisk(key, path) for key in nodes}
+        async with contextlib.AsyncExitStack() as stack:
+            for key in disks.keys() & keys:
+                volume = disks[key].volume
+                assert volume is not None
+                target = await stack.enter_async_context(self._storages.volumes.open(volume, "a rollback"))
+                nodes[key] = storage_daemon.node(target.source, read_only=False)
+            path = self._sender.folder / f"{config.vmid}.back"
+            server = stack.enter_context(storage_daemon.listening(path))
+            await stack.enter_async_context(storage_daemon.serving(server, nodes))
+            yield {key: PointDisk(key, path) for key in nodes}
 
     async def _differing_ranges(self, job: Job, local: PointDisk, remote: PointDisk) -> list[Extent]:
         """Returns the ranges in which a guest's disk differs from its copy in a restore point.

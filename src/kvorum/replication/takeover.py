@@ -10,7 +10,6 @@ skips every volume that a guest's configuration refers to.
 
 from __future__ import annotations
 
-import asyncio
 import time
 from dataclasses import replace
 
@@ -30,7 +29,7 @@ from kvorum.replication.failover import Failover
 from kvorum.replication.replica import Point, Replica, same_guest
 from kvorum.replication.replicas import ReplicationError
 from kvorum.replication.target import Receiver
-from kvorum.storage import Storages, convert, make_durable
+from kvorum.storage import Storages, convert
 from kvorum.store import Expect, Operation, Rename, Store, Write
 
 
@@ -115,8 +114,11 @@ async def raw_tpm_state(
     if kind.format(volume) == "raw":
         return volume
     new = await kind.allocate(vmid, await kind.size(volume), "raw", on_reserve=operation.record_volume)
-    await convert(kind.path(volume), kind.format(volume), ("-n", "-O", "raw", str(kind.path(new))))
-    await asyncio.to_thread(make_durable, kind.path(new))
+    async with (
+        storages.volumes.open(volume, "a failover") as source,
+        storages.volumes.writing(new, "a failover") as target,
+    ):
+        await convert(source.path, source.format, target.as_target())
     return new
 
 

@@ -141,7 +141,8 @@ class Receiver:
         if job in self._served or job not in self._server_stacks:
             await self._stop_serving(job)
             stack = self._server_stacks[job] = contextlib.AsyncExitStack()
-            nodes = {key: storage_daemon.node(source) for key, source in (await self._sources(job)).items()}
+            sources = await self._open_volumes(stack, await self._replica(job))
+            nodes = {key: storage_daemon.node(source) for key, source in sources.items()}
             await serve_locally(stack, self._folder / f"{job}.nbd", nodes)
 
         def read() -> bytes:
@@ -160,14 +161,15 @@ class Receiver:
             return (await self._open(job)).endpoint
 
     async def _open(self, job: str) -> Served:
-        sources, address, tls = await self._sources(job), self._address(), self._tls(job)
+        replica, address, tls = await self._replica(job), self._address(), self._tls(job)
         served = self._served.get(job)
         if served is not None:
             is_unchanged = (served.endpoint.address, bool(served.endpoint.key)) == (address, tls is not None)
             if is_unchanged and await served.is_alive():
                 return served
-            await self._stop_serving(job)
+        await self._stop_serving(job)
         stack = self._server_stacks[job] = contextlib.AsyncExitStack()
+        sources = await self._open_volumes(stack, replica)
         nodes = {key: storage_daemon.node(source, read_only=False) for key, source in sources.items()}
         qcow2_keys = [key for key, source in sources.items() if source.format == "qcow2"]
         served = await serve_for_writing(stack, job, address, nodes, tls=tls, synced=qcow2_keys)
@@ -189,7 +191,7 @@ class Receiver:
             await self.replicas.forget_sizes(job)
             for key, name in restore_point.disks.items():
                 volume = VolumeId.parse(name)
-                reading = self._storages.of(volume).reading(volume, restore_point.snapshot)
+                reading = self._storages.volumes.reading(volume, "a rollback", restore_point.snapshot)
                 source = await stack.enter_async_context(reading)
                 if source.snapshot:  # the NBD server can't export an internal snapshot, so roll back to it
                     # The next run must undo this rollback by comparing all blocks. It does so for a stopped
@@ -333,15 +335,19 @@ class Receiver:
             )
         return replica
 
-    async def _sources(self, job: str) -> Mapping[str, Source]:
+    async def _replica(self, job: str) -> Replica:
         replica = await self._check_replica(job)
         if replica is None:
             raise ReplicationError(f"replication job {job}: this node has no replica")
-        volumes = {key: VolumeId.parse(volume) for key, (volume, _) in replica.volumes.items()}
-        kinds = {key: self._storages.of(volume) for key, volume in volumes.items()}
-        return {
-            key: Source(kinds[key].path(volume), kinds[key].format(volume)) for key, volume in volumes.items()
-        }
+        return replica
+
+    async def _open_volumes(self, stack: contextlib.AsyncExitStack, replica: Replica) -> Mapping[str, Source]:
+        """Keep a replica's volumes open until ``stack`` is closed. Returns their images by disk key."""
+        sources = {}
+        for key, (name, _) in replica.volumes.items():
+            opening = self._storages.volumes.open(VolumeId.parse(name), f"replication job {replica.job}")
+            sources[key] = (await stack.enter_async_context(opening)).source
+        return sources
 
     def _address(self) -> str:
         """Returns this node's address in the replication network.

@@ -41,6 +41,7 @@ if TYPE_CHECKING:
         Volume,
         snapshot_name,
     )
+    from kvorum.storage.opened import OpenVolume
     from kvorum.storage.statistics import StorageRecord, read_records
     from kvorum.storage.storages import Storages, StorageState
 
@@ -52,6 +53,7 @@ __all__ = [
     "NoVolume",
     "NotADiskImage",
     "NotAnAppliance",
+    "OpenVolume",
     "Part",
     "Progress",
     "SnapshotBy",
@@ -102,6 +104,7 @@ __getattr__ = lazy_getattr(
         "imports.ova": "part read_appliance=read",
         "imports.ovf": "Appliance machine_settings=settings",
         "images.protocol": "protocol_of",
+        "opened": "OpenVolume",
         "statistics": "StorageRecord read_records",
         "storages": "Storages StorageState",
         "kinds.zfspool.zfs": "zfs_pools=pools",

@@ -81,7 +81,7 @@ def destination_of(kind: StorageKind, content: str, filename: str) -> tuple[Volu
         allowed = ", ".join(kind.entry.content) or "nothing"
         raise StorageError(f"storage '{kind.id}' does not allow content '{content}'; it allows: {allowed}")
     volume = VolumeId(kind.id, f"{content}/{file_name(content, filename)}")
-    return volume, kind.path(volume)
+    return volume, kind.file(volume)
 
 
 class Access(Protocol):

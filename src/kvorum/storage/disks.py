@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import os
 import re
 from abc import abstractmethod
 from collections.abc import Callable, Iterable, Sequence
@@ -35,6 +36,9 @@ class DiskStorage(StorageKind):
     """
 
     # Hooks for the kinds of storage
+
+    @abstractmethod
+    def path(self, volume: VolumeId) -> Path: ...
 
     @abstractmethod
     def _disk_name(self, vmid: int, stem: str, format: str) -> str:
@@ -63,7 +67,22 @@ class DiskStorage(StorageKind):
         """Returns the extra arguments that ``qemu-img convert`` needs to write into a newly created disk."""
         return ()
 
+    def _exists(self, volume: VolumeId) -> bool:
+        """Returns whether a disk exists. This call blocks."""
+        return os.path.lexists(self.path(volume))
+
+    def _usable(self, volume: VolumeId) -> contextlib.AbstractAsyncContextManager[object]:
+        """Returns a context in which a disk can be used at its ``path``; see ``ActivatedStorage``."""
+        return contextlib.nullcontext()
+
     # Code that all kinds share
+
+    def volume_for(self, vmid: int, stem: str, format: str) -> VolumeId:
+        return VolumeId(self.id, self._disk_name(vmid, stem, format))
+
+    async def exists(self, volume: VolumeId) -> bool:
+        await self.activate()
+        return await asyncio.to_thread(self._exists, volume)
 
     async def allocate(
         self,
@@ -79,8 +98,9 @@ class DiskStorage(StorageKind):
         await self.activate()
         volume = await self._reserve(vmid, new_format, size_bytes, name, on_reserve)
         try:
-            await self._init_image(volume, size_bytes)
-            await asyncio.to_thread(operations.make_durable, self.path(volume))
+            async with self._usable(volume):
+                await self._init_image(volume, size_bytes)
+                await asyncio.to_thread(operations.make_durable, self.path(volume))
         except BaseException:
             await self.free(volume)
             raise
@@ -105,22 +125,25 @@ class DiskStorage(StorageKind):
             )
         volume = await self._reserve(vmid, new_format, info.virtual_size, None, on_reserve)
         try:
-            target = (*self._convert_options(), "-O", new_format, str(self.path(volume)))
-            await operations.convert(
-                source, info.format, target, rate_bytes_s=rate_bytes_s, progress=progress
-            )
-            await asyncio.to_thread(operations.make_durable, self.path(volume))
+            async with self._usable(volume):
+                target = (*self._convert_options(), "-O", new_format, str(self.path(volume)))
+                await operations.convert(
+                    source, info.format, target, rate_bytes_s=rate_bytes_s, progress=progress
+                )
+                await asyncio.to_thread(operations.make_durable, self.path(volume))
         except BaseException:
             await self.free(volume)
             raise
         return volume
 
     async def size(self, volume: VolumeId) -> int:
-        await self._must_exist(volume)
-        return (await inspection.inspect(self.path(volume), self.format(volume))).virtual_size
+        async with self._usable(volume):
+            await self._must_exist(volume)
+            return (await inspection.inspect(self.path(volume), self.format(volume))).virtual_size
 
     async def grow(self, volume: VolumeId, size_bytes: int) -> None:
-        await operations.grow(self.path(volume), self.format(volume), size_bytes)
+        async with self._usable(volume):
+            await operations.grow(self.path(volume), self.format(volume), size_bytes)
 
     async def _must_exist(self, volume: VolumeId) -> None:
         path = self.path(volume)
@@ -205,7 +228,7 @@ class DiskStorage(StorageKind):
                 if number in used_numbers:
                     continue
                 volume = volume_for(number)
-                if not any_number and self.path(volume).exists():
+                if not any_number and self._exists(volume):
                     raise StorageError(f"volume '{volume}' already exists")
                 on_reserve(volume)
                 try:

@@ -38,6 +38,7 @@ from kvorum.storage.model import (
     Volume,
 )
 from kvorum.storage.mounts import Mounts
+from kvorum.storage.opened import OpenVolumes
 
 T = TypeVar("T")
 OnReserve: TypeAlias = Callable[[VolumeId | None], None]
@@ -61,6 +62,7 @@ class NodeResources:
     state_dir: Path
     """The local directory in which this node keeps its own state."""
     mounts: Mounts
+    opened: OpenVolumes
     cache: dict[str, Hashable] = field(default_factory=dict)
     """Maps a storage's id to a reusable object, such as a connection.
 
@@ -153,11 +155,26 @@ class StorageKind(ABC):
     async def activate(self) -> None:
         """Make the storage usable on this node. Raises ``StorageError`` if it is not available."""
 
-    async def wait_until_ready(self, volume: VolumeId) -> None:  # noqa: B027  # most kinds need not wait
-        """Wait until an existing volume can be opened, for instance until its device has appeared.
+    # Only ``OpenVolumes`` calls the next three methods. A kind that keeps files needs none of them.
 
-        Raises ``StorageError``.
+    async def activate_volume(self, volume: VolumeId) -> None:
+        """Make a volume usable at its ``path``, for instance by waiting for its device.
+
+        This is called for each new user, so the volume may be active already. During a migration, the volume
+        is also active on another node. A missing volume is no error. Raises ``StorageError``.
         """
+        return
+
+    async def deactivate_volume(self, volume: VolumeId) -> None:
+        """Undo ``activate_volume`` after the last user has closed the volume. Raises ``StorageError``.
+
+        The volume may be inactive already, or missing.
+        """
+        return
+
+    async def active_volumes(self) -> tuple[VolumeId, ...]:
+        """Returns the volumes that ``deactivate_volume`` would deactivate on this node."""
+        return ()
 
     async def run_with_watchdog(self, work: Coroutine[Any, Any, T]) -> T:
         """Await ``work`` and return its result. Use this when an external program accesses the storage.
@@ -174,12 +191,23 @@ class StorageKind(ABC):
         """
         return await asyncio.to_thread(function, *arguments)
 
-    @abstractmethod
     def path(self, volume: VolumeId) -> Path:
-        """Returns the path at which QEMU opens a volume. Does no I/O.
+        """Returns the path that a volume has while it is open. Does no I/O.
 
+        Only this package may call this method. Other code opens the volume (``Volumes``) or calls ``file``.
         Raises ``StorageError`` for an invalid name.
         """
+        raise self._no_disks()
+
+    def file(self, volume: VolumeId) -> Path:
+        """Returns the path of a volume that is a plain file, such as a snippet or a backup. Does no I/O.
+
+        Raises ``StorageError`` for an invalid name, or if the storage lacks ``Capabilities.files``.
+        """
+        path = self.path(volume)
+        if not self.capabilities.files:
+            raise StorageError(f"'{volume}' is not a file, because a {self.type} storage keeps only disks")
+        return path
 
     async def lock_path(self, volume: VolumeId) -> Path:
         """Returns the path through which a volume's locks reach other nodes. Raises ``StorageError``."""
@@ -193,14 +221,26 @@ class StorageKind(ABC):
     def format(self, volume: VolumeId) -> str:
         """Returns the image format of a volume, which is derived from the volume's name."""
 
-    @abstractmethod
+    # Disks. ``DiskStorage`` implements these methods, and every other kind refuses them.
+
+    def _no_disks(self) -> StorageError:
+        return StorageError(f"storage '{self.id}' only keeps backups made by vzdump; choose another storage")
+
+    def volume_for(self, vmid: int, stem: str, format: str) -> VolumeId:
+        """Returns the id that ``allocate`` gives to a disk with the name ``stem``. Does no I/O."""
+        raise self._no_disks()
+
+    async def exists(self, volume: VolumeId) -> bool:
+        """Returns whether a disk exists, even if it is not open. Raises ``StorageError``."""
+        raise self._no_disks()
+
     def check_new(self, format: str | None = None) -> str:
         """Returns the format for a new image: ``format`` if given, else the storage's default. Does no I/O.
 
         Raises ``StorageError`` if the storage does not allow disk images, or does not support the format.
         """
+        raise self._no_disks()
 
-    @abstractmethod
     async def allocate(
         self,
         vmid: int,
@@ -214,6 +254,7 @@ class StorageKind(ABC):
         If no ``name`` is given, the volume is named with the first free disk number. Raises ``StorageError``
         if the name is in use, and ``NoSpace`` if there is not enough space.
         """
+        raise self._no_disks()
 
     @abstractmethod
     async def free(self, volume: VolumeId) -> bool:
@@ -290,6 +331,10 @@ class StorageKind(ABC):
         """Returns the base named in a linked clone's id, or ``None`` for other volumes. Does no I/O."""
         return None
 
+    def backing_volume(self, volume: VolumeId) -> VolumeId | None:
+        """Returns the base that QEMU opens together with a linked clone, or ``None``. Does no I/O."""
+        return self.parent(volume) if self.format(volume) == "qcow2" else None
+
     def name_as_base(self, volume: VolumeId) -> VolumeId:
         """Returns the id that ``make_base`` gives to a volume. Raises ``StorageError``."""
         raise StorageError(f"storage '{self.id}' can't convert '{volume}' to a template disk")
@@ -322,8 +367,9 @@ class StorageKind(ABC):
     def reading(self, volume: VolumeId, snapshot: str | None = None) -> AbstractAsyncContextManager[Source]:
         """Yields the ``Source`` from which to copy a volume or its snapshot.
 
-        To copy the volume itself, the caller must prevent writes until the copy ends. Raises
-        ``StorageError``, for example if the image refers to an unexpected backing file or data file.
+        The volume must be open (``Volumes.reading``). To copy the volume itself, the caller must prevent
+        writes until the copy ends. Raises ``StorageError``, for example if the image refers to an
+        unexpected backing file or data file.
         """
         raise StorageError(f"storage '{self.id}' can't copy '{volume}'")
 
@@ -353,12 +399,12 @@ class StorageKind(ABC):
         Raises ``StorageError`` if the volume does not exist.
         """
 
-    @abstractmethod
     async def grow(self, volume: VolumeId, size_bytes: int) -> None:
         """Enlarge a volume that is not in use.
 
         Raises ``StorageError`` on failure, or if the volume is already larger than ``size_bytes``.
         """
+        raise self._no_disks()
 
     async def before_growing(self, volume: VolumeId, size_bytes: int) -> None:
         """Prepare a volume that a running QEMU is about to enlarge. Not needed for files."""
@@ -368,7 +414,6 @@ class StorageKind(ABC):
     def status_blocking(self) -> StorageStatus:
         """Returns the free and used space. Call it in a thread. Raises ``StorageError`` or ``OSError``."""
 
-    @abstractmethod
     async def import_disk(
         self,
         vmid: int,
@@ -384,3 +429,4 @@ class StorageKind(ABC):
         image, raises ``NotADiskImage`` before anything is written. After an error or a cancellation, no new
         volume remains.
         """
+        raise self._no_disks()

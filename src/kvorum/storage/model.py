@@ -50,6 +50,8 @@ class Capabilities:
     """Whether linked clones can be made from snapshots, as well as from templates' disks."""
     thin: bool = False
     """Whether space is allocated when data is written, and not when the volume is created."""
+    files: bool = False
+    """Whether each volume is a file in a directory, which needs no activation."""
     owners: bool = True
     """Whether the storage's files can be owned by a guest's uid. If not, only root can open them."""
 

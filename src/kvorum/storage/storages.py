@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
-from collections.abc import Callable, Hashable, Mapping, Sequence
+import logging
+from collections.abc import AsyncIterator, Callable, Hashable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -11,6 +13,7 @@ from pathlib import Path
 from kvorum.core.ids import VolumeId
 from kvorum.core.memo import Memo
 from kvorum.core.paths import Paths
+from kvorum.storage import opened
 from kvorum.storage.config import FILE, StorageConfig
 from kvorum.storage.entry import StorageEntry
 from kvorum.storage.errors import StorageConfigError, StorageError
@@ -21,7 +24,10 @@ from kvorum.storage.kinds.registry import KINDS
 from kvorum.storage.model import Part, StorageStatus, Volume
 from kvorum.storage.mounts import Mounts
 from kvorum.storage.passwords import password_of
+from kvorum.storage.volumes import Volumes
 from kvorum.store import Edit, Operation, Store, edit_files
+
+log = logging.getLogger(__name__)
 
 STATUS_DEADLINE_S = 2.0
 CONTENT_DEADLINE_S = 10.0
@@ -47,7 +53,10 @@ class Storages:
         self._probes: dict[tuple[StorageEntryKey, Hashable], Probe[StorageStatus]] = {}
         self._hung_listings: dict[tuple[StorageEntryKey, frozenset[str]], Probe[list[Volume]]] = {}
         mounts = mounts or Mounts(paths.run / "mounts", lambda storage: password_of(store, storage))
-        self._resources = NodeResources(partial(password_of, store), paths.state, mounts)
+        self._resources = NodeResources(
+            partial(password_of, store), paths.state, mounts, opened.OpenVolumes()
+        )
+        self.volumes = Volumes(self.get, self._resources.opened)
         self._release_probe = Probe("the mounts", self._release)
 
     @property
@@ -120,19 +129,36 @@ class Storages:
                     return self.open(entry)
         return None
 
-    def import_source(self, volume: VolumeId) -> Path | Part:
-        """Returns the file to read when ``volume`` is imported.
+    @contextlib.asynccontextmanager
+    async def import_source(self, volume: VolumeId) -> AsyncIterator[Path | Part]:
+        """Open ``volume`` for an import, and yield the file to read.
 
-        This is normally the volume's path. For an id such as ``STORAGE:import/x.ova/NAME``, it is the file
-        ``NAME`` inside the OVA. This call blocks. Raises ``StorageError`` if the storage, the OVA or the file
-        in the OVA does not exist.
+        For an id such as ``STORAGE:import/x.ova/NAME``, this is the file ``NAME`` inside the OVA. Raises
+        ``StorageError`` if the storage, the OVA or the file in the OVA does not exist.
         """
-        kind = self.of(volume)
         folder, _, rest = volume.name.partition("/")
         archive, slash, name = rest.partition("/")
         if folder == "import" and slash and archive.lower().endswith(".ova"):
-            return ova.part(kind.path(VolumeId(volume.storage, f"import/{archive}")), name)
-        return kind.path(volume)
+            file = self.of(volume).file(VolumeId(volume.storage, f"import/{archive}"))
+            yield await asyncio.to_thread(ova.part, file, name)
+        else:
+            async with self.volumes.open(volume, "an import") as source:
+                yield source.path
+
+    async def deactivate_unused(self) -> None:
+        """Deactivate the volumes that nobody has open. An earlier daemon may have left them active."""
+        for entry in self.config().entries:
+            if entry.error or entry.type not in KINDS or not entry.available_on(self._store.node):
+                continue
+            try:
+                kind = self.open(entry)
+                async with asyncio.timeout(STATUS_DEADLINE_S):
+                    active = await kind.active_volumes()
+            except (StorageError, TimeoutError) as error:
+                log.info("storage '%s' can't list its active volumes: %s", entry.id, error)
+                continue
+            for volume in active:
+                await self.volumes.opened.deactivate_if_unused(kind, volume)
 
     async def state(self, entry: StorageEntry, deadline_s: float = STATUS_DEADLINE_S) -> StorageState:
         """Returns the free and used space of a storage.

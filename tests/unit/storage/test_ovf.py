@@ -180,9 +180,9 @@ async def test_a_disk_in_an_ova_is_imported_where_it_is(
     descriptor = envelope(item(17, 1, HostResource="ovf:/disk/d0"), files=("disk.x",))
     path = archive(folder / "import/x.ova", {"x.ovf": descriptor, "disk.x": disk})
     assert ova.read(path).disks == (ApplianceDisk("scsi0", "disk.x"),)
-    source = storages.import_source(VolumeId.parse("local:import/x.ova/disk.x"))
     kind = storages.get("local")
-    volume = await kind.import_disk(100, source, "qcow2")
+    async with storages.import_source(VolumeId.parse("local:import/x.ova/disk.x")) as source:
+        volume = await kind.import_disk(100, source, "qcow2")
     compared = ["qemu-img", "compare", "-f", "raw", "-F", "qcow2", raw, kind.path(volume)]
     assert subprocess.run(compared, check=False).returncode == 0
     assert {p.name for p in folder.rglob("*") if p.is_file()} == {"x.ova", "vm-100-disk-0.qcow2"}

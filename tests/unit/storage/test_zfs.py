@@ -115,7 +115,7 @@ async def test_a_volume_is_used_after_its_device_has_appeared(
     async with kind.reading(volume, "one") as source:
         last = source.path.name
     await kind.free(volume)
-    await kind.wait_until_ready(volume)
+    await kind.activate_volume(volume)
     removal = "no vm-100-disk-0"
     assert waited == [removal, "vm-101-disk-0", removal, "base-100-disk-0", last, removal, "vm-100-disk-0"]
     assert "clone -o volmode=dev tank/vms/vm-100-disk-0@one" in (answer_file / "calls").read_text()

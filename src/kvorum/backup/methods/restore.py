@@ -115,7 +115,7 @@ async def find_archive(ctx: Context, archive: str) -> Archive:
     kind = ctx.service(Storages).of(volume)
     if isinstance(kind, ResticStorage):
         return await kind.snapshot_of(volume)
-    path = kind.path(volume)
+    path = kind.file(volume)
     await kind.activate()
     return str(path)
 

@@ -32,7 +32,7 @@ from kvorum.guests.nbd import NbdClient
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.volumes.settling import run_to_completion
 from kvorum.interface import TaskLog
-from kvorum.storage import Storages, convert, make_durable
+from kvorum.storage import Storages, convert
 from kvorum.storage.images import operations
 
 _COPY_BYTES = 4 << 20
@@ -93,12 +93,10 @@ class LiveRestore:
         """
         volume = self._config.disks[archived.key].volume
         assert volume is not None
-        kind = self._storages.of(volume)
         with tempfile.NamedTemporaryFile(dir=self._scratch) as file:
             await asyncio.to_thread(_download, self._socket, archived.device, Path(file.name))
-            target = ("-n", "--target-is-zero", "-O", kind.format(volume), str(kind.path(volume)))
-            await convert(Path(file.name), "raw", target)
-        await asyncio.to_thread(make_durable, kind.path(volume))
+            async with self._storages.volumes.writing(volume, "a restore") as target:
+                await convert(Path(file.name), "raw", target.as_target(is_zero=True))
 
     async def _start(self, disks: Sequence[ArchiveDisk]) -> RunningGuest:
         registry, log_line = self._manager.registry, self._log.line

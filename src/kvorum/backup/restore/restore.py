@@ -9,7 +9,6 @@ guest runs.
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import tempfile
 import time
@@ -40,7 +39,7 @@ from kvorum.guests.volumes.creation import MAC_PREFIX
 from kvorum.guests.volumes.references import own_volumes
 from kvorum.guests.volumes.unfinished import CREATE_LOCK, Unfinished, VolumeOperation
 from kvorum.interface import TaskLog
-from kvorum.storage import Source, StorageError, StorageKind, Storages, make_durable
+from kvorum.storage import OpenVolume, Source, StorageError, StorageKind, Storages
 from kvorum.storage.names import is_own
 from kvorum.store import Delete, Write
 
@@ -251,17 +250,24 @@ class Restores:
         self, prepared: Prepared, new_disks: Mapping[str, Disk], rate_kib_s: int, log: TaskLog
     ) -> None:
         """Write the archive's disks to the new volumes."""
-        images, paths = {}, []
-        disks: list[ArchivedDisk | RawDisk] = []
-        for archived in prepared.plan.disks:
-            volume = new_disks[archived.key].volume
-            assert volume is not None
-            kind = self._storages.of(volume)
-            if kind.format(volume) == "raw":
-                disks.append(RawDisk(device=archived.device, path=str(kind.path(volume))))
-            else:
-                images[archived.key] = Source(kind.path(volume), kind.format(volume))
-            paths.append(kind.path(volume))
+        async with contextlib.AsyncExitStack() as stack:
+            targets = {}
+            for archived in prepared.plan.disks:
+                volume = new_disks[archived.key].volume
+                assert volume is not None
+                writing = self._storages.volumes.writing(volume, "a restore")
+                targets[archived.key] = await stack.enter_async_context(writing)
+            await self._extract_to(prepared, targets, rate_kib_s, log)
+
+    async def _extract_to(
+        self, prepared: Prepared, targets: Mapping[str, OpenVolume], rate_kib_s: int, log: TaskLog
+    ) -> None:
+        images = {key: target.source for key, target in targets.items() if target.format != "raw"}
+        disks: list[ArchivedDisk | RawDisk] = [
+            RawDisk(device=archived.device, path=str(targets[archived.key].path))
+            for archived in prepared.plan.disks
+            if archived.key not in images
+        ]
         started_at, last_percent = time.monotonic(), -1
 
         def on_report(progress: Progress | Notice) -> None:
@@ -294,8 +300,6 @@ class Restores:
         log.line(f"total bytes read {result.total}, sparse bytes {result.zero} ({zero_percent:.3g}%)")
         for device, size in result.missing.items():
             log.warn(f"'{archive}' lacks {size} bytes of '{device}', which are now zeros; check this disk")
-        for path in paths:
-            await asyncio.to_thread(make_durable, path)
 
 
 @contextlib.asynccontextmanager

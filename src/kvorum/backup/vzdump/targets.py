@@ -129,7 +129,7 @@ async def target_of(storages: Storages, vmid: int, options: BackupOptions, versi
     else:
         await kind.activate()
         volume = VolumeId(kind.id, f"backup/{name}")
-        path, stored = kind.path(volume), (kind, volume)
+        path, stored = kind.file(volume), (kind, volume)
     log = path.with_name(f"{stem}.log")
     return _File(
         options=options, name=str(path), log=log, unfinished=f"{path}.part", stored=stored,
@@ -142,7 +142,7 @@ def directory_of(storages: Storages, options: BackupOptions) -> str:
     if not options.storage:
         return options.dumpdir
     kind = backup_storage(storages, options.storage)
-    return "" if isinstance(kind, ResticStorage) else str(kind.path(VolumeId(kind.id, "backup/any")).parent)
+    return "" if isinstance(kind, ResticStorage) else str(kind.file(VolumeId(kind.id, "backup/any")).parent)
 
 
 def backup_storage(storages: Storages, name: str) -> StorageKind:

@@ -29,7 +29,7 @@ from kvorum.guests.qemu.firmware import guest_visible_bytes
 from kvorum.guests.registry import config_path, missing_folders
 from kvorum.guests.volumes.unfinished import Unfinished, VolumeOperation
 from kvorum.interface import TaskLog
-from kvorum.storage import StorageError, StorageKind, Storages, convert, make_durable
+from kvorum.storage import StorageError, StorageKind, Storages, convert
 from kvorum.storage.disks import not_a_base_error
 from kvorum.store import Expect, Operation, Rename, Write
 
@@ -237,18 +237,23 @@ class Clones:
         for copy in copies:
             disk, size = new[copy.key]
             assert copy.disk.volume is not None and disk.volume is not None
-            path, before = copy.target.path(disk.volume), done
+            before = done
             log.line(f"{copy.key}: copying '{copy.disk.volume}' to '{disk.volume}'")
 
             def progress(fraction: float, before: int = before, size: int = size) -> None:
                 log.progress((before + fraction * size) / total)
 
             volume_size = await copy.source.size(copy.disk.volume)
-            async with copy.source.reading(copy.disk.volume, options.snapshot or None) as source:
+            async with (
+                self._storages.volumes.reading(
+                    copy.disk.volume, "a clone", options.snapshot or None
+                ) as source,
+                self._storages.volumes.writing(disk.volume, "a clone") as target,
+            ):
                 await convert(
                     source.path,
                     source.format,
-                    ("-n", "--target-is-zero", "-O", copy.format, str(path)),
+                    target.as_target(is_zero=True),
                     rate_bytes_s=options.rate_kib_s * 1024,
                     snapshot=source.snapshot,
                     size_bytes=size
@@ -256,7 +261,6 @@ class Clones:
                     else 0,
                     progress=progress,
                 )
-            await asyncio.to_thread(make_durable, path)
             done += size
         return {key: disk for key, (disk, _) in new.items()}
 
@@ -266,24 +270,26 @@ class Clones:
         """Copy all drives of a running guest as of the same instant, while the guest continues to run."""
         guest, resources = self._manager.require_running(options.vmid), self._manager.starter.resources
         new, targets, paths = {}, {}, []
-        for copy in copies:
-            if not copy.target.capabilities.owners:
-                raise StorageError(
-                    f"QEMU can't write to storage '{copy.target.id}' while VM {options.vmid} runs; shut "
-                    "the VM down before you clone it to this storage, or choose another storage"
-                )
-            visible_size = await block_nodes.size(guest.monitor, copy.key)
-            new[copy.key], size = await self._allocate(options, copy, operation, visible_size)
-            volume = new[copy.key].volume
-            assert volume is not None
-            path = copy.target.path(volume)
-            paths.append(path)
-            await asyncio.to_thread(resources.chown_to_guest, options.vmid, path)
-            targets[copy.key] = (str(path), copy.format, size)
-        await copy_running(self._manager, guest, targets, options.rate_kib_s, log)
-        for path in paths:
-            await asyncio.to_thread(resources.chown_to_guest, options.newid, path)
-            await asyncio.to_thread(make_durable, path)
+        async with contextlib.AsyncExitStack() as stack:
+            for copy in copies:
+                if not copy.target.capabilities.owners:
+                    raise StorageError(
+                        f"QEMU can't write to storage '{copy.target.id}' while VM {options.vmid} runs; shut "
+                        "the VM down before you clone it to this storage, or choose another storage"
+                    )
+                visible_size = await block_nodes.size(guest.monitor, copy.key)
+                new[copy.key], size = await self._allocate(options, copy, operation, visible_size)
+                volume = new[copy.key].volume
+                assert volume is not None
+                path = (
+                    await stack.enter_async_context(self._storages.volumes.writing(volume, "a clone"))
+                ).path
+                paths.append(path)
+                await asyncio.to_thread(resources.chown_to_guest, options.vmid, path)
+                targets[copy.key] = (str(path), copy.format, size)
+            await copy_running(self._manager, guest, targets, options.rate_kib_s, log)
+            for path in paths:
+                await asyncio.to_thread(resources.chown_to_guest, options.newid, path)
         return new
 
     async def _finish(

@@ -13,7 +13,6 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from kvorum.core import durable
-from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.guests.cloudinit import documents
 from kvorum.guests.cloudinit.disc import VOLUME_BYTES, disc
@@ -25,7 +24,7 @@ from kvorum.storage import StorageError, StorageKind, Storages, convert, make_du
 from kvorum.storage.host import mount_table
 from kvorum.storage.images.image_locks import SMB_TYPES
 from kvorum.storage.kind import OnReserve, ignore_reservation
-from kvorum.storage.names import owner
+from kvorum.storage.names import extension, file_name, owner
 
 _MAX_SNIPPET_BYTES = 1 << 20
 _DEADLINE_S = 20.0
@@ -59,11 +58,10 @@ class CloudInit:
         """Create the volume ``volume`` for a cloud-init drive, unless it already exists."""
         kind = self._storages.of(volume)
         async with asyncio.timeout(_DEADLINE_S):
-            await kind.activate()
-            if await asyncio.to_thread(os.path.lexists, kind.path(volume)):
+            if await kind.exists(volume):
                 await durable.in_thread(on_reserve, volume)
                 return volume
-        name = volume.name.rpartition("/")[2]
+        name = file_name(volume)
         return await kind.allocate(owner(volume) or vmid, VOLUME_BYTES, kind.format(volume), name, on_reserve)
 
     async def texts(self, config: GuestConfig) -> dict[str, str]:
@@ -86,10 +84,10 @@ class CloudInit:
         assert volume is not None
         label, files = documents.files(cloud, await self.texts(config))
         await self._ensure_volume(config.vmid, volume)
-        kind = self._storages.of(volume)
         try:
             image = await asyncio.to_thread(disc, label, files)
-            await _replace(kind.path(volume), kind.format(volume), image)
+            async with self._storages.volumes.open(volume, "cloud-init") as drive:
+                await _replace(drive.path, drive.format, image)
         except (OSError, ValueError) as error:
             raise GuestError(f"{key}: '{volume}' can't be written: {error}") from error
 
@@ -108,7 +106,7 @@ class CloudInit:
         try:
             kind = self._storages.of(volume)
             async with asyncio.timeout(_DEADLINE_S):
-                return await kind.access(_read, kind.path(volume))
+                return await kind.access(_read, kind.file(volume))
         except (OSError, ValueError, TimeoutError, StorageError) as error:
             reason = getattr(error, "strerror", None) or str(error) or "its storage does not answer"
             raise GuestError(f"cicustom: {key}={volume} can't be read: {reason}") from error
@@ -164,15 +162,10 @@ def _masked(key: str, value: str) -> str:
 
 def _volume(kind: StorageKind, vmid: int, like: VolumeId | None) -> VolumeId:
     """Returns the volume id for a cloud-init drive. On file storages, the name has a file extension."""
-    preferred = [f"{vmid}/vm-{vmid}-cloudinit.{like.name.rpartition('.')[2]}"] if like is not None else []
-    for name in (*preferred, f"{vmid}/vm-{vmid}-cloudinit.raw", f"vm-{vmid}-cloudinit"):
-        volume = VolumeId(kind.id, name)
-        try:
-            kind.path(volume)
-        except KvorumError:
-            continue
-        return volume
-    raise GuestError(f"storage '{kind.id}' can't store a cloud-init drive; choose another storage")
+    if not (formats := kind.capabilities.formats):
+        raise GuestError(f"storage '{kind.id}' can't store a cloud-init drive; choose another storage")
+    preferred = extension(like) if like is not None else ""
+    return kind.volume_for(vmid, f"vm-{vmid}-cloudinit", preferred if preferred in formats else "raw")
 
 
 def new_drive_storage(disk: Disk) -> str | None:

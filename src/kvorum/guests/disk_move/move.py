@@ -33,7 +33,7 @@ from kvorum.guests.qemu.starter import QemuStarter
 from kvorum.guests.volumes.references import check_own
 from kvorum.guests.volumes.unfinished import Unfinished
 from kvorum.interface import TaskLog
-from kvorum.storage import StorageKind, Storages, convert, make_durable
+from kvorum.storage import Storages, convert, make_durable
 
 __all__ = ["DiskMoveOptions", "Mover"]
 
@@ -96,7 +96,7 @@ class Mover:
                 if guest and attached:
                     await self._mirror(guest, config, after, options, log)
                 else:
-                    await self._copy(source, old, target, new, options, log)
+                    await self._copy(old, new, options, log)
                     await self._commit(config, after, options)
         if not key.startswith("unused"):
             await self._manager.trim(vmid, log.line)
@@ -113,29 +113,22 @@ class Mover:
             raise GuestError(f"storage '{options.storage}' can't store VM disks; choose another storage")
         return options.format or (current if current in formats else formats[0])
 
-    async def _copy(
-        self,
-        source: StorageKind,
-        old: VolumeId,
-        target: StorageKind,
-        new: VolumeId,
-        options: DiskMoveOptions,
-        log: TaskLog,
-    ) -> None:
+    async def _copy(self, old: VolumeId, new: VolumeId, options: DiskMoveOptions, log: TaskLog) -> None:
         """Copy a volume with qemu-img. No QEMU may be using ``old``, and ``new`` must contain only zeroes."""
-        arguments = ("-n", "--target-is-zero", "-O", target.format(new), str(target.path(new)))
-        size = await source.size(old)
+        volumes, size = self._storages.volumes, await self._storages.of(old).size(old)
         visible_size = guest_visible_bytes(options.key, size)
-        async with source.reading(old) as image:
+        async with (
+            volumes.reading(old, "a disk move") as image,
+            volumes.writing(new, "a disk move") as target,
+        ):
             await convert(
                 image.path,
                 image.format,
-                arguments,
+                target.as_target(is_zero=True),
                 size_bytes=visible_size if visible_size < size else 0,
                 rate_bytes_s=options.rate_kib_s * 1024,
                 progress=log.progress,
             )
-        await asyncio.to_thread(make_durable, target.path(new))
 
     async def _mirror(
         self,

@@ -7,7 +7,6 @@ after its restart.
 
 from __future__ import annotations
 
-import asyncio
 from dataclasses import dataclass
 
 from kvorum.core.errors import KvorumError
@@ -156,10 +155,9 @@ class Reassigner:
 
     async def _free_name(self, kind: StorageKind, volume: VolumeId, vmid: int) -> VolumeId:
         """Returns the first free volume id of the form ``vm-VMID-disk-N`` for the target guest ``vmid``."""
-        await kind.activate()
         for number in range(MAX_DISKS):
             new = kind.reassigned_name(volume, vmid, f"disk-{number}")
-            exists = await asyncio.to_thread(kind.path(new).exists)
+            exists = await kind.exists(new)
             # Check the configurations too: an earlier reassignment may own this id, with its rename pending.
             if not exists and not guests_naming(self._manager.store, self._storages, new):
                 return new

@@ -104,7 +104,7 @@ class DiskReconciler:
     async def _uses(self, guest: RunningGuest, key: str, volume: VolumeId) -> bool:
         """Returns whether the guest's drive uses a volume. Raises ``GuestError`` if that is unknown."""
         file = await block_nodes.current_file(guest.monitor, key)
-        path = self._storages.of(volume).path(volume)
+        path = Path(self._storages.of(volume).location(volume))
         if not file.startswith(_FD_SETS):
             return file == str(path)
         unknown = f"VM {guest.vmid}: can't find out whether {key} uses '{volume}'"

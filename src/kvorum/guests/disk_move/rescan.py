@@ -89,7 +89,7 @@ async def all_volumes(
             kind = storages.open(entry)
             volumes = await storages.content(entry.id, vmid, ("images",))
             images += [
-                (volume, kind.path(VolumeId.parse(volume.volid)))
+                (volume, Path(kind.location(VolumeId.parse(volume.volid))))
                 for volume in volumes
                 if not _REPLICA.search(volume.volid)
             ]

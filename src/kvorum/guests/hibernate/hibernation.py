@@ -29,7 +29,7 @@ from kvorum.guests.snapshots.state_volume import make_state, saving, start_incom
 from kvorum.guests.volumes.settling import Recoverer, alive, run_to_completion, warn_on_error
 from kvorum.guests.volumes.unfinished import DaemonLog, Unfinished, VolumeOperation
 from kvorum.interface import TaskLog
-from kvorum.storage import Storages, make_durable
+from kvorum.storage import Storages
 
 
 class Hibernator(Recoverer):
@@ -99,16 +99,15 @@ class Hibernator(Recoverer):
         Returns the settings that are needed to resume: ``vmstate``, ``runningmachine`` and ``runningcpu``.
         """
         name = time.strftime("suspend-%Y-%m-%d")
-        volume, path = await make_state(
+        async with make_state(
             self._manager, self._storages, config, name, operation.record_volume, log, storage
-        )
-        started_at = time.monotonic()
-        async with saving(guest, log) as saver:
-            await saver.save_until_paused(path)
-            await saver.finish()
-        await asyncio.to_thread(make_durable, path)
+        ) as saved:
+            started_at = time.monotonic()
+            async with saving(guest, log) as saver:
+                await saver.save_until_paused(saved.path)
+                await saver.finish()
         log.line(f"memory saved in {time.monotonic() - started_at:.1f} s")
-        return state_settings(volume, guest, config)
+        return state_settings(saved.id, guest, config)
 
     async def wake(self, config: GuestConfig, log_line: LogLine) -> None:
         """Start QEMU with the saved memory, resume the guest, and remove the volume that held the memory.
@@ -118,23 +117,27 @@ class Hibernator(Recoverer):
         """
         vmid = config.vmid
         volume = state.need_memory(config)
-        path = self._storages.of(volume).path(volume)
-        if not await asyncio.to_thread(path.exists):
+        kind = self._storages.of(volume)
+        if not await kind.exists(volume):
             raise GuestError(
-                f"VM {vmid} can't be resumed: its saved memory '{volume}' does not exist ('{path}'); run "
-                f"'qm unlock {vmid}' to discard the memory, then start the VM, which boots as after a "
-                "power cut"
+                f"VM {vmid} can't be resumed: its saved memory '{volume}' does not exist "
+                f"('{kind.location(volume)}'); run 'qm unlock {vmid}' to discard the memory, then start the "
+                "VM, which boots as after a power cut"
             )
         log_line(f"VM {vmid} resumes from '{volume}'")
         await hooks.run(self._storages, config, Phase.PRE_START, log_line)
-        await asyncio.to_thread(self._manager.starter.resources.chown_volume_to_guest, vmid, volume, path)
-        async with self._unfinished.operation(vmid, "resume from disk", volumes=[volume]):
+        async with (
+            self._unfinished.operation(vmid, "resume from disk", volumes=[volume]),
+            self._storages.volumes.open(volume, f"VM {vmid}") as saved,
+        ):
+            resources = self._manager.starter.resources
+            await asyncio.to_thread(resources.chown_volume_to_guest, vmid, volume, saved.path)
             guest = await start_incoming_qemu(
                 self._manager, config, config.text("runningmachine"), config.text("runningcpu")
             )
             after = state.awake(config)
             try:
-                await memory.load(guest.monitor, path, config.memory_mib, log_line)
+                await memory.load(guest.monitor, saved.path, config.memory_mib, log_line)
                 await self._registry.replace(config, after, who="root@pam")
             except BaseException:
                 await run_to_completion(self._finish_or_undo(vmid, DaemonLog()))

@@ -23,6 +23,8 @@ async def attach_all(manager: GuestManager) -> list[RunningGuest]:
     """Attach to all running QEMUs. Returns the guests whose QEMU waits for an incoming migration."""
     await asyncio.to_thread(manager.starter.rebuild_missing_records)
     guests = await asyncio.gather(*(_attach(manager, vmid) for vmid in manager.starter.files.vmids()))
+    with contextlib.suppress(KvorumError):  # storage.cfg is invalid
+        await manager.starter.storages.deactivate_unused()
     return [guest for guest in guests if guest is not None and guest.record.incoming]
 
 

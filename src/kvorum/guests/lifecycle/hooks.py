@@ -44,7 +44,7 @@ async def run(storages: Storages, config: GuestConfig, phase: Phase, log_line: L
     if content(volume) != "snippets":
         raise GuestError(f"hookscript: '{volume}' is not a snippet; write STORAGE:snippets/NAME")
     kind = storages.of(volume)
-    path = kind.path(volume)
+    path = kind.file(volume)
     await kind.activate()  # without this, a server that does not answer would block the daemon
     line_count = itertools.count()
 

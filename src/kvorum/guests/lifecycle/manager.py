@@ -359,6 +359,7 @@ class GuestManager:
         await asyncio.gather(*self._watchers.values(), return_exceptions=True)
         for guest in self._running.values():
             await guest.detach()
+        self.starter.volumes.forget_all()
         self._running.clear()
         self._watchers.clear()
 
@@ -401,6 +402,7 @@ class GuestManager:
             log.error("%s", text)
             self._report_crash(text)
         await guest.end_helpers()
+        await self.starter.volumes.close_all(guest.vmid)
         if self._running.get(guest.vmid) is guest:
             del self._running[guest.vmid]
             self._agents.pop(guest.vmid, None)

@@ -74,7 +74,7 @@ class Recalls:
             for volume in (disk.volume for disk in config.disks.values()):
                 if volume is not None and node in duties.get(volume.storage, ()) and _is_written(volume):
                     with contextlib.suppress(KvorumError):
-                        paths[volume.storage].append(self._storages.of(volume).path(volume))
+                        paths[volume.storage].append(self._storages.of(volume).file(volume))
         for storage, files in paths.items():
             with contextlib.suppress(KvorumError):  # the storage's status shows a server that is down
                 await self._storages.get(storage).access(delegations.recall, files)

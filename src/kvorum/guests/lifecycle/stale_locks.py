@@ -173,6 +173,8 @@ class StaleLocks:
                 by_storage[disk.volume.storage].add(disk.volume)
         locks: dict[VolumeId, image_locks.Lock] = {}
         for storage, volumes in by_storage.items():
+            if not storages.get(storage).capabilities.files:
+                continue
             images = {volume: await self._image(volume) for volume in sorted(volumes, key=str)}
             try:
                 found = await storages.get(storage).access(image_locks.inspect_all, list(images.values()))
@@ -183,12 +185,12 @@ class StaleLocks:
 
     async def _image(self, volume: VolumeId) -> image_locks.Image:
         kind = self._starter.storages.of(volume)
-        return image_locks.Image(kind.path(volume), await kind.lock_path(volume))
+        return image_locks.Image(kind.file(volume), await kind.lock_path(volume))
 
     async def _pass(self, volume: VolumeId) -> None:
         kind = self._starter.storages.of(volume)
         try:
-            await kind.access(lock_generations.advance, kind.path(volume))
+            await kind.access(lock_generations.advance, kind.file(volume))
         except OSError as error:
             raise GuestError(f"can't pass the lock on '{volume}': {error.strerror}") from error
 
@@ -203,6 +205,6 @@ class StaleLocks:
                 return f"VM {user} uses it on node '{node}'; stop that VM first"
         kind = self._starter.storages.of(volume)
         with contextlib.suppress(OSError):
-            if await asyncio.to_thread(image_locks.is_locked_here, kind.path(volume)):
-                return f"a program on this node uses it; find the program with 'fuser {kind.path(volume)}'"
+            if await asyncio.to_thread(image_locks.is_locked_here, kind.file(volume)):
+                return f"a program on this node uses it; find the program with 'fuser {kind.file(volume)}'"
         return ""

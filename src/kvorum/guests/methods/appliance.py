@@ -72,7 +72,7 @@ def _file(ctx: Context, manifest: str) -> Path:
         volume = VolumeId.parse(manifest)
     except ValueError as error:
         raise ParameterError({"manifest": str(error)}) from None
-    return Path(ctx.service(Storages).of(volume).path(volume))
+    return ctx.service(Storages).of(volume).file(volume)
 
 
 def appliance_settings(

@@ -39,7 +39,7 @@ async def copy_disks(
         )
         log.line(f"copying {disk.key} '{volume}'")
         volume_size = await kind.size(volume)
-        async with kind.reading(volume) as source:
+        async with storages.volumes.reading(volume, "a migration") as source:
             await convert(
                 source.path,
                 source.format,

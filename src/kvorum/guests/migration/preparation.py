@@ -54,8 +54,7 @@ class Preparation:
                 errors[disk.storage], free[disk.storage] = await self._check_storage(disk.storage)
             if disk.shared and not errors[disk.storage]:
                 volume = VolumeId.parse(disk.volid)
-                path = self._storages.of(volume).path(volume)
-                present[disk.volid] = await asyncio.to_thread(path.exists)
+                present[disk.volid] = await self._storages.of(volume).exists(volume)
         starter = self._manager.starter
         if request.accelerator == "kvm":
             await starter.check_kvm()

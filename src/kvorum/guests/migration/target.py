@@ -350,6 +350,7 @@ class Incoming:
                     await guest.monitor.execute("blockdev-del", {"node-name": node_name(key)})
             with contextlib.suppress(KvorumError):
                 guest.config = self._manager.registry.config(guest.vmid)
+            await self._manager.starter.volumes.close_unused(guest)
         elif not session.request.online:
             if guest is not None:  # after a reboot of this node, that QEMU no longer exists
                 await self._manager.end(guest.vmid, "its disks were transferred")

@@ -30,6 +30,7 @@ from kvorum.storage import Storages
 
 log = logging.getLogger(__name__)
 
+_USER = "a backup or a replication"
 SOCKET = "nbd"
 BACKUP = "backup"
 """The ``purpose`` that a backup passes to ``take``. The guest's lock during a backup has the same name."""
@@ -279,10 +280,8 @@ class PointsInTime:
         nodes = {}
         for key, disk in disks.items():
             assert disk.volume is not None
-            kind = self._storages.of(disk.volume)
-            nodes[key] = storage_daemon.node(
-                await active.cleanup.enter_async_context(kind.reading(disk.volume))
-            )
+            reading = self._storages.volumes.reading(disk.volume, _USER)
+            nodes[key] = storage_daemon.node(await active.cleanup.enter_async_context(reading))
         await active.cleanup.enter_async_context(storage_daemon.serving(server, nodes))
         path = self._manager.starter.files.path(active.point.vmid, SOCKET)
         active.point.disks.update({key: PointDisk(key, path) for key in disks})
@@ -305,12 +304,17 @@ class PointsInTime:
                 await running.forget(guest.monitor, keys, tracker, base_bitmap), base_bitmap
             )
         tpm = disks["tpmstate0"].volume if "tpmstate0" in disks else None
+        tpm_state = (
+            await active.cleanup.enter_async_context(self._storages.volumes.open(tpm, _USER))
+            if tpm is not None
+            else None
+        )
         active.cleanup.push_async_callback(self._end, guest)
         async with Quiesce(self._manager, guest, task_log) as quiesce:
             await running.begin(
                 guest, keys, self._scratch, active.scratch, quiesce,
                 f"{tracker}.{point.id}" if tracker else "",
-                self._storages.of(tpm).path(tpm) if tpm is not None else None,
+                tpm_state.path if tpm_state is not None else None,
             )  # fmt: skip
             point.at = time.time()
         await running.export(guest, server.fileno(), list(disks), base_bitmaps)

@@ -4,6 +4,7 @@ For example, VM 100 has these files:
 
     100.pid       the pid of QEMU, for other programs
     100.json      what pvedaemon needs to attach to the guest after a restart (``RunRecord``)
+    100.volumes   the volumes that are open for QEMU (``open_volumes``)
     100.qmp       the QMP socket for pvedaemon
     100.mon       the QMP socket for ``qm monitor`` and emergencies
     100.serial0   the socket of a serial port

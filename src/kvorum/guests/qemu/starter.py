@@ -42,6 +42,7 @@ from kvorum.guests.qemu.host_resources import HostResources, close_links
 from kvorum.guests.qemu.limits import missing_features, with_vhost_hint
 from kvorum.guests.qemu.nic.announce import Announcer
 from kvorum.guests.qemu.nic.arguments import Link
+from kvorum.guests.qemu.open_volumes import GuestVolumes
 from kvorum.guests.qemu.process import Process, last_output, set_affinity, start_time
 from kvorum.guests.qemu.qmp import Monitor
 from kvorum.guests.qemu.runtime import RunFiles, RunRecord, rebuild_record, with_cpu
@@ -92,6 +93,7 @@ class QemuStarter:
         self.resources = resources
         self.storages = storages
         self.files = files
+        self.volumes = GuestVolumes(storages, files)
         self.facts = facts
         self._find_accelerator = find_accelerator
         self._check_not_elsewhere = check_not_elsewhere
@@ -151,25 +153,31 @@ class QemuStarter:
             raise GuestConfigError(f"VM {config.vmid} is a template; clone it and start the clone")
         accel_override, cpu = await self._accelerator_and_cpu(config, accel_override, cpu)
         cpu = without_enforce(cpu) if only_disks else cpu
-        drives = await self._drives(config, sizes)
         self.files.prepare()
-        async with locks.taken(config.vmid, config.disks, drives, shared=bool(source)) as lock_fds:
-            drive_fds = await asyncio.to_thread(descriptors.open_all, config.vmid, config.disks, drives)
-            try:
-                processes = await self._launch(
-                    config, drives, drive_fds, only_disks, announcer,
-                    machine=machine, accel_override=accel_override, cpu=cpu, incoming=incoming,
-                )  # fmt: skip
-            finally:
-                descriptors.close_all(drive_fds)
-            try:
-                guest = await self._finish_start(config, processes, machine, accel_override, cpu, incoming)
-                await locks.hand_to_qemu(guest.monitor, lock_fds)
-                return guest
-            except BaseException:
-                await asyncio.shield(_kill(processes))
-                self.files.remove(config.vmid)
-                raise
+        try:
+            drives = await self._drives(config, sizes)
+            async with locks.taken(config.vmid, config.disks, drives, shared=bool(source)) as lock_fds:
+                drive_fds = await asyncio.to_thread(descriptors.open_all, config.vmid, config.disks, drives)
+                try:
+                    processes = await self._launch(
+                        config, drives, drive_fds, only_disks, announcer,
+                        machine=machine, accel_override=accel_override, cpu=cpu, incoming=incoming,
+                    )  # fmt: skip
+                finally:
+                    descriptors.close_all(drive_fds)
+                try:
+                    guest = await self._finish_start(
+                        config, processes, machine, accel_override, cpu, incoming
+                    )
+                    await locks.hand_to_qemu(guest.monitor, lock_fds)
+                    return guest
+                except BaseException:
+                    await asyncio.shield(_kill(processes))
+                    self.files.remove(config.vmid)
+                    raise
+        except BaseException:
+            await self.volumes.close_all(config.vmid)
+            raise
 
     async def _accelerator_and_cpu(self, config: GuestConfig, accel: str, cpu: str) -> tuple[str, str]:
         """Returns the accelerator and the ``-cpu`` argument for a start. Values that are given are kept."""
@@ -278,6 +286,7 @@ class QemuStarter:
             process.detach()
             raise
         guest = RunningGuest(config, with_cpu(record), process, monitor, swtpm, address)
+        self.volumes.count_again(guest)
         if guest.responsive.is_set():
             try:
                 await guest.refresh(ATTACH_DEADLINE_S)
@@ -378,6 +387,9 @@ class QemuStarter:
     async def drive(self, vmid: int, key: str, disk: Disk, size_bytes: int = 0) -> Drive | None:
         """Prepare one disk for QEMU. Returns ``None`` for an empty CD drive.
 
+        The disk's volume is opened. It stays open until QEMU ends, or until ``GuestVolumes.close_unused``
+        finds that it is no drive of the guest.
+
         If the volume belongs to the guest, the guest's uid becomes the owner of the volume's file. Any other
         file keeps its owner, so the daemon must later open it and pass the descriptor to QEMU.
 
@@ -392,11 +404,8 @@ class QemuStarter:
         if volume is None:
             path, format = Path(disk.file), disk.options.get("format", "raw")
         else:
-            kind = self.storages.of(volume)
-            async with asyncio.timeout(READY_DEADLINE_S):
-                await kind.activate()
-            await kind.wait_until_ready(volume)
-            path, format = kind.path(volume), kind.format(volume)
+            kind, opened = self.storages.of(volume), await self.volumes.open(vmid, volume)
+            path, format = opened.path, opened.format
         if volume is not None and format == "vmdk":
             raise GuestError(f"VM {vmid}: {key}: {_how_to_convert(vmid, key, disk, volume)}")
         direct = await asyncio.to_thread(_direct_io, path, format)
@@ -421,11 +430,11 @@ class QemuStarter:
                 )
             )
         backing = None
-        if volume is not None and format == "qcow2" and (base := kind.parent(volume)) is not None:
+        if volume is not None and (base := kind.backing_volume(volume)) is not None:
             backing = await self.drive_of_base(vmid, key, base)
         size = await asyncio.to_thread(_size_limit, path, key, size_bytes) if format == "raw" else 0
         drive = Drive(str(path), format, direct, backing, pass_fd, size)
-        if volume is not None and kind.capabilities.shared:
+        if volume is not None and kind.capabilities.shared and kind.capabilities.files:
             return await locks.with_lock(vmid, key, disk, drive, kind, volume)
         return drive
 
@@ -439,14 +448,14 @@ class QemuStarter:
 
     async def drive_of_base(self, vmid: int, key: str, base: VolumeId) -> Drive:
         """Prepare the read-only base volume of a linked clone's disk. Raises ``GuestError``."""
-        kind = self.storages.of(base)
-        path = kind.path(base)
-        direct = await asyncio.to_thread(_direct_io, path, kind.format(base))
+        opened = await self.volumes.open(vmid, base)
+        path = opened.path
+        direct = await asyncio.to_thread(_direct_io, path, opened.format)
         if direct is None:
             raise GuestError(
                 f"VM {vmid}: {key} needs its base disk '{base}', which does not exist ('{path}')"
             )
-        return Drive(str(path), kind.format(base), direct)
+        return Drive(str(path), opened.format, direct)
 
 
 async def _kill(processes: Sequence[Process]) -> None:

@@ -35,7 +35,7 @@ from kvorum.guests.snapshots.tree import Snapshot, Step
 from kvorum.guests.volumes.settling import Recoverer, alive, run_to_completion, warn_on_error
 from kvorum.guests.volumes.unfinished import DaemonLog, Unfinished, VolumeOperation
 from kvorum.interface import TaskLog
-from kvorum.storage import Storages, make_durable
+from kvorum.storage import Storages
 
 
 class Snapshots(Recoverer):
@@ -142,22 +142,21 @@ class Snapshots(Recoverer):
         Most of the memory is saved while the guest runs. Then the guest is paused, the disks are snapshotted,
         and the remaining memory is saved.
         """
-        volume, path = await make_state(
-            self._manager, self._storages, config, name, operation.record_volume, log
-        )
         disks = Disks(self._storages, guest.vmid, guest)
-        started_at = time.monotonic()
-        async with Quiesce(self._manager, guest, log), saving(guest, log) as saver:
-            await saver.save_until_paused(path)
-            paused_at = time.monotonic()
-            await disks.take(tree.disks(config), name)
-            await saver.finish()
-        log.line(
-            f"memory saved in {time.monotonic() - started_at:.1f} s; the VM was paused for "
-            f"{(time.monotonic() - paused_at) * 1000:.0f} ms of it"
-        )
-        await asyncio.to_thread(make_durable, path)
-        return state_settings(volume, guest, config)
+        async with make_state(
+            self._manager, self._storages, config, name, operation.record_volume, log
+        ) as saved:
+            started_at = time.monotonic()
+            async with Quiesce(self._manager, guest, log), saving(guest, log) as saver:
+                await saver.save_until_paused(saved.path)
+                paused_at = time.monotonic()
+                await disks.take(tree.disks(config), name)
+                await saver.finish()
+            log.line(
+                f"memory saved in {time.monotonic() - started_at:.1f} s; the VM was paused for "
+                f"{(time.monotonic() - paused_at) * 1000:.0f} ms of it"
+            )
+        return state_settings(saved.id, guest, config)
 
     # Rolling back
 
@@ -228,25 +227,25 @@ class Snapshots(Recoverer):
     ) -> None:
         """Start QEMU with the saved machine type and CPU, and resume the guest with the saved memory."""
         starter = self._manager.starter
-        path = self._storages.of(volume).path(volume)
         await hooks.run(self._storages, config, Phase.PRE_START, log.line)
-        await asyncio.to_thread(starter.resources.chown_volume_to_guest, config.vmid, volume, path)
-        guest = await start_incoming_qemu(
-            self._manager,
-            config,
-            snapshot.settings.get("runningmachine", ""),
-            snapshot.settings.get("runningcpu", ""),
-        )
-        try:
-            await memory.load(guest.monitor, path, config.memory_mib, log.line)
-            await guest.resume()
-        except BaseException:
-            await run_to_completion(guest.stop("its memory could not be loaded"))
-            log.warn(
-                f"VM {config.vmid} is rolled back to '{snapshot.name}' and stopped: its "
-                "memory could not be loaded"
+        async with self._storages.volumes.open(volume, f"VM {config.vmid}") as saved:
+            await asyncio.to_thread(starter.resources.chown_volume_to_guest, config.vmid, volume, saved.path)
+            guest = await start_incoming_qemu(
+                self._manager,
+                config,
+                snapshot.settings.get("runningmachine", ""),
+                snapshot.settings.get("runningcpu", ""),
             )
-            raise
+            try:
+                await memory.load(guest.monitor, saved.path, config.memory_mib, log.line)
+                await guest.resume()
+            except BaseException:
+                await run_to_completion(guest.stop("its memory could not be loaded"))
+                log.warn(
+                    f"VM {config.vmid} is rolled back to '{snapshot.name}' and stopped: its "
+                    "memory could not be loaded"
+                )
+                raise
         starter.update_record(guest, msgspec.structs.replace(guest.record, needs_resume=False))
         if warning := starter.emulation_warning(guest):
             log.line(warning)

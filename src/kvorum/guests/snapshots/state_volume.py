@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator
-from pathlib import Path
 
 import msgspec
 
@@ -19,13 +18,14 @@ from kvorum.guests.snapshots.memory import MemorySaver
 from kvorum.guests.snapshots.quiesce import retry_qmp
 from kvorum.guests.volumes.settling import run_to_completion, warn_on_error
 from kvorum.interface import TaskLog
-from kvorum.storage import StorageError, Storages
+from kvorum.storage import OpenVolume, StorageError, Storages
 from kvorum.storage.kind import OnReserve
 
 SPARE_MIB = 256
 """The extra space in a memory volume, for the state of the guest's devices and display."""
 
 
+@contextlib.asynccontextmanager
 async def make_state(
     manager: GuestManager,
     storages: Storages,
@@ -34,8 +34,8 @@ async def make_state(
     on_reserve: OnReserve,
     log: TaskLog,
     storage: str = "",
-) -> tuple[VolumeId, Path]:
-    """Create a volume for saving the guest's memory. Returns the volume's id and path.
+) -> AsyncIterator[OpenVolume]:
+    """Create and open a volume for saving the guest's memory. The volume is synced after the ``with`` block.
 
     ``storage`` defaults to the result of ``default_state_storage``.
     """
@@ -49,9 +49,9 @@ async def make_state(
     size_bytes = (config.memory_mib + SPARE_MIB) << 20
     volume = await kind.allocate(vmid, size_bytes, "raw", f"vm-{vmid}-state-{name}.raw", on_reserve)
     log.line(f"saving the memory of VM {vmid} to '{volume}'")
-    path = kind.path(volume)
-    await asyncio.to_thread(manager.starter.resources.chown_volume_to_guest, vmid, volume, path)
-    return volume, path
+    async with storages.volumes.writing(volume, f"VM {vmid}") as state:
+        await asyncio.to_thread(manager.starter.resources.chown_volume_to_guest, vmid, volume, state.path)
+        yield state
 
 
 @contextlib.asynccontextmanager

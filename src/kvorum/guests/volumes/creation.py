@@ -11,7 +11,7 @@ import contextlib
 import secrets
 import time
 import uuid
-from collections.abc import Callable, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping
 from dataclasses import replace
 from pathlib import Path
 from types import MappingProxyType
@@ -28,7 +28,7 @@ from kvorum.guests.qemu.firmware import VARIABLES_BYTES, Uefi
 from kvorum.guests.qemu.peripherals import TPM_BYTES
 from kvorum.guests.qemu.tpm_setup import endorse
 from kvorum.guests.volumes.unfinished import VolumeOperation
-from kvorum.storage import Part, StorageKind, Storages, convert, inspect, part
+from kvorum.storage import Part, StorageKind, Storages, convert, part
 
 _SIZE_DEADLINE_S = 20.0
 MAC_PREFIX = "BC:24:11"
@@ -137,11 +137,11 @@ class VolumeCreator:
         format, on_reserve = disk.options.get("format"), self._operation.record_volume
         size_gib = disk.new_size_gib
         if "import-from" in disk.options:
-            source = await asyncio.to_thread(source_of, self._storages, disk.options["import-from"])
             rate_bytes_s = self._rates_kib_s.get(key, 0) * 1024
-            new_volume = await kind.import_disk(
-                self._vmid, source, format, on_reserve=on_reserve, rate_bytes_s=rate_bytes_s
-            )
+            async with source_of(self._storages, disk.options["import-from"]) as source:
+                new_volume = await kind.import_disk(
+                    self._vmid, source, format, on_reserve=on_reserve, rate_bytes_s=rate_bytes_s
+                )
         elif size_gib is not None and key in STATE_DISKS:
             return await self._create_state_disk(key, disk, kind)
         elif size_gib is not None:
@@ -151,7 +151,7 @@ class VolumeCreator:
             async with asyncio.timeout(_SIZE_DEADLINE_S):
                 size = await kind.size(volume)
             return disk if "size" in disk.options else disk.with_volume(volume, size)
-        size = (await inspect(kind.path(new_volume), kind.format(new_volume))).virtual_size
+        size = await kind.size(new_volume)
         self._log(f"{key}: successfully created disk '{new_volume},size={render_size(size)}'")
         return disk.with_volume(new_volume, size)
 
@@ -177,10 +177,11 @@ class VolumeCreator:
                 )
             new_volume = await kind.allocate(self._vmid, TPM_BYTES, "raw", on_reserve=on_reserve)
             size, extra_options = TPM_BYTES, {"version": disk.options.get("version", "v2.0")}
-            if extra_options["version"] == "v2.0" and (
-                warning := await endorse(kind.path(new_volume), self._storages.node_folder / "tpm-authority")
-            ):
-                self._log(f"tpmstate0: {warning}")
+            if extra_options["version"] == "v2.0":
+                async with self._storages.volumes.open(new_volume, "the creation of a TPM") as state:
+                    warning = await endorse(state.path, self._storages.node_folder / "tpm-authority")
+                if warning:
+                    self._log(f"tpmstate0: {warning}")
         else:
             extra_options = {"efitype": disk.options.get("efitype", "4m")}
             variant = Uefi.of(replace(disk, options={**disk.options, **extra_options}))
@@ -190,19 +191,22 @@ class VolumeCreator:
                 )
             size = VARIABLES_BYTES
             new_volume = await kind.allocate(self._vmid, size, format, on_reserve=on_reserve)
-            await convert(
-                variant.variables, "raw", ("-n", "-O", kind.format(new_volume), str(kind.path(new_volume)))
-            )
+            async with self._storages.volumes.writing(new_volume, "the creation of an EFI disk") as target:
+                await convert(variant.variables, "raw", target.as_target())
         self._log(f"{key}: successfully created disk '{new_volume},size={render_size(size)}'")
         return replace(disk, options={**disk.options, **extra_options}).with_volume(new_volume, size)
 
 
-def source_of(storages: Storages, text: str) -> Path | Part:
-    """Returns the image that ``import-from`` refers to. This call blocks.
+@contextlib.asynccontextmanager
+async def source_of(storages: Storages, text: str) -> AsyncIterator[Path | Part]:
+    """Open the image that ``import-from`` refers to, and yield its file.
 
     ``text`` is a volume id or an absolute path. It may also point to a disk inside an OVA archive.
     """
     if not text.startswith("/"):
-        return storages.import_source(VolumeId.parse(text))
-    path = Path(text)
-    return part(path.parent, path.name) if path.parent.suffix.lower() == ".ova" else path
+        async with storages.import_source(VolumeId.parse(text)) as source:
+            yield source
+    elif (path := Path(text)).parent.suffix.lower() == ".ova":
+        yield await asyncio.to_thread(part, path.parent, path.name)
+    else:
+        yield path

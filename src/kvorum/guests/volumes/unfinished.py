@@ -275,6 +275,8 @@ class Unfinished(Recoverer):
         except KvorumError as error:
             task_log.warn(f"{prefix}: can't clean up yet: {error}")
             return note
+        if (guest := self._manager.running(note.vmid)) is not None:
+            await self._manager.starter.volumes.close_unused(guest)
         unrenamed = [
             pair for pair in note.reassigned if not await self._hand_over(prefix, note.vmid, *pair, task_log)
         ]

@@ -45,6 +45,7 @@ class BtrfsStorage(DirectoryStorage):
             clones=frozenset({"raw", "qcow2"}),
             snapshot_clones=True,
             thin=True,
+            files=True,
         )
 
     def _activate(self) -> None:

@@ -64,7 +64,7 @@ async def metadata(ctx: Context, p: MetadataParameters) -> Metadata:
             {"volume": f"'{p.volume[:80]}' is not an appliance; write {p.storage}:import/NAME.ova"}
         )
     kind = ctx.service(Storages).of(volume)
-    machine = await kind.access(ova.read, kind.path(volume))
+    machine = await kind.access(ova.read, kind.file(volume))
     volume_prefix = f"{volume}/" if name.lower().endswith(".ova") else f"{p.storage}:import/"
     return {
         "type": "vm",

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import re
 from typing import Annotated
 
@@ -216,23 +215,18 @@ async def copy(ctx: Context, p: CopyParameters) -> Work:
             {"target": f"'{p.target[:80]}' is not a disk; write STORAGE:VMID/vm-VMID-NAME.FORMAT"}
         ) from None
     target_storage, source_storage = storages.of(target), storages.of(source)
-    target_storage.path(target)
+    target_storage.location(target)
     size = await source_storage.size(source)
 
     incomplete = ctx.service(IncompleteVolumes)
 
     async def run(log: TaskLog) -> None:
-        async with source_storage.reading(source) as image, incomplete.tracking() as on_reserve:
+        async with storages.volumes.reading(source, "a copy") as image, incomplete.tracking() as on_reserve:
             new_volume = await target_storage.allocate(
                 vmid, size, target_storage.format(target), name, on_reserve
             )
-            await operations.convert(
-                image.path,
-                image.format,
-                ("-n", "-O", target_storage.format(target), str(target_storage.path(new_volume))),
-                progress=log.progress,
-            )
-            await asyncio.to_thread(operations.make_durable, target_storage.path(new_volume))
+            async with storages.volumes.writing(new_volume, "a copy") as written:
+                await operations.convert(image.path, image.format, written.as_target(), progress=log.progress)
         log.line(f"copied '{source}' to '{new_volume}'")
 
     if target_storage.format(target) not in target_storage.capabilities.formats:

@@ -113,6 +113,7 @@ class DirectoryStorage(DiskStorage):
             copied_snapshots=frozenset({"raw"}),
             clones=frozenset(_FORMATS),
             thin=True,
+            files=True,
         )
 
     async def activate(self) -> None:

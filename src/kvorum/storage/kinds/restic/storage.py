@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable, Coroutine, Mapping, Sequence
-from pathlib import Path
 from typing import Any, ClassVar, Self, TypeVar
 
 import msgspec
@@ -15,8 +14,7 @@ from kvorum.storage import prune
 from kvorum.storage.entry import StorageEntry
 from kvorum.storage.errors import StorageError
 from kvorum.storage.host import silence
-from kvorum.storage.images.operations import Progress
-from kvorum.storage.kind import NodeResources, OnReserve, StorageKind, ignore_reservation
+from kvorum.storage.kind import NodeResources, StorageKind
 from kvorum.storage.kinds.restic.address import address_error
 from kvorum.storage.kinds.restic.catalog import Backup, Catalog, Record
 from kvorum.storage.kinds.restic.reader import CatalogReader
@@ -28,7 +26,7 @@ from kvorum.storage.kinds.restic.repository import (
     RepositoryMissing,
     Snapshot,
 )
-from kvorum.storage.model import Capabilities, InvalidSetting, Part, StorageStatus, Verification, Volume
+from kvorum.storage.model import Capabilities, InvalidSetting, StorageStatus, Verification, Volume
 
 T = TypeVar("T")
 FORMAT = "restic"
@@ -228,41 +226,6 @@ class ResticStorage(StorageKind):
                 await self._run("forget", *catalog.obsolete_records)
         except RepositoryLocked:
             log(f"storage '{self.id}' is in use; a later backup job frees the space of removed backups")
-
-    # A repository has no files that other programs could open, and no disks.
-
-    def path(self, volume: VolumeId) -> Path:
-        raise self._only_backups_error()
-
-    def check_new(self, format: str | None = None) -> str:
-        raise self._only_backups_error()
-
-    async def allocate(
-        self,
-        vmid: int,
-        size_bytes: int,
-        format: str | None = None,
-        name: str | None = None,
-        on_reserve: OnReserve = ignore_reservation,
-    ) -> VolumeId:
-        raise self._only_backups_error()
-
-    async def grow(self, volume: VolumeId, size_bytes: int) -> None:
-        raise self._only_backups_error()
-
-    async def import_disk(
-        self,
-        vmid: int,
-        source: Path | Part,
-        format: str | None = None,
-        progress: Progress = lambda fraction: None,
-        on_reserve: OnReserve = ignore_reservation,
-        rate_bytes_s: int = 0,
-    ) -> VolumeId:
-        raise self._only_backups_error()
-
-    def _only_backups_error(self) -> StorageError:
-        return StorageError(f"storage '{self.id}' only keeps backups made by vzdump; choose another storage")
 
     def _is_empty(self) -> bool:
         """Returns whether the repository's address is the path of an empty directory. This call blocks."""

@@ -323,12 +323,12 @@ class ZfsPoolStorage(DiskStorage):
         if self.zvols:
             await asyncio.to_thread(zvols.await_removal, self.path(volume))
 
-    async def wait_until_ready(self, volume: VolumeId) -> None:
+    async def activate_volume(self, volume: VolumeId) -> None:
         if self.zvols and await asyncio.to_thread(self._datasets.has, self._dataset(volume)):
             await self._wait_for_device(volume)
 
     async def _must_exist(self, volume: VolumeId) -> None:
-        await self.wait_until_ready(volume)
+        await self.activate_volume(volume)
         await super()._must_exist(volume)
 
     # Creating disks
