@@ -72,7 +72,7 @@ async def main():
     store = MemoryStore("vm")
     await store.write("storage.cfg", config)
     await store.write("priv/storage/share.pw", "password=to,my=cat\\n")
-    storages = Storages(store, Paths.under(Path("/tmp/node")))
+    storages = Storages(store, Paths.under(Path("/tmp/node")), ())
     entry = storages.config().get(name)
     for _ in range(20):  # the kernel's SMB server begins to listen a moment after its daemon
         report = {"first": (await storages.state(entry, DEADLINE_S)).error}

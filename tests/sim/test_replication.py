@@ -57,7 +57,7 @@ class FakeVolumes(Volumes):
     async def rename(self, volume: str, vmid: int, suffix: str, reserve: Callable[[str], None]) -> str:
         raise NotImplementedError
 
-    async def free(self, volume: str) -> None:
+    async def free(self, volume: str, job: str) -> None:
         self.step()
         self.blocks.pop(volume, None)
         self.kept = {key: kept for key, kept in self.kept.items() if key[0] != volume}

@@ -261,7 +261,7 @@ class Joining:
 
     async def _renumber(self, renumbering: Renumbering) -> None:
         store = self.cluster.store
-        await move_guests(renumbering, store, Storages(store, self.cluster.paths))
+        await move_guests(renumbering, store, Storages(store, self.cluster.paths, claimants=()))
 
 
 JOIN: Plan[Joining] = Plan(

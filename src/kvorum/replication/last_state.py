@@ -14,7 +14,7 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import time
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 import msgspec
@@ -23,7 +23,6 @@ from kvorum.core import durable
 from kvorum.core.ids import VolumeId
 from kvorum.core.intents import SUFFIX, Intent, read_all
 from kvorum.guests import GuestConfig, GuestManager, config_path
-from kvorum.guests.disk_move.rescan import names_in
 from kvorum.guests.snapshots.disks import Disks
 from kvorum.guests.volumes.leftovers import Keeper, Leftover
 from kvorum.interface import TaskLog
@@ -34,6 +33,7 @@ from kvorum.replication.replicas import ReplicationError
 from kvorum.replication.storages import LAST_STATE, snapshot_format
 from kvorum.replication.target import Receiver, Request
 from kvorum.storage import NotADiskImage, NoVolume, StorageError, Storages, convert, names
+from kvorum.storage.claims import Claim, RecordClaimant, VolumeNeeded
 
 CONVERT_WAIT_S = 60.0
 """How long a replication run waits for this node to turn a failed-over VM's old disks into a replica.
@@ -58,6 +58,28 @@ class LastState(msgspec.Struct, frozen=True, kw_only=True):
 
     Maps each disk's key, such as ``scsi0``, to its volume id.
     """
+
+    @property
+    def id(self) -> str:
+        """The name of the record, which is also the holder of its claims."""
+        return f"{self.vmid}-{self.snapshot}"
+
+
+class LastStateClaims(RecordClaimant[LastState]):
+    """The claims of the last states on this node."""
+
+    label = "last-state"
+
+    def __init__(self, folder: Path) -> None:
+        super().__init__(folder, LastState)
+
+    def claims_of(self, record: LastState) -> Iterator[Claim]:
+        for key, name in (*record.volumes.items(), *record.unchanged_volumes.items()):
+            yield Claim(
+                name=name, type=self.label, holder=record.id,
+                reason=f"it has the last state of {key} of VM {record.vmid} before this node failed",
+                remedy=f"remove the last state instead (qm disk cleanup --last-state {record.vmid})",
+            )  # fmt: skip
 
 
 class LastStates(Keeper):
@@ -253,27 +275,27 @@ class LastStates(Keeper):
         store = self._manager.store
         file = store.read(config_path(store.node, state.vmid))
         guest_disks = GuestConfig.parse(state.vmid, file.text).disks if file is not None else {}
-        replica = await self._receiver.replicas.current(state.job)
         for name in state.volumes.values():
             volume = VolumeId.parse(name)
             if disks := {key: disk for key, disk in guest_disks.items() if disk.volume == volume}:
                 guest = self._manager.running(state.vmid)
                 await Disks(self._storages, state.vmid, guest).delete(disks, state.snapshot, log)
-            elif (file is not None and name in file.text) or (
-                replica is not None and name in replica.all_volumes
-            ):
+            elif await self._release(state, volume):
                 await self._storages.of(volume).delete_snapshot(volume, state.snapshot)
-            else:
-                await self._storages.of(volume).free(volume)
         # An administrator may have attached an unchanged volume to any guest, to rescue its data.
-        files = (store.read(config_path(store.node, vmid)) for vmid in self._manager.registry.vmids())
-        in_use = await asyncio.to_thread(names_in, "\n".join(file.text for file in files if file is not None))
         for name in state.unchanged_volumes.values():
-            if name in in_use:
-                log.line(f"keeping '{name}', because a VM's configuration contains it")
-            else:
-                volume = VolumeId.parse(name)
-                await self._storages.of(volume).free(volume)
+            if reasons := await self._release(state, VolumeId.parse(name)):
+                log.line(f"keeping '{name}', because {reasons}")
+
+    async def _release(self, state: LastState, volume: VolumeId) -> str:
+        """Remove a volume of a last state. If something else keeps the volume, returns why it stays."""
+        try:
+            await self._storages.volumes.remove(volume, releasing=state.id)
+        except VolumeNeeded as error:
+            if not error.is_kept:
+                raise
+            return error.reasons
+        return ""
 
     def _read(self) -> list[LastState]:
         return [state for _, state in read_all(self._folder, LastState) if isinstance(state, LastState)]
@@ -288,7 +310,7 @@ class LastStates(Keeper):
         self._intent(state).write(state)
 
     def _intent(self, state: LastState) -> Intent[LastState]:
-        return Intent(self._folder / f"{state.vmid}-{state.snapshot}{SUFFIX}", LastState)
+        return Intent(self._folder / f"{state.id}{SUFFIX}", LastState)
 
 
 def _snapshot(record: Failover) -> str:

@@ -51,8 +51,8 @@ class Volumes(ABC):
         """
 
     @abstractmethod
-    async def free(self, volume: str) -> None:
-        """Remove a volume if it exists and no guest uses it as a disk."""
+    async def free(self, volume: str, job: str) -> None:
+        """Remove a volume of a job's replica, if it exists and nothing else claims it."""
 
     @abstractmethod
     async def snapshots(self, volume: str) -> frozenset[str]:
@@ -335,7 +335,7 @@ class Replicas:
             # Empty the record first, so that no run can build on a half-removed replica.
             await self._write(msgspec.structs.replace(replica, points=(), volumes={}))
             for volume in replica.all_volumes:
-                await self._volumes.free(volume)
+                await self._volumes.free(volume, job)
             self._cache.pop(job, None)
             await durable.in_thread(self._record(job).remove)
 
@@ -348,7 +348,7 @@ class Replicas:
         freed = []
         for volume in replica.all_volumes:
             if volume in core.unneeded(replica):
-                await self._volumes.free(volume)
+                await self._volumes.free(volume, replica.job)
                 freed.append(volume)
                 continue
             for name in core.orphaned_snapshots(replica, volume, await self._volumes.snapshots(volume)):

@@ -8,16 +8,37 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from pathlib import Path
 
 from kvorum.core.ids import VolumeId
-from kvorum.replication.replica import PREFIX
+from kvorum.guests import config_path
+from kvorum.guests.volumes.claims import guests_naming
+from kvorum.replication.replica import PREFIX, Replica
 from kvorum.replication.replicas import ReplicationError, Volumes
 from kvorum.storage import NotADiskImage, NoVolume, StorageError, StorageKind, Storages
+from kvorum.storage.claims import Claim, RecordClaimant, VolumeNeeded
 from kvorum.store import Store
 
 LAST_STATE = "last-state-"
 """The name prefix of the snapshots that preserve a disk as it was when its node failed."""
+
+
+class ReplicaClaims(RecordClaimant[Replica]):
+    """The claims of the replicas on this node. The holder is the job's id."""
+
+    label = "replica"
+
+    def __init__(self, folder: Path) -> None:
+        super().__init__(folder, Replica)
+
+    def claims_of(self, record: Replica) -> Iterator[Claim]:
+        for name in record.all_volumes:
+            yield Claim(
+                name=name, type=self.label, holder=record.job,
+                reason=f"it is a replica of VM {record.vmid} (job {record.job})",
+                remedy=f"delete the job instead (pvesr delete {record.job})",
+            )  # fmt: skip
 
 
 class StorageVolumes(Volumes):
@@ -52,15 +73,20 @@ class StorageVolumes(Volumes):
         await asyncio.to_thread(reserve, str(kind.reassigned_name(old, vmid, suffix)))
         return str(await kind.hand_over(old, vmid, suffix))
 
-    async def free(self, volume: str) -> None:
-        for path in self._store.guests().values():
-            file = self._store.read(path)
-            if file is not None and volume in file.text:
-                await self._forget_snapshots(volume, file.text)  # the volume is now a guest's disk
-                return
+    async def free(self, volume: str, job: str) -> None:
+        id = VolumeId.parse(volume)
+        if vmids := await guests_naming(self._storages, id):  # the volume is now a guest's disk
+            files = (self._store.read(config_path(self._store.node, vmid)) for vmid in vmids)
+            await self._forget_snapshots(volume, "".join(file.text for file in files if file is not None))
+            return
+        # A crash can leave a last state's record with the volume's earlier name, so look at the volume too.
         if any(name.startswith(LAST_STATE) for name in await self.snapshots(volume)):
-            return  # keep a VM's last state until an administrator removes it
-        await self._storage_of(volume).free(VolumeId.parse(volume))
+            return
+        try:
+            await self._storages.volumes.remove(id, releasing=job)
+        except VolumeNeeded as error:
+            if not error.is_kept:
+                raise
 
     async def snapshots(self, volume: str) -> frozenset[str]:
         try:

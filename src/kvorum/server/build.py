@@ -13,6 +13,13 @@ A constructor gets all its collaborators as arguments. If two services need each
 
 from __future__ import annotations
 
+from pathlib import Path
+from kvorum.storage.claims import Claimant
+from kvorum.guests.volumes.claims import ConfigurationClaims
+from kvorum.guests.volumes.unfinished import ReassignmentClaims
+from kvorum.guests.migration.session import IncomingClaims
+from kvorum.replication.storages import ReplicaClaims
+from kvorum.replication.last_state import LastStateClaims
 import asyncio
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
@@ -231,7 +238,7 @@ def build(
     tasks, cluster_log, tasks_part = _tasks(store, paths, services)
     caller = Caller(store, services, authority, tasks, AuditLog(paths.audit_log))
     peers = services.add(Peers, NodePeers(store, router, caller, other_nodes(authentication)))
-    storages = services.add(Storages, Storages(store, paths))
+    storages = services.add(Storages, Storages(store, paths, _claimants(store, paths.state)))
     services.add(ClusterFiles, CLUSTER_FILES)
     base = _Base(store, paths, services, tasks, cluster_log, peers, storages)
 
@@ -294,6 +301,17 @@ def _tasks(store: Store, paths: Paths, services: Services) -> tuple[TaskRunner, 
     return tasks, cluster_log, tasks_service.running(store, tasks, changed, cluster_log)
 
 
+def _claimants(store: Store, state: Path) -> list[Claimant]:
+    """Returns the features that need disks. Each reads the records that its service writes."""
+    return [
+        ConfigurationClaims(store),
+        ReplicaClaims(state / "replicas"),
+        LastStateClaims(state / "last-states"),
+        IncomingClaims(state / "incoming"),
+        ReassignmentClaims(state / "unfinished"),
+    ]
+
+
 def _guests(base: _Base, machine: Machine) -> _Guests:
     add, storages, state = base.services.add, base.storages, base.paths.state
     starter = QemuStarter(
@@ -316,7 +334,7 @@ def _guests(base: _Base, machine: Machine) -> _Guests:
     add(GuestManager, manager)
     restore = DiskReconciler(manager, storages).restore
     unfinished = add(Unfinished, Unfinished(manager, storages, state / "unfinished", restore))
-    incomplete = IncompleteVolumes(storages, state / "half-made", unfinished.check_name)
+    incomplete = IncompleteVolumes(storages, state / "half-made")
     points: PointsInTime = add(PointsInTime, PointsInTime(manager, storages, state / "scratch"))
     hibernator: Hibernator = add(Hibernator, Hibernator(manager, storages, unfinished))
     add(Clones, Clones(manager, storages, unfinished))

@@ -3,6 +3,7 @@
 KvorumError
 └── StorageError            500, a storage or a volume could not do what was requested
     ├── StorageConfigError  500, storage.cfg has an error; names file, line, key and allowed values
+    ├── VolumeNeeded        500, a disk was not removed, because somebody needs it (in ``claims``)
     ├── NoVolume            500, the volume does not exist
     ├── NotADiskImage       500, a file for import is not a disk image, or refers to other files
     ├── UnreadableImage     500, a read of an image failed, so its content is unknown

@@ -13,13 +13,14 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from pathlib import Path
 
 import msgspec
 
 from kvorum.core.ids import VolumeId
 from kvorum.core.intents import Intent, IntentLog, ReportError
+from kvorum.storage.claims import VolumeNeeded
 from kvorum.storage.errors import StorageError
 from kvorum.storage.kind import OnReserve
 from kvorum.storage.storages import Storages
@@ -42,12 +43,10 @@ class Note(msgspec.Struct, frozen=True, kw_only=True):
 class IncompleteVolumes:
     """Tracks the volumes and files that this node is creating, with one record each in ``directory``."""
 
-    def __init__(self, storages: Storages, directory: Path, check_name: Callable[[VolumeId], None]) -> None:
-        """``check_name`` raises ``StorageError`` if a new volume must not get the given name."""
+    def __init__(self, storages: Storages, directory: Path) -> None:
         self._storages = storages
         self._intents = IntentLog(directory, Note)
         self.needs_recovery = self._intents.needs_recovery
-        self._check_name = check_name
 
     @contextlib.asynccontextmanager
     async def tracking(self) -> AsyncIterator[OnReserve]:
@@ -58,11 +57,15 @@ class IncompleteVolumes:
             if volume is None:
                 self.delete_record(intents.pop())
             else:
-                self._check_name(volume)
+                self._storages.volumes.check_name(volume)
                 intents.append(self.begin_record(volume=str(volume)))
 
+        def reserved() -> list[str]:
+            return [record.volume for intent in tuple(intents) if (record := intent.record) is not None]
+
         try:
-            yield on_reserve
+            with self._storages.volumes.claiming("the creation of a volume", reserved):
+                yield on_reserve
         except BaseException:
             for intent in intents:
                 await asyncio.shield(self._undo(intent))
@@ -96,11 +99,6 @@ class IncompleteVolumes:
         ``remove_leftovers`` finds it.
         """
         self._intents.end(intent)
-
-    @property
-    def in_progress(self) -> list[Note]:
-        """The volumes and files that this daemon is creating now."""
-        return self._intents.in_progress
 
     async def list_leftovers(self) -> list[Note | str]:
         """Returns the records of the volumes and files that were left incomplete.
@@ -140,8 +138,12 @@ class IncompleteVolumes:
     async def _free(self, record: Note) -> bool:
         """Remove a volume or a file; returns whether it existed."""
         if record.volume:
-            volume = VolumeId.parse(record.volume)
-            return await self._storages.of(volume).free(volume)
+            try:
+                return await self._storages.volumes.remove(VolumeId.parse(record.volume))
+            except VolumeNeeded as error:
+                if error.is_kept:  # somebody has attached the volume, or has reused its name
+                    return False
+                raise
         file = Path(record.file)
         kind = self._storages.find_by_path(file)
         return await (kind.access(_remove, file) if kind else asyncio.to_thread(_remove, file))

@@ -14,6 +14,7 @@ from kvorum.core.ids import VolumeId
 from kvorum.core.memo import Memo
 from kvorum.core.paths import Paths
 from kvorum.storage import opened
+from kvorum.storage.claims import Claimant
 from kvorum.storage.config import FILE, StorageConfig
 from kvorum.storage.entry import StorageEntry
 from kvorum.storage.errors import StorageConfigError, StorageError
@@ -46,7 +47,10 @@ class StorageState:
 class Storages:
     """The service that gives access to this node's storages. Each call uses the current storage.cfg."""
 
-    def __init__(self, store: Store, paths: Paths, mounts: Mounts | None = None) -> None:
+    def __init__(
+        self, store: Store, paths: Paths, claimants: Sequence[Claimant], mounts: Mounts | None = None
+    ) -> None:
+        """``claimants`` are the features that need disks, the guests' configurations first."""
         self._store = store
         self._paths = paths
         self._config = Memo(StorageConfig.parse)
@@ -56,7 +60,7 @@ class Storages:
         self._resources = NodeResources(
             partial(password_of, store), paths.state, mounts, opened.OpenVolumes()
         )
-        self.volumes = Volumes(self.get, self._resources.opened)
+        self.volumes = Volumes(self.get, self._is_shared, self._resources.opened, claimants)
         self._release_probe = Probe("the mounts", self._release)
 
     @property
@@ -77,6 +81,9 @@ class Storages:
         path = Path("/var/lib/vz") if installed else self._paths.state / "vz"
         options = {"path": str(path), "content": "iso,vztmpl,backup,images,import,snippets"}
         return StorageConfig((StorageEntry("dir", "local", options),))
+
+    def _is_shared(self, storage: str) -> bool:
+        return any(entry.id == storage and entry.shared for entry in self.config().entries)
 
     def get(self, storage: str) -> StorageKind:
         """Returns a storage of this node.

@@ -1,23 +1,35 @@
-"""Opens and closes this node's volumes. Code outside this package reaches a disk only in this way::
+"""Opens, closes and removes this node's volumes.
 
-async with (
-    storages.volumes.reading(old, "a disk move") as source,
-    storages.volumes.writing(new, "a disk move") as target,
-):
-    await convert(source.path, source.format, target.as_target(is_zero=True))
+Code outside this package reaches a disk only here::
+
+    async with (
+        storages.volumes.reading(old, "a disk move") as source,
+        storages.volumes.writing(new, "a disk move") as target,
+    ):
+        await convert(source.path, source.format, target.as_target(is_zero=True))
+    await storages.volumes.remove(old)  # refuses if anybody needs the disk (see ``claims``)
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Callable
+import secrets
+from collections.abc import AsyncIterator, Callable, Collection, Iterable, Iterator, Sequence
+from pathlib import Path
 
 from kvorum.core.ids import VolumeId
+from kvorum.storage import names
+from kvorum.storage.claims import Claim, Claimant, Strength, VolumeNeeded
+from kvorum.storage.errors import StorageError
 from kvorum.storage.images.operations import make_durable
 from kvorum.storage.kind import StorageKind
 from kvorum.storage.model import Source
 from kvorum.storage.opened import OpenVolume, OpenVolumes
+
+OPEN, OPERATION, CLONE = "open", "operation", "linked-clone"
+"""The types of the claims that need no ``Claimant``."""
+_MAX_HINTS = 20
 
 
 class Volumes:
@@ -27,9 +39,16 @@ class Volumes:
     methods raise ``StorageError``.
     """
 
-    def __init__(self, storage: Callable[[str], StorageKind], opened: OpenVolumes) -> None:
+    def __init__(
+        self, storage: Callable[[str], StorageKind], is_shared: Callable[[str], bool], opened: OpenVolumes, claimants: Sequence[Claimant]
+    ) -> None:
         self._storage = storage
+        self._is_shared = is_shared
         self.opened = opened
+        self._claimants = claimants
+        self._operations: dict[str, tuple[str, Callable[[], Iterable[str]]]] = {}
+
+    # Opening
 
     @contextlib.asynccontextmanager
     async def open(self, volume: VolumeId, user: str) -> AsyncIterator[OpenVolume]:
@@ -54,3 +73,140 @@ class Volumes:
         """Open a volume or one of its snapshots for copying; see ``StorageKind.reading``."""
         async with self.open(volume, user), self._storage(volume.storage).reading(volume, snapshot) as source:
             yield source
+
+    # Claims
+
+    @property
+    def claim_types(self) -> tuple[str, ...]:
+        """All types of claims on this node."""
+        return (*(claimant.label for claimant in self._claimants), OPERATION, OPEN, CLONE)
+
+    @contextlib.contextmanager
+    def claiming(self, user: str, volumes: Callable[[], Iterable[str]]) -> Iterator[str]:
+        """Claim volumes for a running operation. Yields the holder, with which it can remove them itself.
+
+        ``volumes`` returns the ids that the operation has at the moment.
+        """
+        holder = secrets.token_hex(8)
+        self._operations[holder] = (user, volumes)
+        try:
+            yield holder
+        finally:
+            del self._operations[holder]
+
+    async def claims(self, volumes: Collection[VolumeId]) -> dict[VolumeId, list[Claim]]:
+        """Returns who needs each of these disks. Accesses no storage, so it finds no unnamed linked clones.
+
+        A claim counts under any name that leads to the disk: its path, or its id on another storage with the
+        same directory. A claim on a linked clone also counts for the clone's base.
+        """
+        if not volumes:
+            return {}
+        places = _Places(self._storage)
+        found: dict[VolumeId, list[Claim]] = {volume: [] for volume in volumes}
+        by_place: dict[str, list[VolumeId]] = {}
+        for volume in found:
+            by_place.setdefault(places.of(volume), []).append(volume)
+        hints = {*map(names.file_name, found), *by_place} if len(found) <= _MAX_HINTS else ()
+        # An operation hands its disks over to a record, and a record to a configuration. Asking them in this
+        # order, which is the reverse of the claimants' list, can't miss a disk that is being handed over.
+        claims = self._live_claims()
+        for claimant in reversed(self._claimants):
+            claims = [*await claimant.claims(hints), *claims]
+        for claim in claims:
+            for place, storage in places.named(claim.name):
+                for volume in by_place.get(place, ()):
+                    if not claim.elsewhere or self._is_shared(storage) or self._is_shared(volume.storage):
+                        found[volume].append(claim)
+        return found
+
+    def _live_claims(self) -> list[Claim]:
+        claims = [
+            Claim(
+                name=name, type=OPERATION, holder=holder, reason=f"{user} is working on it",
+                remedy="wait until that task has ended",
+            )
+            for holder, (user, volumes) in self._operations.items()
+            for name in volumes()
+        ]  # fmt: skip
+        return claims + [
+            Claim(
+                name=str(use.path), type=OPEN, holder=use.user, reason=f"{use.user} has it open",
+                strength=Strength.USES,
+            )
+            for use in self.opened.all()
+        ]  # fmt: skip
+
+    def check_name(self, volume: VolumeId) -> None:
+        """Raise ``StorageError`` if a new volume must not get this name, although it is free. This blocks."""
+        for claimant in self._claimants:
+            for name, reason in claimant.reserved_names().items():
+                if (name.storage, names.file_name(name)) == (volume.storage, names.file_name(volume)):
+                    raise StorageError(f"can't create '{volume}': {reason}")
+
+    # Removing
+
+    async def check_unneeded(self, volume: VolumeId, *, releasing: str = "", insist: bool = False) -> None:
+        """Raise ``VolumeNeeded`` if ``remove`` would refuse these arguments. Only disks have claims."""
+        if names.content(volume) != "images":
+            return
+        claims = [
+            claim
+            for claim in (await self.claims([volume]))[volume]
+            if claim.holder != releasing and not (insist and claim.strength is Strength.KEEPS)
+        ]
+        # Only the storage knows all linked clones. It is asked last, because it may not answer.
+        claims = claims or [
+            Claim(
+                name=str(volume), type=CLONE, holder=str(clone), strength=Strength.USES,
+                reason=f"the linked clone '{clone}' needs it",
+                remedy="remove the clones first, or convert them to full clones",
+            )
+            for clone in await self._storage(volume.storage).clones(volume)
+        ]  # fmt: skip
+        if claims:
+            raise VolumeNeeded(volume, claims)
+
+    async def remove(self, volume: VolumeId, *, releasing: str = "", insist: bool = False) -> bool:
+        """Remove a volume and its snapshots. Returns whether the volume existed.
+
+        This is the only place that removes a volume. It raises ``VolumeNeeded`` if anybody needs the disk,
+        except the holder ``releasing``. With ``insist``, only the claims of ``Strength.USES`` count.
+        """
+        async with self.opened.lock(Path(_Places(self._storage).of(volume))):  # nobody opens it meanwhile
+            await self.check_unneeded(volume, releasing=releasing, insist=insist)
+            return await self._storage(volume.storage).free(volume)
+
+
+class _Places:
+    """Finds out where volumes are, so that two names of one disk can be compared. Does no I/O."""
+
+    def __init__(self, storage: Callable[[str], StorageKind]) -> None:
+        self._storage = storage
+        self._kinds: dict[str, StorageKind | None] = {}
+
+    def of(self, volume: VolumeId) -> str:
+        """Returns a volume's location, or its id if this node can't use its storage."""
+        with contextlib.suppress(StorageError):
+            if (kind := self._kind(volume)) is not None:
+                return kind.location(volume)
+        return str(volume)
+
+    def named(self, name: str) -> Iterator[tuple[str, str]]:
+        """Yields each place that a claim's name refers to, and the storage that the name mentions, if any."""
+        if name.startswith("/"):
+            yield name, ""
+            return
+        try:
+            volume = VolumeId.parse(name)
+        except ValueError:
+            return
+        for each in filter(None, (volume, names.base_of(volume))):
+            yield self.of(each), each.storage
+
+    def _kind(self, volume: VolumeId) -> StorageKind | None:
+        if volume.storage not in self._kinds:
+            self._kinds[volume.storage] = None
+            with contextlib.suppress(StorageError):
+                self._kinds[volume.storage] = self._storage(volume.storage)
+        return self._kinds[volume.storage]

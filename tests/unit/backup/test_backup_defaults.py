@@ -35,7 +35,7 @@ async def world(tmp_path: Path, text: str, *granted: tuple[str, str]) -> Context
     nas = "\tpath /srv/nas\n\tcontent backup\n\tprune-backups keep-last=3\n"
     await ctx.store.write("storage.cfg", f"dir: local\n\tpath /srv/local\n\ndir: nas\n{nas}")
     ctx.services.add(DefaultsFile, DefaultsFile(tmp_path / "etc"))
-    ctx.services.add(Storages, Storages(ctx.store, Paths.under(tmp_path)))
+    ctx.services.add(Storages, Storages(ctx.store, Paths.under(tmp_path), ()))
     return ctx
 
 

@@ -53,7 +53,7 @@ class Node:
     def __init__(self, root: Path) -> None:
         self.paths = Paths.under(root)
         self.store = MemoryStore("n2")
-        self.storages = Storages(self.store, self.paths)
+        self.storages = Storages(self.store, self.paths, ())
         self.images = root / "vz" / "images"
 
     async def begin(self) -> None:

@@ -148,7 +148,7 @@ async def test_a_storage_names_the_packages_that_it_lacks(
 ) -> None:
     store = MemoryStore("n1")
     await store.write("storage.cfg", section)
-    problems = await storages.check(Storages(store, Paths.under(tmp_path)), "n1")
+    problems = await storages.check(Storages(store, Paths.under(tmp_path), ()), "n1")
     found = [(p.code, p.values["packages"]) for p in problems if p.object.id == "s"]
     assert found == ([("storage-package-missing", needed)] if needed else [])
 
@@ -156,7 +156,7 @@ async def test_a_storage_names_the_packages_that_it_lacks(
 async def test_a_storage_that_cannot_be_used_gives_its_reason(tmp_path: Path) -> None:
     store = MemoryStore("n1")
     await store.write("storage.cfg", f"dir: usb\n\tpath {tmp_path}\n\tis_mountpoint 1\n")
-    service = Storages(store, Paths.under(tmp_path))
+    service = Storages(store, Paths.under(tmp_path), ())
     async with asyncio.timeout(60):
         while not any("mount" in p.message for p in await storages.check(service, "n1")):
             await asyncio.sleep(0.1)  # a busy machine may first miss the deadline of the probe

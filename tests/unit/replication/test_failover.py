@@ -339,15 +339,14 @@ async def test_only_the_removal_of_the_last_state_removes_an_old_raw_disk(lost: 
     # The guest migrates back, and is destroyed.
     await node.store.transact([Delete(config_path("n2", 100))], who="root@pam")
     await node.store.write(config_path("n1", 100), "memory: 32\n")
-    kept = await leftovers.kept_volumes()
-    await Rescan(node.manager, node.storages, kept).run([100], log, "root@pam")
+    await Rescan(node.manager, node.storages).run([100], log, "root@pam")
     assert str(volume) not in node.manager.registry.file(100).text
     removal = Removal(node.manager, node.storages, node.unfinished)
-    await removal.destroy(100, unreferenced=True, kept=kept, who="root@pam", log=log)
+    await removal.destroy(100, unreferenced=True, who="root@pam", log=log)
     await leftovers.clean(log, orphans=True)
     assert path.exists()
     await leftovers.forget(100, log)
-    assert not path.exists() and not await leftovers.kept_volumes()
+    assert not path.exists() and not [item for item in await leftovers.find() if item.kind == "last-state"]
 
 
 async def test_removing_a_last_state_keeps_an_old_disk_that_a_guest_uses(lost: LostNode) -> None:
@@ -409,15 +408,15 @@ async def test_a_volume_is_kept_while_it_is_unknown_whether_it_has_a_last_state(
     await kind.snapshot(volume, "last-state-1")
     with monkeypatch.context() as patched, pytest.raises(StorageError, match="did not answer"):
         patched.setattr(qemu_img, "run", silent)
-        await volumes.free(str(volume))
+        await volumes.free(str(volume), "100-0")
     with monkeypatch.context() as patched, pytest.raises(UnreadableImage, match="Input/output error"):
         patched.setattr(qemu_img, "run", unreadable)
-        await volumes.free(str(volume))
+        await volumes.free(str(volume), "100-0")
     assert kind.path(volume).exists()
     kind.path(volume).write_bytes(b"")  # as after a crash during its creation
-    await volumes.free(str(volume))
+    await volumes.free(str(volume), "100-0")
     assert not kind.path(volume).exists()
-    await volumes.free(str(volume))
+    await volumes.free(str(volume), "100-0")
 
 
 async def test_a_replica_that_is_being_read_delays_no_failover_and_is_removed_later(lost: LostNode) -> None:

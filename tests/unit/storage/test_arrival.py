@@ -30,8 +30,8 @@ async def chunks(data: bytes = DATA, fail: bool = False) -> AsyncIterator[bytes]
 def incoming_file(path: Path, algorithm: str | None = None) -> IncomingFile:
     """Returns an ``IncomingFile`` whose intent log is beside its target folder."""
     root = path.parent.with_name(f"{path.parent.name}.node")
-    storages = Storages(MemoryStore("n1"), Paths.under(root))
-    return IncomingFile(path, IncompleteVolumes(storages, root / "notes", lambda volume: None), algorithm)
+    storages = Storages(MemoryStore("n1"), Paths.under(root), ())
+    return IncomingFile(path, IncompleteVolumes(storages, root / "notes"), algorithm)
 
 
 def file_names(folder: Path) -> list[str]:

@@ -34,8 +34,8 @@ class Node:
     def __init__(self, root: Path) -> None:
         self.root, paths = root, Paths.under(root)
         self.notes, self.storage_dir = paths.state / "half-made", paths.state / "vz"
-        storages, services = Storages(MemoryStore("n1"), paths), Services()
-        self.half_made = IncompleteVolumes(storages, self.notes, lambda volume: None)
+        storages, services = Storages(MemoryStore("n1"), paths, ()), Services()
+        self.half_made = IncompleteVolumes(storages, self.notes)
         services.add(Storages, storages)
         services.add(IncompleteVolumes, self.half_made)
         self.context = Context(MemoryStore("n1"), services, Identity("root@pam"), Everything())

@@ -287,7 +287,7 @@ async def test_an_upload_ends_when_the_server_does_not_answer_and_its_rest_is_re
     text = "".join(f"\t{key} {value}\n" for key, value in kind.entry.options.items())
     await store.write("storage.cfg", f"nfs: nas\n{text}")
     half_made = IncompleteVolumes(
-        Storages(store, Paths.under(tmp_path), mount_manager), tmp_path / "half-made", lambda volume: None
+        Storages(store, Paths.under(tmp_path), (), mount_manager), tmp_path / "half-made"
     )
     path = kind.path(VolumeId("nas", "iso/a.iso"))
 

@@ -174,7 +174,7 @@ async def test_a_disk_in_an_ova_is_imported_where_it_is(
     store = MemoryStore("n1")
     folder = tmp_path / "a, place"
     await store.write("storage.cfg", f"dir: local\n\tpath {folder}\n\tcontent images,import\n")
-    storages = Storages(store, Paths.under(tmp_path / "node"))
+    storages = Storages(store, Paths.under(tmp_path / "node"), ())
     (folder / "import").mkdir(parents=True)
     disk = raw if format == "raw" else image(raw, format, *options)
     descriptor = envelope(item(17, 1, HostResource="ovf:/disk/d0"), files=("disk.x",))

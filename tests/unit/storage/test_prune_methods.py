@@ -31,7 +31,7 @@ class Granted(Everything):
 class World:
     def __init__(self, root: Path) -> None:
         self.dump, self.store = root / "vz/dump", MemoryStore("n1")
-        self.storages = Storages(self.store, Paths.under(root / "node"))
+        self.storages = Storages(self.store, Paths.under(root / "node"), ())
         self.dump.mkdir(parents=True)
         for day in DAYS:
             for vmid in (100, 101):

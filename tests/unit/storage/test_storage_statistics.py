@@ -29,7 +29,7 @@ def config(tmp_path: Path) -> str:
 async def test_each_storage_of_this_node_is_published_with_its_space(tmp_path: Path) -> None:
     store = MemoryStore()
     await store.write("storage.cfg", config(tmp_path))
-    working, missing = await collect(Storages(store, Paths.under(tmp_path)), store.node)
+    working, missing = await collect(Storages(store, Paths.under(tmp_path), ()), store.node)
     assert (working.storage, working.plugintype, working.content, working.shared) == (
         "here",
         "dir",
@@ -56,7 +56,7 @@ async def test_a_storage_that_hangs_holds_up_no_other(
     await store.write("storage.cfg", config(tmp_path))
     try:
         async with asyncio.timeout(5):
-            working, missing = await collect(Storages(store, Paths.under(tmp_path)), store.node)
+            working, missing = await collect(Storages(store, Paths.under(tmp_path), ()), store.node)
         assert working.available and not missing.available
     finally:
         let_go.set()
@@ -73,7 +73,7 @@ async def test_a_change_of_storage_cfg_is_published_at_once(
         published.put_nowait([record.storage for record in read_records(store)[store.node]])
 
     monkeypatch.setattr(store, "publish", note)
-    async with asyncio.timeout(4), service.running(Storages(store, Paths.under(tmp_path)), store):
+    async with asyncio.timeout(4), service.running(Storages(store, Paths.under(tmp_path), ()), store):
         assert await published.get() == ["local"]
         await store.write("storage.cfg", config(tmp_path))
         assert await published.get() == ["here", "gone"]

@@ -59,9 +59,9 @@ class World:
         self.store, self.services, self.tasks = MemoryStore("n1"), Services(), FakeTasks()
         paths = Paths.under(root)
         self.storage_dir = paths.state / "vz"
-        storages = Storages(self.store, paths)
+        storages = Storages(self.store, paths, ())
         self.services.add(Storages, storages)
-        self.half_made = IncompleteVolumes(storages, paths.state / "half-made", lambda volume: None)
+        self.half_made = IncompleteVolumes(storages, paths.state / "half-made")
         self.services.add(IncompleteVolumes, self.half_made)
         self.caller = Caller(self.store, self.services, Allow(), self.tasks)
 

@@ -109,7 +109,7 @@ def store() -> SlowStore:
 @pytest.fixture
 def ctx(store: SlowStore, tmp_path: Path) -> Context:
     services = Services()
-    services.add(Storages, Storages(store, Paths.under(tmp_path)))
+    services.add(Storages, Storages(store, Paths.under(tmp_path), ()))
     return Context(store, services, Identity("root@pam"), Everything())
 
 

@@ -111,12 +111,12 @@ class GuestBackups:
             return
         rules = ", ".join(f"{name}={count}" for name, count in options.rules.items())
         log.line(f"prune older backups with retention: {rules}")
-        kind, removed = self._storages.get(options.storage), 0
+        removed = 0
         volumes = await self._storages.content(options.storage, vmid, ("backup",))
         for backup in prune.mark_backups(volumes, options.rules):
             if (backup.type, backup.vmid, backup.mark) == ("qemu", vmid, "remove"):
                 log.line(f"removing backup '{backup.volid}'")
-                await kind.free(VolumeId.parse(backup.volid))
+                await self._storages.volumes.remove(VolumeId.parse(backup.volid))
                 removed += 1
         log.line(f"pruned {removed} backup(s) not covered by keep-retention policy")
 

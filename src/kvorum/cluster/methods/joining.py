@@ -110,7 +110,7 @@ async def join_cluster(ctx: Context, p: Join) -> Work:
     form = _request(links, address, p)
     renumbering = Renumbering()
     if p.renumber:
-        renumbering = await draft(Storages(ctx.store, cluster.paths), guests, taken)
+        renumbering = await draft(Storages(ctx.store, cluster.paths, claimants=()), guests, taken)
     elif conflicts := clashes(GuestImport(guests), taken, ctx.store.node):
         raise Conflict(format_refusals(conflicts))
     if p.keep_guests or p.renumber:

@@ -16,7 +16,7 @@ from kvorum.guests.config.drives import owned
 from kvorum.guests.disk_move.options import disk_of, snapshots_with, volume_of
 from kvorum.guests.errors import GuestError
 from kvorum.guests.lifecycle.manager import GuestManager
-from kvorum.guests.volumes.in_use import guests_naming
+from kvorum.guests.volumes.claims import guests_naming
 from kvorum.guests.volumes.references import volume_references
 from kvorum.guests.volumes.unfinished import Unfinished
 from kvorum.interface import TaskLog
@@ -159,6 +159,6 @@ class Reassigner:
             new = kind.reassigned_name(volume, vmid, f"disk-{number}")
             exists = await kind.exists(new)
             # Check the configurations too: an earlier reassignment may own this id, with its rename pending.
-            if not exists and not guests_naming(self._manager.store, self._storages, new):
+            if not exists and not await guests_naming(self._storages, new):
                 return new
         raise KvorumError(f"storage '{kind.id}': VM {vmid} already has {MAX_DISKS} disks there")

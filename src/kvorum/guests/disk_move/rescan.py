@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import re
 from collections.abc import Callable, Container, Iterable, Sequence
 from pathlib import Path
 
@@ -13,13 +12,13 @@ from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.devices import render_size
 from kvorum.guests.config.drives import is_disk_key
 from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.volumes.claims import ConfigurationClaims
 from kvorum.guests.volumes.references import replaced, volume_references
 from kvorum.interface import TaskLog
 from kvorum.storage import StorageError, Storages, Volume
+from kvorum.storage.claims import names_in
+from kvorum.storage.volumes import OPEN
 from kvorum.store import Store
-
-_REPLICA = re.compile(r"[:/]vm-\d+-replica-\d+-")
-_VOLUME = re.compile(r"([A-Za-z][\w.-]*:)(?=([\w./-]+))")
 
 
 def rescanned(config: GuestConfig, volumes: Iterable[Volume]) -> tuple[GuestConfig, list[str]]:
@@ -51,15 +50,6 @@ def rescanned(config: GuestConfig, volumes: Iterable[Volume]) -> tuple[GuestConf
     return config, lines
 
 
-def names_in(text: str) -> frozenset[str]:
-    """Returns all volume ids that occur anywhere in ``text``, which contains one or more configurations.
-
-    The text is scanned only once, not once per volume, because the configurations of thousands of guests add
-    up to megabytes.
-    """
-    return frozenset(match[1] + match[2] for match in _VOLUME.finditer(text))
-
-
 def deduplicated(volumes: Iterable[tuple[Volume, Path]], names: Container[str]) -> list[Volume]:
     """Returns one volume for each file. Does no I/O.
 
@@ -78,8 +68,7 @@ async def all_volumes(
 ) -> list[Volume]:
     """Returns the disk images on all storages of this node, or only those of the guest ``vmid``.
 
-    Lists each image once. Leaves out the copies that replication jobs keep. Skips storages that do not
-    answer, and calls ``on_skip`` with the reason.
+    Lists each image once. Skips storages that do not answer, and calls ``on_skip`` with the reason.
     """
     images: list[tuple[Volume, Path]] = []
     for entry in storages.config().entries:
@@ -88,11 +77,7 @@ async def all_volumes(
         try:
             kind = storages.open(entry)
             volumes = await storages.content(entry.id, vmid, ("images",))
-            images += [
-                (volume, Path(kind.location(VolumeId.parse(volume.volid))))
-                for volume in volumes
-                if not _REPLICA.search(volume.volid)
-            ]
+            images += [(volume, Path(kind.location(VolumeId.parse(volume.volid)))) for volume in volumes]
         except StorageError as error:
             on_skip(f"skipping storage '{entry.id}': {error}")
     suffix = "" if vmid is None else f"/{vmid}.conf"
@@ -106,11 +91,9 @@ async def all_volumes(
 class Rescan:
     """Corrects the configurations of this node's guests to match the disk images on the storages."""
 
-    def __init__(self, manager: GuestManager, storages: Storages, kept: Container[str] = ()) -> None:
-        """``kept`` contains the ids of volumes that must not be added to a guest, such as last states."""
+    def __init__(self, manager: GuestManager, storages: Storages) -> None:
         self._manager = manager
         self._storages = storages
-        self._kept = kept
 
     async def run(self, vmids: Sequence[int], log: TaskLog, who: str, *, dry_run: bool = False) -> None:
         """Correct the configurations of these guests. Skips those that are busy or locked."""
@@ -126,7 +109,13 @@ class Rescan:
         self._manager.check_unlocked(config)
         volumes = await all_volumes(self._storages, self._manager.store, log.warn, vmid)
         names = names_in(config.document.render())
-        volumes = [volume for volume in volumes if volume.volid in names or volume.volid not in self._kept]
+        unnamed = [VolumeId.parse(volume.volid) for volume in volumes if volume.volid not in names]
+        kept = {  # such as replicas and last states
+            str(volume)
+            for volume, claims in (await self._storages.volumes.claims(unnamed)).items()
+            if any(claim.type not in (ConfigurationClaims.label, OPEN) for claim in claims)
+        }
+        volumes = [volume for volume in volumes if volume.volid not in kept]
         after, lines = rescanned(config, volumes)
         for line in lines:
             log.line(f"VM {vmid} {line}")

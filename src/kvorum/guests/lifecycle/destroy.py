@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Container
-
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import GuestConfig
-from kvorum.guests.disk_move.rescan import all_volumes, names_in
+from kvorum.guests.disk_move.rescan import all_volumes
 from kvorum.guests.errors import GuestError
 from kvorum.guests.hibernate.state import SUSPENDED
 from kvorum.guests.lifecycle.manager import GuestManager
@@ -14,6 +12,7 @@ from kvorum.guests.volumes.references import own_volumes
 from kvorum.guests.volumes.unfinished import Unfinished
 from kvorum.interface import TaskLog
 from kvorum.storage import Storages
+from kvorum.storage.claims import names_in
 
 
 class Removal:
@@ -55,7 +54,6 @@ class Removal:
         *,
         purge: bool = False,
         unreferenced: bool = False,
-        kept: Container[str] = (),
         skiplock: bool = False,
         who: str,
         log: TaskLog,
@@ -63,12 +61,11 @@ class Removal:
         """Destroy the guest and its volumes. ``purge`` also takes the guest out of the backup jobs.
 
         If ``unreferenced`` is set, also removes volumes that have the guest's id but appear in no
-        configuration. Such a volume stays if it is listed in ``kept``. An example is an old disk that
-        replication has preserved after a failover.
+        configuration. A volume stays if anything else claims it, such as a replica or a last state.
         """
         async with self._manager.exclusive(vmid, "destroy"):
             config = await self.check(vmid, skiplock=skiplock)
-            unreferenced_volumes = await self._unreferenced(config, kept, log) if unreferenced else []
+            unreferenced_volumes = await self._unreferenced(config, log) if unreferenced else []
             # Remove the configuration before the volumes, so that a crash can't leave a guest without disks.
             async with self._unfinished.operation(vmid, "destroy", volumes=own_volumes(config), log=log):
                 await self._manager.registry.destroy(vmid, self._manager.cluster_files, purge=purge, who=who)
@@ -77,11 +74,11 @@ class Removal:
             async with self._unfinished.operation(vmid, "destroy", volumes=unreferenced_volumes, log=log):
                 pass
 
-    async def _unreferenced(self, config: GuestConfig, kept: Container[str], log: TaskLog) -> list[VolumeId]:
+    async def _unreferenced(self, config: GuestConfig, log: TaskLog) -> list[VolumeId]:
         referenced = names_in(config.document.render())
         volumes = await all_volumes(self._storages, self._manager.store, log.warn, config.vmid)
         return [
             VolumeId.parse(volume.volid)
             for volume in volumes
-            if volume.vmid == config.vmid and volume.volid not in referenced and volume.volid not in kept
+            if volume.vmid == config.vmid and volume.volid not in referenced
         ]

@@ -12,9 +12,9 @@ from kvorum.guests.cloudinit import CloudInit
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.drives import is_cloudinit, owned
 from kvorum.guests.registry import Registry
-from kvorum.guests.volumes.in_use import guests_naming
-from kvorum.guests.volumes.references import volume_references
+from kvorum.guests.volumes.claims import holder_of
 from kvorum.storage import Storages
+from kvorum.storage.claims import VolumeNeeded
 
 LogLine = Callable[[str], None]
 
@@ -43,16 +43,10 @@ async def applied(
     for key, disk in after.unused.items():
         volume = owned(config.vmid, disk)
         if disk.file in to_destroy and volume is not None:
-            other_guests = guests_naming(registry.store, storages, volume) - {registry.path(config.vmid)}
-            if other_guests or any(
-                ref.volume == volume and ref.key != key for ref in volume_references(after)
-            ):
-                log_line(
-                    f"{key}: '{disk.file}' is kept as an unused disk, because a snapshot or a VM needs it"
-                )
-                continue
             try:
-                await storages.of(volume).free(volume)
+                await storages.volumes.remove(volume, releasing=holder_of(registry.path(config.vmid), key))
+            except VolumeNeeded as error:
+                log_line(f"{key}: '{disk.file}' is kept as an unused disk, because {error.reasons}")
             except KvorumError as error:
                 log_line(f"{key}: '{disk.file}' can't be removed now and is kept as an unused disk: {error}")
             else:
@@ -84,6 +78,6 @@ async def _free_cloudinit(
         volume = owned(before.vmid, disk) if is_cloudinit(disk) and disk.file not in attached else None
         if volume is not None:
             try:
-                await storages.of(volume).free(volume)
+                await storages.volumes.remove(volume)
             except KvorumError as error:
                 log_line(f"{key}: '{volume}' can't be removed: {error}")

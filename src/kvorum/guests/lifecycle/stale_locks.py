@@ -27,7 +27,7 @@ from kvorum.guests.lifecycle.stray_qemus import StrayQemus
 from kvorum.guests.qemu.disks import is_read_only
 from kvorum.guests.qemu.starter import QemuStarter
 from kvorum.guests.registry import Registry
-from kvorum.guests.volumes.in_use import guests_naming
+from kvorum.guests.volumes.claims import guests_naming
 from kvorum.storage.images import image_locks, lock_generations
 from kvorum.store import Delete, Store, Write
 
@@ -69,7 +69,7 @@ class StaleLocks:
             node = f"node '{name}'" if (name := record.text.strip()) else "node"
             locks = await self._locks(self._registry.config(vmid))
             for volume in (volume for volume, lock in locks.items() if lock.is_held):
-                if not self._other_guests(vmid, volume) and not await self._live_holder(vmid, volume):
+                if not await self._other_guests(vmid, volume) and not await self._live_holder(vmid, volume):
                     await self._pass(volume)
                     log_line(f"'{volume}' was still locked by the fenced {node}; passed that lock")
             if locks:  # otherwise the record excuses nothing, and the start need not wait for its removal
@@ -194,13 +194,12 @@ class StaleLocks:
         except OSError as error:
             raise GuestError(f"can't pass the lock on '{volume}': {error.strerror}") from error
 
-    def _other_guests(self, vmid: int, volume: VolumeId) -> list[int]:
-        paths = guests_naming(self._store, self._starter.storages, volume)
-        return sorted({int(path.rpartition("/")[2].partition(".")[0]) for path in paths} - {vmid})
+    async def _other_guests(self, vmid: int, volume: VolumeId) -> list[int]:
+        return sorted(await guests_naming(self._starter.storages, volume) - {vmid})
 
     async def _live_holder(self, vmid: int, volume: VolumeId) -> str:
         """Returns who is known to use a volume and what to do about it, or "" if nobody is known."""
-        for user in (vmid, *self._other_guests(vmid, volume)):
+        for user in (vmid, *await self._other_guests(vmid, volume)):
             if node := self._store.node if self._runs_here(user) else self._strays.node_of(user):
                 return f"VM {user} uses it on node '{node}'; stop that VM first"
         kind = self._starter.storages.of(volume)

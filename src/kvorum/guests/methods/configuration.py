@@ -238,8 +238,6 @@ async def update_task(ctx: Context, p: ConfigParameters) -> Work:
         task=True, commands=(Command("qm destroy", "vmid"),))  # fmt: skip
 async def destroy(ctx: Context, p: DestroyParameters) -> Work:
     """Remove a stopped VM: its configuration and all volumes that it owns."""
-    from kvorum.guests.volumes.leftovers import Leftovers
-
     removal = Removal(ctx.service(GuestManager), ctx.service(Storages), ctx.service(Unfinished))
     who = ctx.identity.name
     high_availability(ctx).check_destroy(p.vmid, purge=p.purge)
@@ -247,11 +245,10 @@ async def destroy(ctx: Context, p: DestroyParameters) -> Work:
     await removal.check(p.vmid, skiplock=p.skiplock)
 
     async def run(log: TaskLog) -> None:
-        unreferenced = p.destroy_unreferenced_disks
-        kept = await ctx.service(Leftovers).kept_volumes() if unreferenced else ()
         await removal.destroy(
-            p.vmid, purge=p.purge, unreferenced=unreferenced, kept=kept, skiplock=p.skiplock, who=who, log=log
-        )
+            p.vmid, purge=p.purge, unreferenced=p.destroy_unreferenced_disks, skiplock=p.skiplock, who=who,
+            log=log,
+        )  # fmt: skip
 
     return Work("qmdestroy", str(p.vmid), run)
 

@@ -89,14 +89,13 @@ async def rescan(ctx: Context, p: RescanParameters) -> Work:
     is added as an unused disk. Locked or busy VMs are skipped.
     """
     from kvorum.guests.disk_move.rescan import Rescan
-    from kvorum.guests.volumes.leftovers import Leftovers
 
     manager, who = ctx.service(GuestManager), ctx.identity.name
     manager.check_quorum()
     vmids = manager.registry.vmids()
     if p.vmid is not None and p.vmid not in vmids:
         raise GuestError(f"VM {p.vmid} is not on node '{ctx.store.node}'")
-    scanner = Rescan(manager, ctx.service(Storages), await ctx.service(Leftovers).kept_volumes())
+    scanner = Rescan(manager, ctx.service(Storages))
 
     async def run(log: TaskLog) -> None:
         if p.dryrun:

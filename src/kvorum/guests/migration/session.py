@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Iterator
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import TypeAlias
 
 import msgspec
@@ -13,6 +15,7 @@ from kvorum.core.intents import Intent
 from kvorum.guests.migration.request import Request
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.qemu.nic.announce import Announcer
+from kvorum.storage.claims import Claim, RecordClaimant
 
 Arriving: TypeAlias = tuple[Request, dict[str, str]]
 """The on-disk record of an incoming migration. Later versions of Kvorum must be able to read this format.
@@ -20,6 +23,23 @@ Arriving: TypeAlias = tuple[Request, dict[str, str]]
 The record is a pair. The first part is the source node's migration request, without its TLS key. The second
 part maps each disk's key, such as ``scsi0``, to the id of the disk's volume on this node.
 """
+
+
+class IncomingClaims(RecordClaimant[Arriving]):
+    """The claims of guests that are migrating to this node, whose configurations are not here yet."""
+
+    label = "migration"
+
+    def __init__(self, folder: Path) -> None:
+        super().__init__(folder, tuple[Request, dict[str, str]])
+
+    def claims_of(self, record: Arriving) -> Iterator[Claim]:
+        request, volumes = record
+        for key, name in volumes.items():
+            yield Claim(
+                name=name, type=self.label, holder=request.token, remedy="wait until the migration has ended",
+                reason=f"it receives {key} of VM {request.vmid}, which is migrating from '{request.source}'",
+            )  # fmt: skip
 
 
 @dataclass(slots=True)

@@ -11,6 +11,7 @@ the pause lasts until this node knows whether the commit succeeded.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import secrets
 import time
 from collections.abc import Sequence
@@ -56,6 +57,7 @@ from kvorum.guests.snapshots.quiesce import resume_or_retry, thaw
 from kvorum.guests.volumes.unfinished import Unfinished, VolumeOperation
 from kvorum.interface import Peers, TaskLog
 from kvorum.storage import Storages
+from kvorum.storage.claims import VolumeNeeded
 from kvorum.store import Write
 
 RESUME_DEADLINE_S = 10.0
@@ -369,8 +371,10 @@ class Migration:
                 await self._services.copies.keep(config, self._replica)
             except KvorumError as error:
                 self._log.warn(f"no copy of the disks is kept on this node: {error}")
+        assert self._operation is not None
         for volume in self._outgoing.volumes_to_remove(self._request):
-            await self._services.storages.of(volume).free(volume)
+            with contextlib.suppress(VolumeNeeded):  # the operation's clean-up reports who needs the volume
+                await self._services.storages.volumes.remove(volume, releasing=self._operation.holder)
 
     async def _undo(self, action: Do) -> None:
         guest = self._guest

@@ -434,7 +434,7 @@ class Incoming:
                 continue  # the copy existed before, and the next replication updates it
             if source_has_disks:
                 with contextlib.suppress(KvorumError):
-                    await self._storages.of(volume).free(volume)
+                    await self._storages.volumes.remove(volume, releasing=session.request.token)
             else:
                 source = session.request.source
                 log.warning("'%s' is a copy from '%s', which is offline; the copy is kept", volume, source)

@@ -9,7 +9,6 @@ record: volumes that no guest uses, and locks that no task holds.
 
 from __future__ import annotations
 
-import asyncio
 import re
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
@@ -18,10 +17,10 @@ import msgspec
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
-from kvorum.guests.disk_move.rescan import all_volumes, names_in
+from kvorum.guests.disk_move.rescan import all_volumes
 from kvorum.guests.hibernate.state import SUSPENDED
 from kvorum.guests.lifecycle.manager import GuestManager
-from kvorum.guests.registry import config_path, owners
+from kvorum.guests.registry import owners
 from kvorum.guests.volumes.settling import Recoverer
 from kvorum.guests.volumes.unfinished import Unfinished
 from kvorum.interface import TaskLog
@@ -118,10 +117,6 @@ class Leftovers:
             else:
                 log.line(leftover.why)
 
-    async def kept_volumes(self) -> frozenset[str]:
-        """Returns the ids of the volumes that services keep (see ``Keeper``). Other clean-ups skip them."""
-        return frozenset([item.volume for keeper in self._keepers for item in await keeper.find()])
-
     async def forget(self, vmid: int, log: TaskLog) -> None:
         """Remove the old data that services keep for a guest (see ``Keeper``). Raises ``KvorumError``.
 
@@ -136,33 +131,24 @@ class Leftovers:
                 return  # the guest has just been created
             try:
                 volume = VolumeId.parse(orphan.volume)
-                if await self._storages.of(volume).free(volume):
+                if await self._storages.volumes.remove(volume):
                     log.line(f"removed '{orphan.volume}' of VM {orphan.vmid}, which does not exist")
             except KvorumError as error:
                 log.warn(f"'{orphan.volume}' can't be removed: {error}")
 
     async def _find(self, on_skip: LogLine) -> list[Leftover]:
-        leftovers = [
-            item for keeper in self._keepers for item in await keeper.find()
-        ] + await self._recorded()
-        known = {item.volume for item in leftovers} | {item.volume for item in self._incomplete.in_progress}
-        known |= {volume for item in self._unfinished.in_progress for volume in item.volumes}
+        leftovers = [item for keeper in self._keepers for item in await keeper.find()] + await self._recorded()
         volumes = await all_volumes(self._storages, self._manager.store, on_skip)
         store = self._manager.store
         nodes = owners(store.guests())
-        local_files = [
-            store.read(config_path(store.node, v)) for v, node in nodes.items() if node == store.node
-        ]
-        texts = [file.text for file in local_files if file is not None]
-        names = await asyncio.to_thread(lambda: names_in("\n".join(texts)))
+        claims = await self._storages.volumes.claims([VolumeId.parse(volume.volid) for volume in volumes])
+        known = {item.volume for item in leftovers} | {str(volume) for volume in claims if claims[volume]}
         local = {entry.id for entry in self._storages.config().entries if not entry.shared}
         busy = {
             vmid for vmid in nodes if self._manager.is_held(vmid) or self._manager.running(vmid) is not None
         }
         busy |= self._containers()
-        leftovers += strays(
-            volumes, {v: node == store.node for v, node in nodes.items()}, names | known, local, busy
-        )
+        leftovers += strays(volumes, {v: node == store.node for v, node in nodes.items()}, known, local, busy)
         return leftovers + self._locks()
 
     def _containers(self) -> set[int]:
@@ -220,7 +206,7 @@ def strays(
     """Returns the volumes that are named like a guest's volume, but that no guest uses. Does no I/O.
 
     - ``guests`` maps the id of every guest in the cluster to whether the guest is on this node.
-    - ``known`` contains the volumes that appear in this node's configurations or in records of operations.
+    - ``known`` contains the volumes that somebody claims, or that are listed as leftovers already.
     - ``local`` contains the storages that are not shared.
     - ``busy`` contains guests to skip, because they may use volumes that are not in their configurations yet.
     """

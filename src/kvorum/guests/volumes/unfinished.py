@@ -2,7 +2,8 @@
 
 Before such an operation touches a volume, it lists the volume in a record on disk. The operation ends with
 one write to the store, which is its commit. The clean-up then applies one rule to each recorded volume: keep
-the volume if a guest's configuration names it, and otherwise remove it.
+the volume if a guest's configuration or anything else claims it (``storage.claims``), and otherwise remove
+it.
 
 This rule covers every outcome. If the operation fails, is cancelled or is killed before its commit, the new
 volumes are removed. If the operation has committed, the obsolete volumes are removed, such as those of a
@@ -18,7 +19,7 @@ import hashlib
 import logging
 import re
 import secrets
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Mapping
 from pathlib import Path
 
 import msgspec
@@ -26,13 +27,14 @@ import msgspec
 from kvorum.core import durable
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
-from kvorum.core.intents import Intent, IntentLog
+from kvorum.core.intents import Intent, IntentLog, read_all
 from kvorum.guests.errors import GuestError
 from kvorum.guests.lifecycle.manager import GuestManager
-from kvorum.guests.volumes.in_use import guests_naming
+from kvorum.guests.volumes.claims import ConfigurationClaims, guests_naming
 from kvorum.guests.volumes.settling import Recoverer
 from kvorum.interface import TaskLog
-from kvorum.storage import StorageError, Storages, names
+from kvorum.storage import Storages, names
+from kvorum.storage.claims import Claim, RecordClaimant, VolumeNeeded
 from kvorum.storage.names import is_own
 
 log = logging.getLogger(__name__)
@@ -67,6 +69,34 @@ class Note(msgspec.Struct, frozen=True, kw_only=True):
     """Whether the operation creates or clones a guest. The clean-up removes a half-created guest."""
 
 
+class ReassignmentClaims(RecordClaimant[Note]):
+    """The claims of reassigned disks that still have their old names.
+
+    The configuration names such a disk by its new id, which the storage considers free.
+    """
+
+    label = "reassignment"
+
+    def __init__(self, folder: Path) -> None:
+        super().__init__(folder, Note)
+
+    def claims_of(self, record: Note) -> Iterator[Claim]:
+        for old, new in record.reassigned:
+            yield Claim(
+                name=old, type=self.label, holder=new, remedy="run 'qm disk cleanup' to rename it",
+                reason=f"it is being reassigned to VM {record.vmid} as '{new}'",
+            )  # fmt: skip
+
+    def reserved_names(self) -> Mapping[VolumeId, str]:
+        return {
+            VolumeId.parse(new): f"the name is reserved for '{old}', which was reassigned but has not been "
+            "renamed yet; run 'qm disk cleanup', then try again"
+            for _, note in read_all(self._folder, Note)
+            if isinstance(note, Note)
+            for old, new in note.reassigned
+        }
+
+
 class VolumeOperation:
     """An operation that is creating or removing a guest's volumes.
 
@@ -78,6 +108,8 @@ class VolumeOperation:
         self.intent = intent
         self.note = note
         self._check_name = check_name
+        self.holder = ""
+        """The holder of the operation's claims on its volumes (see ``Volumes.remove``)."""
 
     @property
     def needs_cleanup(self) -> bool:
@@ -87,7 +119,7 @@ class VolumeOperation:
     def record_volume(self, volume: VolumeId | None) -> None:
         """Add a volume to the record before the volume is created. This call blocks.
 
-        Raises ``StorageError`` if the volume's name is reserved (see ``Unfinished.check_name``).
+        Raises ``StorageError`` if the volume's name is reserved (see ``Volumes.check_name``).
 
         ``None`` undoes the last addition. A storage passes ``None`` if somebody else took the name first.
         """
@@ -176,11 +208,14 @@ class Unfinished(Recoverer):
         )
         task_log = log or DaemonLog()
         with self._intents.operation(f"{vmid}-{secrets.token_hex(8)}") as intent:
-            operation = VolumeOperation(intent, note, self.check_name)
+            operation = VolumeOperation(intent, note, self._storages.volumes.check_name)
             if operation.needs_cleanup:
                 await durable.in_thread(operation.write, note)
             try:
-                yield operation
+                with self._storages.volumes.claiming(
+                    f"the operation '{purpose}' of VM {vmid}", lambda: operation.note.volumes
+                ) as operation.holder:
+                    yield operation
             except BaseException:
                 if operation.needs_cleanup:
                     await self._clean_up(intent, operation.note, task_log, committed=False)
@@ -188,31 +223,12 @@ class Unfinished(Recoverer):
             if operation.needs_cleanup:
                 await self._clean_up(intent, operation.note, task_log, committed=True)
 
-    @property
-    def in_progress(self) -> list[Note]:
-        """The records of the operations that this daemon is carrying out."""
-        return self._intents.in_progress
-
     async def interrupted(self) -> list[tuple[Intent[Note], Note | str]]:
         """Returns the record of each interrupted operation, paired with the ``Intent`` that stores it.
 
         If a record can't be read, an error message takes its place in the pair.
         """
         return await asyncio.to_thread(self._intents.unfinished)
-
-    def check_name(self, volume: VolumeId) -> None:
-        """Raise ``StorageError`` if a reassigned disk is waiting to be renamed to the name of ``volume``.
-
-        The storage considers that name free, but a guest's configuration already uses it. A new volume with
-        the name would take the place of the reassigned disk. This call blocks.
-        """
-        notes = [*self.in_progress, *(note for _, note in self._intents.unfinished())]
-        for old, new in (pair for note in notes if not isinstance(note, str) for pair in note.reassigned):
-            if _storage_and_file(VolumeId.parse(new)) == _storage_and_file(volume):
-                raise StorageError(
-                    f"can't create '{volume}': the name is reserved for '{old}', which was reassigned but "
-                    "has not been renamed yet; run 'qm disk cleanup', then try again"
-                )
 
     async def recover_interrupted(self, task_log: TaskLog | None = None) -> None:
         """Clean up after the interrupted operations. This needs quorum."""
@@ -251,7 +267,9 @@ class Unfinished(Recoverer):
         self._warned.add(intent.path)
         self.needs_recovery.set()
         if remaining != note:
-            await durable.in_thread(VolumeOperation(intent, note, self.check_name).write, remaining)
+            await durable.in_thread(
+                VolumeOperation(intent, note, self._storages.volumes.check_name).write, remaining
+            )
 
     async def _try_clean_up(self, note: Note, task_log: TaskLog, committed: bool) -> Note | None:
         """Clean up after one operation.
@@ -280,33 +298,40 @@ class Unfinished(Recoverer):
         unrenamed = [
             pair for pair in note.reassigned if not await self._hand_over(prefix, note.vmid, *pair, task_log)
         ]
-        unremoved = []
-        for name in note.volumes:
-            if not is_own(note.vmid, VolumeId.parse(name)) or self._is_referenced(VolumeId.parse(name)):
-                continue
-            try:
-                kind = self._storages.of(VolumeId.parse(name))
-                async with asyncio.timeout(FREE_DEADLINE_S):
-                    if await kind.free(VolumeId.parse(name)):
-                        task_log.line(f"{prefix}: removed '{name}'")
-            except (KvorumError, TimeoutError) as error:
-                reason = str(error) or f"its storage did not answer within {FREE_DEADLINE_S:g} s"
-                task_log.warn(
-                    f"{prefix}: could not remove '{name}': {reason}; the node tries again every minute"
-                )
-                unremoved.append(name)
+        unremoved = [
+            name
+            for name in note.volumes
+            if is_own(note.vmid, VolumeId.parse(name)) and not await self._remove(prefix, name, task_log)
+        ]
         if not (unremoved or unrenamed):
             return None
         return msgspec.structs.replace(
             note, volumes=tuple(unremoved), reassigned=tuple(unrenamed), creates_guest=False
         )
 
+    async def _remove(self, prefix: str, name: str, task_log: TaskLog) -> bool:
+        """Remove a volume unless somebody keeps it. Returns ``False`` if the removal must be retried."""
+        try:
+            async with asyncio.timeout(FREE_DEADLINE_S):
+                if await self._storages.volumes.remove(VolumeId.parse(name)):
+                    task_log.line(f"{prefix}: removed '{name}'")
+        except (KvorumError, TimeoutError) as error:
+            if isinstance(error, VolumeNeeded) and error.is_kept:
+                if all(claim.type != ConfigurationClaims.label for claim in error.claims):
+                    task_log.line(f"{prefix}: keeping '{name}', because {error.reasons}")
+                return True
+            reason = error.reasons if isinstance(error, VolumeNeeded) else str(error)
+            reason = reason or f"its storage did not answer within {FREE_DEADLINE_S:g} s"
+            task_log.warn(f"{prefix}: could not remove '{name}': {reason}; the node tries again every minute")
+            return False
+        return True
+
     async def _hand_over(self, prefix: str, vmid: int, old: str, new: str, task_log: TaskLog) -> bool:
         """Rename a reassigned volume from ``old`` to ``new``, but only if a configuration refers to ``new``.
 
         Returns ``False`` if the rename has failed and must be retried.
         """
-        if not self._is_referenced(VolumeId.parse(new)):
+        if not await guests_naming(self._storages, VolumeId.parse(new)):
             return True
         try:
             volume = VolumeId.parse(old)
@@ -347,25 +372,10 @@ class Unfinished(Recoverer):
                 return True
         return False
 
-    def _is_referenced(self, volume: VolumeId) -> bool:
-        """Returns whether any guest's configuration refers to a volume.
-
-        If the volume is on a shared storage, the guests of all nodes are checked.
-        """
-        return bool(guests_naming(self._store, self._storages, volume))
-
 
 def _digest(data: bytes) -> str:
     """Returns the SHA-1 of the data in hex, like ``File.digest``."""
     return hashlib.sha1(data, usedforsecurity=False).hexdigest()
-
-
-def _storage_and_file(volume: VolumeId) -> tuple[str, str]:
-    """Returns a volume's storage and its file name.
-
-    A linked clone's name has the form ``BASE/FILE``. In that case, the file name is only ``FILE``.
-    """
-    return volume.storage, names.file_name(volume)
 
 
 class DaemonLog:

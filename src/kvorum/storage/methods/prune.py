@@ -99,7 +99,7 @@ async def remove(ctx: Context, p: PruneParameters) -> Work:
             if backup.mark != "remove":
                 continue
             try:
-                await kind.free(VolumeId.parse(backup.volid))
+                await ctx.service(Storages).volumes.remove(VolumeId.parse(backup.volid))
             except StorageError as error:
                 log.warn(f"could not remove '{backup.volid}': {error}")
         await kind.reclaim(log.line)

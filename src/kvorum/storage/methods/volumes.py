@@ -27,6 +27,7 @@ from kvorum.interface import (
     method,
     split_list,
 )
+from kvorum.storage.claims import Strength, VolumeNeeded
 from kvorum.storage.errors import StorageError
 from kvorum.storage.half_made import IncompleteVolumes
 from kvorum.storage.images import operations
@@ -91,6 +92,13 @@ class VolumePath(Parameters):
 
 class FreeParameters(VolumePath):
     delay: int | None = Field(default=None, ge=1, le=30, description="Kvorum ignores this parameter.")
+    force: Boolean = Field(
+        False,
+        description=(
+            "Remove a disk although a VM's configuration, a replica or a last state needs it. Only root may "
+            "set this. A disk that is open or has linked clones is never removed."
+        ),
+    )
 
 
 class AttributeParameters(VolumePath):
@@ -247,16 +255,24 @@ async def copy(ctx: Context, p: CopyParameters) -> Work:
 )
 async def free(ctx: Context, p: FreeParameters) -> Work:
     """Remove a volume and its snapshots from a storage.
-    Kvorum refuses this for a protected backup, a disk that has linked clones, and a disk that a VM on the
-    node has open.
+    Kvorum refuses this for a protected backup, and for a disk that anything still needs: a VM, a snapshot, a
+    linked clone, a replica, a last state or a task.
     """
     volume = p.volume_id()
     ctx.require(f"/storage/{volume.storage}", "Datastore.Allocate")
-    kind = ctx.service(Storages).of(volume)
+    if p.force and (ctx.identity.user != "root@pam" or ctx.identity.token is not None):
+        raise PermissionDenied("only root@pam may set 'force'; detach the disk from its VM instead")
+    storages = ctx.service(Storages)
+    kind = storages.of(volume)
     kind.location(volume)
 
     async def run(log: TaskLog) -> None:
-        await kind.free(volume)
+        try:
+            await storages.volumes.remove(volume, insist=p.force)
+        except VolumeNeeded as error:
+            if all(claim.strength is Strength.KEEPS for claim in error.claims):
+                raise StorageError(f"{error}, or insist as root with --force 1") from error
+            raise
         log.line(f"Removed volume '{volume}'")
         await kind.reclaim(log.line)
 

@@ -1,0 +1,115 @@
+"""Finds the volumes that guests' configurations name. Such a volume must not be removed.
+
+Every mention counts: a drive, an unused disk, a pending change, a snapshot, saved memory, a line that can't
+be parsed, and a comment. The configurations of containers count too, although Kvorum does not run them.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Collection, Iterable, Iterator
+from dataclasses import replace
+
+from kvorum.core.ids import VolumeId
+from kvorum.guests.config.drives import is_disk_key
+from kvorum.guests.config.pending import SECTION
+from kvorum.guests.status.statistics import read_records
+from kvorum.storage import Storages
+from kvorum.storage.claims import Claim, Claimant, Strength, names_in
+from kvorum.store import File, Store
+
+_FOLDERS = ("qemu-server", "lxc")
+_GUEST = re.compile(r"nodes/[^/]+/qemu-server/(\d+)\.conf")
+_HEADER = re.compile(r"\s*\[(.*)\]\s*")
+_KEY = re.compile(r"\s*([a-z]+\d*)\s*:")
+_MAX_FILES_IN_LOOP = 10
+"""More files than this are scanned in a thread. Thousands of configurations add up to megabytes."""
+
+
+class ConfigurationClaims(Claimant):
+    """The claims of the configurations on all nodes."""
+
+    label = "configuration"
+
+    def __init__(self, store: Store) -> None:
+        self._store = store
+
+    async def claims(self, hints: Collection[str]) -> Iterable[Claim]:
+        store = self._store
+        folders = [f"nodes/{node}/{folder}" for node in store.names("nodes") for folder in _FOLDERS]
+        files = [
+            file
+            for folder in folders
+            for name in store.names(folder)
+            if (file := store.read(f"{folder}/{name}")) is not None
+            and (not hints or any(hint in file.text for hint in hints))
+        ]
+        running = self._running_elsewhere(files)
+
+        def scan() -> list[Claim]:
+            return [claim for file in files for claim in claims_in(file, store.node, file.path in running)]
+
+        return scan() if len(files) <= _MAX_FILES_IN_LOOP else await asyncio.to_thread(scan)
+
+    def _running_elsewhere(self, files: Iterable[File]) -> set[str]:
+        """Returns the paths of the running guests on those other online nodes that have one of the files."""
+        store = self._store
+        nodes = {file.path.split("/")[1] for file in files} & {*store.membership.online} - {store.node}
+        return {
+            f"nodes/{node}/qemu-server/{record.vmid}.conf"
+            for node in nodes
+            for record in read_records(store, node).get(node, ())
+            if record.status == "running"
+        }
+
+
+def claims_in(file: File, node: str, runs_elsewhere: bool) -> Iterator[Claim]:
+    """Yields the claims of one configuration, as the node ``node`` sees them. Does no I/O."""
+    guest, section, home = _GUEST.fullmatch(file.path), "", file.path.split("/")[1]
+    for number, line in enumerate(file.text.split("\n"), 1):
+        if header := _HEADER.fullmatch(line):
+            section = header[1]
+        key = match[1] if (match := _KEY.match(line)) else ""
+        for name in names_in(line):
+            reason, remedy = f"line {number} of /etc/pve/{file.path} names it", "remove that line first"
+            if guest and (is_disk_key(key) or key.startswith(("unused", "vmstate"))):
+                reason, remedy = _explain(guest[1], section, key)
+            claim = Claim(
+                name=name, type=ConfigurationClaims.label, holder=holder_of(file.path, key, section),
+                reason=reason, remedy=remedy, elsewhere=home != node,
+            )  # fmt: skip
+            yield claim
+            if guest and runs_elsewhere and not section and is_disk_key(key):
+                yield replace(
+                    claim, reason=f"VM {guest[1]} is running on node '{home}'", strength=Strength.USES
+                )
+
+
+def _explain(vmid: str, section: str, key: str) -> tuple[str, str]:
+    """Returns the reason and the remedy for a drive or for saved memory."""
+    if section == SECTION:
+        return f"VM {vmid} has it as a pending {key}", f"revert that first (qm set {vmid} --revert {key})"
+    if section:
+        return (
+            f"snapshot '{section}' of VM {vmid} has it as {key}",
+            f"delete the snapshot first (qm delsnapshot {vmid} {section})",
+        )
+    if key == "vmstate":
+        return f"VM {vmid} has its saved memory there", f"start the VM first (qm start {vmid})"
+    return (
+        f"VM {vmid} has it as {key}",
+        f"remove it from the VM instead (qm disk unlink {vmid} --idlist {key} --force 1)",
+    )
+
+
+def holder_of(path: str, key: str, section: str = "") -> str:
+    """Returns the ``Claim.holder`` of one setting in the configuration at ``path``."""
+    return f"{path}[{section}]{key}"
+
+
+async def guests_naming(storages: Storages, volume: VolumeId) -> set[int]:
+    """Returns the ids of the VMs whose configurations name a volume."""
+    claims = (await storages.volumes.claims([volume]))[volume]
+    matches = (_GUEST.match(claim.holder) for claim in claims if claim.type == ConfigurationClaims.label)
+    return {int(match[1]) for match in matches if match}

@@ -1,0 +1,130 @@
+"""Defines claims: the reasons why a disk must not be removed.
+
+Claims are not stored. Each feature that needs disks has a ``Claimant``, which derives its claims from the
+feature's own records. ``Volumes`` asks all claimants before it removes a disk.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import re
+from abc import ABC, abstractmethod
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from enum import Enum
+from pathlib import Path
+from typing import ClassVar, Generic, TypeVar
+
+from kvorum.core.ids import VolumeId
+from kvorum.core.intents import read_all
+from kvorum.storage.errors import StorageError
+
+T = TypeVar("T")
+_NAME = re.compile(r"(?<![\w.-])(?=([A-Za-z][\w.-]*:[\w.-][\w./-]*))|(?<![\w./-])(/[\w./-]+)")
+_MAX_NAMED = 3
+
+
+class Strength(Enum):
+    """How a claim affects the removal of its disk."""
+
+    KEEPS = "keeps"
+    """The holder is responsible for the disk, so a clean-up leaves the disk to it. Root can insist."""
+    USES = "uses"
+    """The holder is using the disk, so a clean-up tries again later. Not even root can insist."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Claim:
+    """One reason why a disk must not be removed."""
+
+    name: str
+    """The disk's volume id or path, as the holder has written it."""
+    type: str
+    """The type of the claim, such as ``replica``."""
+    holder: str
+    """Identifies the holder among those of its type. A holder passes this to release its own claim."""
+    reason: str
+    """A clause that names the holder, such as "VM 100 has it as scsi0"."""
+    remedy: str = ""
+    """A clause that says how to end the claim."""
+    strength: Strength = Strength.KEEPS
+    elsewhere: bool = False
+    """Whether the holder is on another node. The claim then counts only for a shared storage."""
+
+
+class VolumeNeeded(StorageError):
+    """A disk was not removed, because somebody still needs it."""
+
+    def __init__(self, volume: VolumeId, claims: Sequence[Claim]) -> None:
+        self.claims = tuple(claims)
+        self.reasons = " and ".join(dict.fromkeys(claim.reason for claim in claims[:_MAX_NAMED]))
+        if len(claims) > _MAX_NAMED:
+            self.reasons += f" (and for {len(claims) - _MAX_NAMED} more reasons)"
+        remedy = next((f"; {claim.remedy}" for claim in claims if claim.remedy), "")
+        super().__init__(f"'{volume}' can't be removed, because {self.reasons}{remedy}")
+
+    @property
+    def is_kept(self) -> bool:
+        """Whether another holder is responsible for the disk, so that the caller need not try again."""
+        return any(claim.strength is Strength.KEEPS for claim in self.claims)
+
+
+class Claimant(ABC):
+    """A feature that needs disks."""
+
+    label: ClassVar[str]
+    """The ``Claim.type`` of this feature's claims."""
+
+    @abstractmethod
+    async def claims(self, hints: Collection[str]) -> Iterable[Claim]:
+        """Returns the feature's claims. Accesses no storage.
+
+        To save time, the method may skip a text that contains none of the ``hints``. Without hints, it
+        skips none.
+        """
+
+    def reserved_names(self) -> Mapping[VolumeId, str]:
+        """Returns the ids that no new volume may get, each with the reason. This call blocks."""
+        return {}
+
+
+class RecordClaimant(Claimant, Generic[T]):
+    """A feature that lists its disks in record files on this node (``core.intents``).
+
+    A record that can't be read claims every volume that its text names.
+    """
+
+    def __init__(self, folder: Path, record_type: type[T]) -> None:
+        self._folder = folder
+        self._record_type = record_type
+
+    @abstractmethod
+    def claims_of(self, record: T) -> Iterable[Claim]:
+        """Returns the claims of one record. Does no I/O."""
+
+    async def claims(self, hints: Collection[str]) -> Iterable[Claim]:
+        return await asyncio.to_thread(lambda: list(self._read()))
+
+    def _read(self) -> Iterator[Claim]:
+        for intent, record in read_all(self._folder, self._record_type):
+            if not isinstance(record, str):
+                yield from self.claims_of(record)
+                continue
+            with contextlib.suppress(OSError):
+                for name in names_in(intent.path.read_text(errors="replace")):
+                    yield Claim(
+                        name=name,
+                        type=self.label,
+                        holder=str(intent.path),
+                        reason=f"the damaged record '{intent.path}' names it",
+                        remedy="repair or remove that file first",
+                    )
+
+
+def names_in(text: str) -> frozenset[str]:
+    """Returns everything in ``text`` that looks like a volume id or an absolute path.
+
+    This scanner knows no syntax, so that a broken configuration still protects its disks.
+    """
+    return frozenset(match[1] or match[2] for match in _NAME.finditer(text))
