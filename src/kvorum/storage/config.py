@@ -26,13 +26,16 @@ CONTENT_TYPES = ("images", "rootdir", "vztmpl", "iso", "backup", "snippets", "im
 
 _COMMON_KEYS = ("content", "nodes", "disable", "bwlimit")
 """The settings that every kind of storage accepts."""
-BOOLEANS = frozenset({"shared", "disable"}).union(*(kind.boolean_keys for kind in KINDS.values()))
+_SETTINGS = [setting for kind in KINDS.values() for setting in kind.settings]
+BOOLEANS = frozenset({"disable"}).union(setting.key for setting in _SETTINGS if setting.type is bool)
 OTHER_BOOLEANS = (
     "fuse", "krbd", "nowritecache", "saferemove", "skip-cert-verification", "snapshot-as-volume-chain",
     "tagged_only",
 )  # fmt: skip
 """The boolean settings that have no effect in Kvorum, including those of unsupported kinds of storage."""
-NUMBERS = frozenset({"port", "saferemove-stepsize"}).union(*(kind.number_keys for kind in KINDS.values()))
+NUMBERS = frozenset({"port", "saferemove-stepsize"}).union(
+    setting.key for setting in _SETTINGS if setting.type is int
+)
 """The settings that the API returns as integers.
 
 ``port`` and ``saferemove-stepsize`` belong to kinds of storage that Kvorum does not support.
@@ -68,7 +71,7 @@ _FOREIGN_KEYS = frozenset({
     "thinpool", "vgname", "zfs-base-path",
 })  # fmt: skip
 """The settings in storage.cfg that only other products use."""
-_KEYS = _FOREIGN_KEYS.union(_COMMON_KEYS, *(kind.keys for kind in KINDS.values()))
+_KEYS = _FOREIGN_KEYS.union(_COMMON_KEYS, (setting.key for setting in _SETTINGS))
 """The names of all known storage settings, including those of unsupported storage types.
 
 A line that begins with one of these names is never read as a section header.
@@ -182,7 +185,7 @@ def _entry(section: Section) -> StorageEntry:
         cause = f"'{entry.type}' is not a storage type; write '{entry.type.lower()}: {entry.id}'"
         return replace(entry, error=f"{FILE} line {section.line}: {cause}")
     try:
-        keys = {*section.options, *(KINDS[entry.type].keys if entry.type in KINDS else ())}
+        keys = {*section.options, *(setting.key for setting in entry.kind.settings)}
         _check_entry(entry, {key: section.line_of(key) for key in keys}, section.line)
     except StorageConfigError as error:
         return replace(entry, error=str(error))
@@ -208,7 +211,7 @@ def _check_entry(entry: StorageEntry, lines: Mapping[str, int], header_line: int
     except ValueError as error:
         raise setting_error("id", str(error), "letters, digits, '-', '_', '.'") from None
     kind = KINDS.get(entry.type)
-    known_keys = (*kind.keys, *_COMMON_KEYS) if kind is not None else tuple(entry.options)
+    known_keys = (*(each.key for each in kind.settings), *_COMMON_KEYS) if kind else tuple(entry.options)
     for key in entry.options:
         if key not in known_keys:
             similar = difflib.get_close_matches(key, known_keys, 1)

@@ -7,7 +7,7 @@ The module ``model`` defines the values that a kind works with:
 - ``Volume`` describes a volume, and ``Verification`` describes the last restore test of a backup.
 - ``StorageStatus`` holds the free and used space.
 - ``Source`` tells qemu-img where to read a volume.
-- ``InvalidSetting`` reports an error in storage.cfg.
+- ``Setting`` declares a setting in storage.cfg, and ``InvalidSetting`` reports an error in one.
 - ``snapshot_name`` checks the name of a new snapshot.
 
 A method that accesses the storage may take a long time, and hangs if the storage hangs. Callers must
@@ -32,6 +32,7 @@ from kvorum.storage.model import (
     Capabilities,
     InvalidSetting,
     Part,
+    Setting,
     Source,
     StorageStatus,
     Verification,
@@ -79,18 +80,12 @@ class StorageKind(ABC):
 
     type: ClassVar[str]
     """The name of the kind in storage.cfg."""
-    keys: ClassVar[tuple[str, ...]]
+    settings: ClassVar[tuple[Setting, ...]] = ()
     """The settings that this kind of storage has in storage.cfg, besides those common to all kinds."""
     supported_content: ClassVar[tuple[str, ...]]
     """The types of content that the kind supports."""
     default_content: ClassVar[str] = "images,rootdir"
     """The value of the setting ``content`` if storage.cfg has none."""
-    boolean_keys: ClassVar[tuple[str, ...]] = ()
-    """The settings in ``keys`` that are booleans."""
-    number_keys: ClassVar[tuple[str, ...]] = ()
-    """The settings in ``keys`` that the API returns as integers."""
-    fixed_keys: ClassVar[tuple[str, ...]] = ()
-    """The settings in ``keys`` that can't be changed later, because they identify the storage's data."""
     secrets: ClassVar[Mapping[str, tuple[str, ...]]] = {}
     """The secrets that this kind of storage accepts (see ``passwords.SECRETS``).
 
@@ -99,6 +94,11 @@ class StorageKind(ABC):
     """
     encrypted: ClassVar[bool] = False
     """Whether the storage encrypts its backups with its password. If so, a password is required."""
+
+    @classmethod
+    def needed_programs(cls, entry: StorageEntry) -> Mapping[str, str]:
+        """Returns the programs that a storage runs, each with its Debian package."""
+        return {}
 
     @classmethod
     def default_path(cls, entry: StorageEntry) -> str:

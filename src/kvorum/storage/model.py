@@ -153,6 +153,17 @@ class Volume(msgspec.Struct, frozen=True, kw_only=True):
     verification: Verification | None = None
 
 
+@dataclass(frozen=True, slots=True)
+class Setting:
+    """A setting that a kind of storage has in storage.cfg."""
+
+    key: str
+    type: type[str] | type[bool] | type[int] = str
+    """The type with which the API returns the value. A ``bool`` is also checked in storage.cfg."""
+    fixed: bool = False
+    """Whether the setting can't be changed later, because it identifies the storage's data."""
+
+
 class InvalidSetting(NamedTuple):
     """An error in the settings of a storage."""
 

@@ -80,9 +80,7 @@ async def test_recorded_leftovers_are_listed_and_removed_on_request(
     await world.volume(100, 1)
     Intent(world.node.paths.state / "unfinished/100-x.json", Note).write(NOTE)
     await world.volume(102, 0)
-    earlier = IncompleteVolumes(
-        world.node.storages, world.node.paths.state / "half-made"
-    )
+    earlier = IncompleteVolumes(world.node.storages, world.node.paths.state / "half-made")
     earlier.begin_record(volume="local:102/vm-102-disk-0.raw")
     assert await world.kinds() == [
         ("noted", "local:102/vm-102-disk-0.raw"),

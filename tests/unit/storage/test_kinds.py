@@ -257,7 +257,11 @@ def test_a_storage_describes_itself(kind: StorageKind) -> None:
         and capabilities.snapshots <= set(capabilities.formats)
         and capabilities.clones <= set(capabilities.formats)
     )
-    assert "images" in kind.supported_content and not set(kind.keys) & {"content", "nodes", "disable"}
+    assert "images" in kind.supported_content and not {each.key for each in kind.settings} & {
+        "content",
+        "nodes",
+        "disable",
+    }
 
 
 # Snapshots and clones, of kinds that have them

@@ -11,6 +11,7 @@ from kvorum.core.errors import ParameterError
 from kvorum.storage import StorageEntry, StorageError
 from kvorum.storage.kinds.directory.storage import DirectoryStorage
 from kvorum.storage.kinds.registry import KINDS
+from kvorum.storage.model import Setting
 from kvorum.storage.passwords import SECRETS
 
 CLOUD = {"type": "cloud", "storage": "sky", "bucket": "b1", "account": "anna", "password": "cat"}
@@ -18,9 +19,8 @@ CLOUD = {"type": "cloud", "storage": "sky", "bucket": "b1", "account": "anna", "
 
 class CloudStorage(DirectoryStorage):
     type = "cloud"
-    keys = ("path", "bucket", "account")
+    settings = (Setting("path"), Setting("bucket", fixed=True), Setting("account"))
     default_content = "iso"
-    fixed_keys = ("bucket",)
     secrets = {"password": ("account",)}  # noqa: RUF012
     encrypted = True
 
@@ -77,7 +77,8 @@ async def test_the_api_follows_the_rules_of_a_new_kind(world: World, change: dic
 def test_a_kind_declares_facts_only_about_its_own_settings(name: str) -> None:
     kind = KINDS[name]
     required_keys = [key for keys in kind.secrets.values() for key in keys]
-    assert {*kind.boolean_keys, *kind.number_keys, *kind.fixed_keys, *required_keys} <= set(kind.keys)
+    keys = [setting.key for setting in kind.settings]
+    assert set(required_keys) <= set(keys) and len(keys) == len(set(keys))
     assert set(kind.secrets) <= set(SECRETS)
     assert set(kind.default_content.split(",")) <= set(kind.supported_content)
 

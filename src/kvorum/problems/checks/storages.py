@@ -3,26 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.problems import Object, Problem, Severity
 from kvorum.problems.checks import programs
-from kvorum.storage import StorageEntry, Storages
-
-_PROGRAMS: Mapping[str, Mapping[str, str]] = {
-    "cifs": {"mount.cifs": "cifs-utils"},
-    "nfs": {"mount.nfs": "nfs-common"},
-    "restic": {"restic": "restic"},
-    "zfspool": {"zfs": "zfsutils-linux"},
-}
-"""Maps a type of storage to the programs that it runs, and their packages. The type btrfs runs none."""
-
-
-def needed_programs(entry: StorageEntry) -> Mapping[str, str]:
-    """Returns the programs that a storage runs, each with its Debian package."""
-    over_ssh = entry.type == "restic" and entry.options.get("repository", "").startswith("sftp:")
-    return {**_PROGRAMS.get(entry.type, {}), **({"ssh": "openssh-client"} if over_ssh else {})}
+from kvorum.storage import Storages
 
 
 async def check(storages: Storages, node: str) -> list[Problem]:
@@ -31,10 +16,12 @@ async def check(storages: Storages, node: str) -> list[Problem]:
         entries = [entry for entry in storages.config().entries if entry.available_on(node)]
     except KvorumError as error:
         return [_unreadable(str(error))]
-    missing = await programs.missing(name for entry in entries for name in needed_programs(entry))
+    missing = await programs.missing(name for entry in entries for name in entry.kind.needed_programs(entry))
     problems, complete = [], []
     for entry in entries:
-        if packages := [package for name, package in needed_programs(entry).items() if name in missing]:
+        if packages := [
+            package for name, package in entry.kind.needed_programs(entry).items() if name in missing
+        ]:
             problems.append(_lacks_packages(entry.id, " ".join(packages)))
         else:
             complete.append(entry)

@@ -22,8 +22,8 @@ from kvorum.storage.host import in_use, subvolumes
 from kvorum.storage.images.disk_files import make_folder
 from kvorum.storage.kind import OnReserve, ignore_reservation
 from kvorum.storage.kinds.directory.disk_names import DiskName
-from kvorum.storage.kinds.directory.storage import FOLDER_KEYS, DirectoryStorage
-from kvorum.storage.model import Capabilities, SnapshotBy, Source, snapshot_name
+from kvorum.storage.kinds.directory.storage import FOLDER_SETTINGS, DirectoryStorage
+from kvorum.storage.model import Capabilities, Setting, SnapshotBy, Source, snapshot_name
 
 _DISK_FILE = "disk.raw"
 
@@ -32,8 +32,7 @@ class BtrfsStorage(DirectoryStorage):
     """A storage that keeps its volumes in a directory on btrfs."""
 
     type = "btrfs"
-    keys = (*FOLDER_KEYS, "nocow")
-    boolean_keys = (*DirectoryStorage.boolean_keys, "nocow")
+    settings = (*FOLDER_SETTINGS, Setting("nocow", bool))
 
     @property
     def capabilities(self) -> Capabilities:

@@ -46,7 +46,7 @@ _ALLOCATE = Privilege("/storage", "Datastore.Allocate")
 _FIXED = frozenset({"path", "type"})
 """The settings that can't be changed once a storage exists.
 
-Each kind of storage can list further such settings in its ``fixed_keys``.
+Each kind of storage can declare further such settings (``Setting.fixed``).
 """
 
 
@@ -216,7 +216,10 @@ async def update(ctx: Context, p: UpdateParameters) -> Row:
     options = p.options(frozenset({"delete", "digest"}))
     changes = {key: value for key, value in options.items() if value}
     delete = (*split_list(p.delete or ""), *(key for key in options if not options[key]))
-    if fixed := sorted(_FIXED.union(old.get(p.storage).kind.fixed_keys) & {*changes, *delete}):
+    if fixed := sorted(
+        _FIXED.union(each.key for each in old.get(p.storage).kind.settings if each.fixed)
+        & {*changes, *delete}
+    ):
         raise ParameterError({key: f"'{key}' can only be set when the storage is added" for key in fixed})
     if conflicts := sorted(set(delete) & changes.keys()):
         raise ParameterError({key: f"can't delete '{key}' and set it at the same time" for key in conflicts})

@@ -42,6 +42,7 @@ from kvorum.storage.kinds.directory.disk_names import DiskName
 from kvorum.storage.model import (
     Capabilities,
     InvalidSetting,
+    Setting,
     Source,
     StorageStatus,
     Verification,
@@ -49,10 +50,19 @@ from kvorum.storage.model import (
     snapshot_name,
 )
 
-FOLDER_KEYS = (
-    "path", "format", "preallocation", "mkdir", "create-base-path", "create-subdirs", "is_mountpoint",
-    "content-dirs", "prune-backups", "maxfiles", "max-protected-backups",
-)  # fmt: skip
+FOLDER_SETTINGS = (
+    Setting("path", fixed=True),
+    Setting("format"),
+    Setting("preallocation"),
+    Setting("mkdir", bool),
+    Setting("create-base-path", bool),
+    Setting("create-subdirs", bool),
+    Setting("is_mountpoint"),
+    Setting("content-dirs"),
+    Setting("prune-backups"),
+    Setting("maxfiles", int),
+    Setting("max-protected-backups", int),
+)
 """The settings that all directory-based storages have (``dir``, ``btrfs``, ``nfs`` and ``cifs``)."""
 
 _FORMATS = ("raw", "qcow2")
@@ -73,10 +83,12 @@ class DirectoryStorage(DiskStorage):
     """A storage that keeps its volumes as files in a directory."""
 
     type = "dir"
-    keys: ClassVar[tuple[str, ...]] = (*FOLDER_KEYS, "shared", "snapshot-as-volume-chain")
+    settings: ClassVar[tuple[Setting, ...]] = (
+        *FOLDER_SETTINGS,
+        Setting("shared", bool),
+        Setting("snapshot-as-volume-chain"),
+    )
     supported_content = ("images", "rootdir", *_FOLDERS)
-    boolean_keys: ClassVar[tuple[str, ...]] = ("mkdir", "create-base-path", "create-subdirs")
-    number_keys = ("maxfiles", "max-protected-backups")
 
     @classmethod
     def find_invalid_setting(cls, entry: StorageEntry) -> InvalidSetting | None:

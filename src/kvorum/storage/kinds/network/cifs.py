@@ -23,10 +23,10 @@ from kvorum.core.ids import VolumeId
 from kvorum.storage.entry import StorageEntry
 from kvorum.storage.errors import StorageError
 from kvorum.storage.kind import OnReserve, ignore_reservation
-from kvorum.storage.kinds.directory.storage import FOLDER_KEYS, DirectoryStorage
+from kvorum.storage.kinds.directory.storage import DirectoryStorage
 from kvorum.storage.kinds.network.directory import NetworkStorage
 from kvorum.storage.kinds.network.settings import host, options_error, server_error
-from kvorum.storage.model import Capabilities, InvalidSetting
+from kvorum.storage.model import Capabilities, InvalidSetting, Setting
 from kvorum.storage.mounts import Mount
 
 VERSIONS = ("default", "2.0", "2.1", "3", "3.0", "3.11")
@@ -45,11 +45,15 @@ class CifsStorage(NetworkStorage):
     """A share of an SMB server."""
 
     type = "cifs"
-    keys: ClassVar[tuple[str, ...]] = (
-        "server", "share", "username", "domain", "smbversion", "subdir", "options", *FOLDER_KEYS, "shared",
-        "snapshot-as-volume-chain",
-    )  # fmt: skip
+    settings = (
+        *map(Setting, ("server", "share", "username", "domain", "smbversion", "subdir", "options")),
+        *DirectoryStorage.settings,
+    )
     secrets: ClassVar[Mapping[str, tuple[str, ...]]] = {"password": ("username",)}
+
+    @classmethod
+    def needed_programs(cls, entry: StorageEntry) -> Mapping[str, str]:
+        return {"mount.cifs": "cifs-utils"}
 
     @classmethod
     def find_invalid_setting(cls, entry: StorageEntry) -> InvalidSetting | None:

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping
 from pathlib import Path
-from typing import ClassVar
 
 from kvorum.storage.entry import StorageEntry
-from kvorum.storage.kinds.directory.storage import FOLDER_KEYS, DirectoryStorage
+from kvorum.storage.kinds.directory.storage import DirectoryStorage
 from kvorum.storage.kinds.network.directory import NetworkStorage
 from kvorum.storage.kinds.network.settings import host, options_error, server_error
-from kvorum.storage.model import InvalidSetting
+from kvorum.storage.model import InvalidSetting, Setting
 from kvorum.storage.mounts import Mount
 
 
@@ -18,9 +18,11 @@ class NfsStorage(NetworkStorage):
     """An export of an NFS server."""
 
     type = "nfs"
-    keys: ClassVar[tuple[str, ...]] = (
-        "server", "export", "options", *FOLDER_KEYS, "shared", "snapshot-as-volume-chain",
-    )  # fmt: skip
+    settings = (Setting("server"), Setting("export"), Setting("options"), *DirectoryStorage.settings)
+
+    @classmethod
+    def needed_programs(cls, entry: StorageEntry) -> Mapping[str, str]:
+        return {"mount.nfs": "nfs-common"}
 
     @classmethod
     def find_invalid_setting(cls, entry: StorageEntry) -> InvalidSetting | None:

@@ -26,7 +26,7 @@ from kvorum.storage.kinds.restic.repository import (
     RepositoryMissing,
     Snapshot,
 )
-from kvorum.storage.model import Capabilities, InvalidSetting, StorageStatus, Verification, Volume
+from kvorum.storage.model import Capabilities, InvalidSetting, Setting, StorageStatus, Verification, Volume
 
 T = TypeVar("T")
 FORMAT = "restic"
@@ -49,16 +49,25 @@ class ResticStorage(StorageKind):
     """A storage that keeps backups in a restic repository."""
 
     type = "restic"
-    keys: ClassVar[tuple[str, ...]] = ("repository", "username", "prune-backups", "shared")
+    settings = (
+        Setting("repository", fixed=True),
+        Setting("username"),
+        Setting("prune-backups"),
+        Setting("shared", bool),
+    )
     supported_content = ("backup",)
     default_content = "backup"
-    fixed_keys = ("repository",)
     secrets: ClassVar[Mapping[str, tuple[str, ...]]] = {"password": (), "server-password": ("username",)}
     encrypted = True
 
     @classmethod
     def is_on_server(cls, entry: StorageEntry) -> bool:
         return not entry.options.get("repository", "/").startswith("/")
+
+    @classmethod
+    def needed_programs(cls, entry: StorageEntry) -> Mapping[str, str]:
+        over_ssh = entry.options.get("repository", "").startswith("sftp:")
+        return {"restic": "restic", **({"ssh": "openssh-client"} if over_ssh else {})}
 
     @classmethod
     def find_invalid_setting(cls, entry: StorageEntry) -> InvalidSetting | None:

@@ -13,7 +13,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import re
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
 from pathlib import Path
 
 from kvorum.core.ids import VolumeId
@@ -40,6 +40,7 @@ from kvorum.storage.kinds.zfspool.datasets import (
 from kvorum.storage.model import (
     Capabilities,
     InvalidSetting,
+    Setting,
     SnapshotBy,
     Source,
     StorageStatus,
@@ -70,9 +71,12 @@ class ZfsPoolStorage(DiskStorage):
     """A ZFS pool, or a dataset in one."""
 
     type = "zfspool"
-    keys = ("pool", "sparse", "blocksize", "mountpoint")
+    settings = (Setting("pool"), Setting("sparse", bool), Setting("blocksize"), Setting("mountpoint"))
     supported_content = ("images", "rootdir")
-    boolean_keys = ("sparse",)
+
+    @classmethod
+    def needed_programs(cls, entry: StorageEntry) -> Mapping[str, str]:
+        return {"zfs": "zfsutils-linux"}
 
     @classmethod
     def find_invalid_setting(cls, entry: StorageEntry) -> InvalidSetting | None:
