@@ -1,0 +1,354 @@
+"""Tries every command that removes disks against every type of claim.
+
+Two tests compare the tables with the source code and the built daemon, so that both tables stay complete.
+"""
+
+from __future__ import annotations
+
+import ast
+import contextlib
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+from built import services_in
+from three_nodes import TaskFailed, ThreeNodes, until
+
+import kvorum
+from kvorum.core.errors import KvorumError, PermissionDenied
+from kvorum.core.ids import VolumeId
+from kvorum.core.intents import Intent
+from kvorum.guests.migration.request import Request
+from kvorum.guests.migration.target import Incoming
+from kvorum.guests.status.statistics import read_records
+from kvorum.guests.volumes.unfinished import Note, Unfinished
+from kvorum.replication.last_state import LastState
+from kvorum.replication.replica import Replica
+from kvorum.replication.target import Receiver
+from kvorum.storage import IncompleteVolumes, Storages
+from kvorum.store import Delete
+from kvorum.store.memory import MemoryStore
+
+SOURCE = Path(kvorum.__file__).parent
+TINY = "memory: 32\nvga: none\n"
+OTHER = 900
+"""The guest that holds the claims."""
+
+
+@dataclass
+class Case:
+    """One disk on n1 that is named after the guest ``vmid``."""
+
+    cluster: ThreeNodes
+    vmid: int
+    volume: VolumeId
+
+    @classmethod
+    async def new(cls, cluster: ThreeNodes, vmid: int, *, base: bool = False) -> Case:
+        kind = cluster["n1"].service(Storages).get("local")
+        volume = await kind.allocate(vmid, 1 << 20, "raw")
+        case = cls(cluster, vmid, await kind.make_base(volume) if base else volume)
+        case._link.hardlink_to(case.path)
+        return case
+
+    @property
+    def _link(self) -> Path:
+        return self.cluster.root / f"link-{self.vmid}"
+
+    @property
+    def survived(self) -> bool:
+        """Whether the disk still exists, under whichever name."""
+        return self._link.stat().st_nlink == 2
+
+    @property
+    def storages(self) -> Storages:
+        return self.cluster["n1"].service(Storages)
+
+    @property
+    def path(self) -> Path:
+        return self.storages.of(self.volume).path(self.volume)
+
+    async def configure(self, text: str) -> str:
+        """Writes the configuration of the disk's own guest, and returns the guest's path in the API."""
+        await self.cluster.store.write(f"nodes/n1/qemu-server/{self.vmid}.conf", TINY + text)
+        return f"/nodes/n1/qemu/{self.vmid}"
+
+    def record(self, name: str, record: object) -> Path:
+        path = self.cluster["n1"].paths.state / f"{name}.json"
+        Intent(path, type(record)).write(record)
+        return path
+
+    async def free(self, user: str = "root@pam", **options: object) -> None:
+        path = f"/nodes/n1/storage/local/content/{self.volume}"
+        await self.cluster.run("DELETE", path, options, user=user)
+
+
+def _request(vmid: int) -> Request:
+    return Request(vmid=vmid, source="n2", token=f"token-{vmid}", config="", online=False)
+
+
+def _replica(case: Case, vmid: int) -> Path:
+    replica = Replica(job=f"{vmid}-0", vmid=vmid, guest="", all_volumes=(str(case.volume),))
+    return case.record(f"replicas/{vmid}-0", replica)
+
+
+def _last_state(case: Case, vmid: int) -> Path:
+    state = LastState(vmid=vmid, job=f"{vmid}-0", snapshot="s", unchanged_volumes={"scsi0": str(case.volume)})
+    return case.record(f"last-states/{vmid}-s", state)
+
+
+# The commands
+
+
+async def destroy(case: Case) -> None:
+    await case.cluster.run("DELETE", await case.configure(f"scsi0: {case.volume}\n"))
+
+
+async def destroy_unreferenced(case: Case) -> None:
+    await case.cluster.run("DELETE", await case.configure(""), {"destroy-unreferenced-disks": 1})
+
+
+async def unlink(case: Case) -> None:
+    vm = await case.configure(f"unused0: {case.volume}\n")
+    await case.cluster.call("PUT", f"{vm}/unlink", {"idlist": "unused0"})
+
+
+async def move(case: Case) -> None:
+    vm = await case.configure(f"scsi0: {case.volume}\n")
+    await case.cluster.run("POST", f"{vm}/move_disk", {"disk": "scsi0", "storage": "shared", "delete": 1})
+
+
+async def start_with_pending_removal(case: Case) -> None:
+    # The missing hook script ends the start once the pending changes are applied.
+    text = f"hookscript: local:snippets/none\nscsi0: {case.volume}\n\n[PENDING]\ndelete: !scsi0\n"
+    with pytest.raises(TaskFailed, match="hookscript"):
+        await case.cluster.run("POST", f"{await case.configure(text)}/status/start")
+
+
+async def migrate(case: Case) -> None:
+    vm = await case.configure(f"scsi0: {case.volume}\n")
+    await case.cluster.run("POST", f"{vm}/migrate", {"target": "n3"})
+
+
+async def abort_incoming_migration(case: Case) -> None:
+    incoming = case.cluster["n1"].service(Incoming)
+    session = incoming._begin(_request(case.vmid))
+    session.volumes["scsi0"] = case.volume
+    session.save()
+    await incoming.abort(case.vmid, session.request.token)
+
+
+async def remove_orphans(case: Case) -> None:
+    await case.cluster.run("POST", "/kvorum/nodes/n1/leftovers", {"orphans": 1})
+
+
+async def remove_incomplete(case: Case) -> None:
+    incomplete = case.cluster["n1"].service(IncompleteVolumes)
+    incomplete.defer_removal(incomplete.begin_record(volume=str(case.volume)))
+    await incomplete.remove_leftovers()
+
+
+async def remove_replica(case: Case) -> None:
+    _replica(case, case.vmid)
+    await case.cluster["n1"].service(Receiver).remove(f"{case.vmid}-0")
+
+
+async def remove_last_state(case: Case) -> None:
+    _last_state(case, case.vmid)
+    await case.cluster.run("POST", "/kvorum/nodes/n1/leftovers", {"last-state": case.vmid})
+
+
+Command = Callable[[Case], Awaitable[None]]
+COMMANDS: dict[str, list[Command]] = {
+    "storage/methods/volumes.py": [Case.free],
+    "storage/half_made.py": [remove_incomplete],
+    "guests/volumes/unfinished.py": [destroy, destroy_unreferenced, unlink, move],
+    "guests/volumes/leftovers.py": [remove_orphans],
+    "guests/lifecycle/next_start.py": [start_with_pending_removal],
+    "guests/migration/source.py": [migrate],
+    "guests/migration/target.py": [abort_incoming_migration],
+    "replication/storages.py": [remove_replica],
+    "replication/last_state.py": [remove_last_state],
+}
+"""The commands, by the module that calls ``Volumes.remove`` for them."""
+ONLY_BACKUPS = {"storage/methods/prune.py", "backup/vzdump/guest.py"}
+
+
+# The claims
+
+MakeClaim = Callable[[Case], contextlib.AbstractAsyncContextManager[object]]
+
+
+def configured(template: str) -> MakeClaim:
+    @contextlib.asynccontextmanager
+    async def claim(case: Case) -> AsyncIterator[None]:
+        path = f"nodes/n1/qemu-server/{OTHER + 1}.conf"
+        text = template.format(volume=case.volume, name=case.volume.name, path=case.path)
+        await case.cluster.store.write(path, TINY + text)
+        yield
+        await case.cluster.store.transact([Delete(path)])
+
+    return claim
+
+
+def recorded(write: Callable[[Case], Path]) -> MakeClaim:
+    @contextlib.asynccontextmanager
+    async def claim(case: Case) -> AsyncIterator[None]:
+        path = write(case)
+        yield
+        path.unlink()
+
+    return claim
+
+
+def _damaged(case: Case) -> Path:
+    path = _last_state(case, OTHER)
+    path.write_text(path.read_text()[:-1])
+    return path
+
+
+@contextlib.asynccontextmanager
+async def reassigned(case: Case) -> AsyncIterator[None]:
+    new = f"local:{OTHER + 1}/vm-{OTHER + 1}-disk-{case.vmid}.raw"
+    note = Note(vmid=OTHER + 1, purpose="reassign disk", reassigned=((str(case.volume), new),))
+    async with configured(f"scsi0: {new}\n")(case):
+        path = case.record("unfinished/reassigned", note)
+        yield
+        path.unlink(missing_ok=True)
+
+
+@contextlib.asynccontextmanager
+async def cloned(case: Case) -> AsyncIterator[None]:
+    kind = case.storages.of(case.volume)
+    clone = await kind.clone(case.volume, None, OTHER)
+    async with case.storages.volumes.opened.using(kind, clone, "a test"):  # so that the clone is no orphan
+        yield
+
+
+CLAIMS: dict[str, dict[str, MakeClaim]] = {
+    "configuration": {
+        "VM 901 has it as scsi0": configured("scsi0: {volume}\n"),
+        "VM 901 has it as unused0": configured("unused0: {volume}\n"),
+        "VM 901 has it as a pending scsi1": configured("[PENDING]\nscsi1: {volume}\n"),
+        "snapshot 'old' of VM 901": configured("[old]\nscsi0: {volume}\n"),
+        "VM 901 has its saved memory there": configured("vmstate: {volume}\n"),
+        "line 3 of /etc/pve/nodes/n1/qemu-server/901.conf": configured("scsi0 file={volume},size=?\n[broken\n"),
+        "VM 901 has it as sata0": configured("sata0: {path}\n"),
+        "VM 901 has it as sata1": configured("sata1: twin:{name}\n"),
+    },
+    "replica": {"it is a replica of VM 900": recorded(lambda case: _replica(case, OTHER))},
+    "last-state": {
+        "the last state of scsi0 of VM 900": recorded(lambda case: _last_state(case, OTHER)),
+        "the damaged record": recorded(_damaged),
+    },
+    "migration": {
+        "which is migrating from 'n2'": recorded(
+            lambda case: case.record(f"incoming/{OTHER}", (_request(OTHER), {"scsi0": str(case.volume)}))
+        )
+    },
+    "reassignment": {"being reassigned to VM 901": reassigned},
+    "operation": {
+        "the operation 'import' of VM 900": lambda case: (
+            case.cluster["n1"].service(Unfinished).operation(OTHER, "import", volumes=[case.volume])
+        )
+    },
+    "open": {"a backup has it open": lambda case: case.storages.volumes.open(case.volume, "a backup")},
+    "linked-clone": {"the linked clone 'local:": cloned},
+}
+"""Maps each type of claim to ways of making one, by a part of the refusal."""
+FIRM = {"open", "linked-clone"}
+
+
+@pytest.fixture
+async def cluster(three_nodes: ThreeNodes) -> ThreeNodes:
+    """Adds a second storage for the directory of ``local``, and a replication job to n1 that is never due."""
+    path = f"{three_nodes.root}/NODE/state/vz"
+    text = three_nodes.store.read("storage.cfg").text
+    await three_nodes.store.write("storage.cfg", f"{text}\ndir: twin\n\tpath {path}\n\tcontent images\n")
+    await three_nodes.store.write(f"nodes/n2/qemu-server/{OTHER}.conf", TINY)
+    job = f"local: {OTHER}-0\n\ttarget n1\n\tsource n2\n\tschedule 2099-1-1\n"
+    await three_nodes.store.write("replication.cfg", job)
+    return three_nodes
+
+
+def _claims() -> Iterator[tuple[int, str, str, MakeClaim]]:
+    """Yields a new guest id, the type, the reason and the maker for each claim."""
+    ways = ((type, *way) for type, ways in CLAIMS.items() for way in ways.items())
+    return ((vmid, *way) for vmid, way in enumerate(ways, 101))
+
+
+@pytest.mark.parametrize(
+    "command", [command for commands in COMMANDS.values() for command in commands], ids=lambda f: f.__name__
+)
+async def test_a_command_removes_a_disk_only_if_nobody_needs_it(cluster: ThreeNodes, command: Command) -> None:
+    unclaimed = await Case.new(cluster, 100)
+    await command(unclaimed)
+    assert not unclaimed.survived
+    for vmid, type, reason, make in _claims():
+        case = await Case.new(cluster, vmid, base=type == "linked-clone")
+        async with make(case):
+            with contextlib.suppress(KvorumError):
+                await command(case)
+            assert case.survived, reason
+
+
+async def test_a_refusal_names_the_claim_and_root_can_insist_unless_the_disk_is_in_use(
+    cluster: ThreeNodes,
+) -> None:
+    for vmid, type, reason, make in _claims():
+        case = await Case.new(cluster, vmid, base=type == "linked-clone")
+        async with make(case):
+            with pytest.raises(TaskFailed, match="can't be removed, because") as refusal:
+                await case.free()
+            assert reason in str(refusal.value) and ("--force 1" in str(refusal.value)) == (type not in FIRM)
+            with pytest.raises(TaskFailed) if type in FIRM else contextlib.nullcontext():
+                await case.free(force=1)
+            assert case.survived == (type in FIRM), reason
+
+
+async def test_only_root_may_insist(cluster: ThreeNodes) -> None:
+    await cluster.call("POST", "/access/users", {"userid": "anna@pve"})
+    await cluster.call("PUT", "/access/acl", {"path": "/", "users": "anna@pve", "roles": "Administrator"})
+    case = await Case.new(cluster, 100)
+    with pytest.raises(PermissionDenied, match="only root@pam"):
+        await case.free("anna@pve", force=1)
+    await case.free("anna@pve")
+
+
+async def test_a_guest_on_another_node_claims_only_shared_disks(cluster: ThreeNodes) -> None:
+    await cluster.create(100, "n2", scsi0="local:0.001", scsi1="shared:0.001", start=1)
+    await until(lambda: any(record.pid for record in read_records(cluster["n1"].store).get("n2", ())))
+    shared = cluster.config(100).disks["scsi1"].file
+    with pytest.raises(TaskFailed, match="VM 100 is running on node 'n2'"):
+        await cluster.run("DELETE", f"/nodes/n1/storage/shared/content/{shared}", {"force": 1})
+    namesake = await Case.new(cluster, 100)
+    assert namesake.volume == cluster.config(100).disks["scsi0"].volume
+    await namesake.free()
+    assert not namesake.survived and cluster["n2"].images()
+
+
+def _calls() -> Iterator[tuple[str, str, ast.Call]]:
+    """Yields the module, the called expression and the node of each call of a method in the source code."""
+    for path in SOURCE.rglob("*.py"):
+        text = path.read_text()
+        if any(word in text for word in (".free(", "volumes.remove(")):
+            for node in ast.walk(ast.parse(text)):
+                if isinstance(node, ast.Call) and isinstance(node.func, ast.Attribute):
+                    yield str(path.relative_to(SOURCE)), ast.unparse(node.func), node
+
+
+def test_disks_are_removed_in_one_place_and_the_table_has_all_its_callers() -> None:
+    calls = [(module, callee) for module, callee, node in _calls() if node.args]
+    # A kind removes what it has only half created, and ``Replicas`` calls ``StorageVolumes``.
+    own = {"self.free", "super().free", "self._volumes.free"}
+    frees = {module for module, callee in calls if callee.endswith(".free") and callee not in own}
+    assert frees == {"storage/volumes.py"}
+    assert {module for module, callee in calls if callee.endswith("volumes.remove")} == {
+        *COMMANDS,
+        *ONLY_BACKUPS,
+    }
+
+
+def test_the_table_has_all_types_of_claims(tmp_path: Path) -> None:
+    assert set(services_in(tmp_path, MemoryStore("n1")).get(Storages).volumes.claim_types) == CLAIMS.keys()
