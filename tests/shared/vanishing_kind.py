@@ -10,7 +10,16 @@ from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
 
 from kvorum.core.ids import VolumeId
-from kvorum.storage import Capabilities, NoVolume, SnapshotBy, Source, StorageError, StorageStatus, Volume, names
+from kvorum.storage import (
+    Capabilities,
+    NoVolume,
+    SnapshotBy,
+    Source,
+    StorageError,
+    StorageStatus,
+    Volume,
+    names,
+)
 from kvorum.storage.activated import ActivatedStorage
 from kvorum.storage.disks import numbers
 from kvorum.storage.kind import NodeResources
@@ -68,7 +77,9 @@ class VanishingStorage(ActivatedStorage):
         return "raw"
 
     def list_blocking(self, vmid: int | None = None, content: Sequence[str] = ()) -> list[Volume]:
-        ids = [VolumeId(self.id, path.name) for path in sorted(self.pool.glob("vm-*")) if "@" not in path.name]
+        ids = [
+            VolumeId(self.id, path.name) for path in sorted(self.pool.glob("vm-*")) if "@" not in path.name
+        ]
         return [
             Volume(
                 volid=str(id), content="images", format="raw", size=self._data(id).stat().st_size,

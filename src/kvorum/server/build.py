@@ -13,18 +13,12 @@ A constructor gets all its collaborators as arguments. If two services need each
 
 from __future__ import annotations
 
-from pathlib import Path
-from kvorum.storage.claims import Claimant
-from kvorum.guests.volumes.claims import ConfigurationClaims
-from kvorum.guests.volumes.unfinished import ReassignmentClaims
-from kvorum.guests.migration.session import IncomingClaims
-from kvorum.replication.storages import ReplicaClaims
-from kvorum.replication.last_state import LastStateClaims
 import asyncio
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass
 from functools import partial
+from pathlib import Path
 
 from kvorum.access import (
     AccessAuthority,
@@ -81,6 +75,7 @@ from kvorum.guests.lifecycle.host_boot import HostGuests
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.lifecycle.stray_qemus import StrayQemus
 from kvorum.guests.migration.copies import Copies
+from kvorum.guests.migration.session import IncomingClaims
 from kvorum.guests.migration.source import Services as MigrationServices
 from kvorum.guests.migration.target import Incoming
 from kvorum.guests.point_in_time import PointsInTime
@@ -90,8 +85,9 @@ from kvorum.guests.qemu.starter import QemuStarter
 from kvorum.guests.replicated import GuestReplication
 from kvorum.guests.restoring import Restoring
 from kvorum.guests.snapshots.snapshots import Snapshots
+from kvorum.guests.volumes.claims import ConfigurationClaims
 from kvorum.guests.volumes.leftovers import Leftovers
-from kvorum.guests.volumes.unfinished import Unfinished
+from kvorum.guests.volumes.unfinished import ReassignmentClaims, Unfinished
 from kvorum.ha import notices as ha_notices
 from kvorum.ha import problems as ha_problems
 from kvorum.ha import service as ha_service
@@ -123,13 +119,13 @@ from kvorum.replication import service as replication_service
 from kvorum.replication.boot_tests import BootTests
 from kvorum.replication.copies import ReplicaCopies, clean_up_arrived
 from kvorum.replication.failover_disks import Failovers
-from kvorum.replication.last_state import LastStates
+from kvorum.replication.last_state import LastStateClaims, LastStates
 from kvorum.replication.replicas import Replicas
 from kvorum.replication.requirements import Requirements
 from kvorum.replication.rollback import Rollback
 from kvorum.replication.runner import Runner
 from kvorum.replication.source import Sender
-from kvorum.replication.storages import StorageVolumes
+from kvorum.replication.storages import ReplicaClaims, StorageVolumes
 from kvorum.replication.target import Receiver
 from kvorum.server import packages
 from kvorum.server.cluster_files import CLUSTER_FILES
@@ -137,6 +133,7 @@ from kvorum.server.machine import Machine
 from kvorum.server.peers import NodePeers
 from kvorum.storage import IncompleteVolumes, Storages
 from kvorum.storage import service as storage_service
+from kvorum.storage.claims import Claimant
 from kvorum.storage.problems import unsafe_smb_mounts
 from kvorum.store import ClusterLog, Severity, Store
 from kvorum.store.cluster_files import ClusterFiles

@@ -40,7 +40,11 @@ class Volumes:
     """
 
     def __init__(
-        self, storage: Callable[[str], StorageKind], is_shared: Callable[[str], bool], opened: OpenVolumes, claimants: Sequence[Claimant]
+        self,
+        storage: Callable[[str], StorageKind],
+        is_shared: Callable[[str], bool],
+        opened: OpenVolumes,
+        claimants: Sequence[Claimant],
     ) -> None:
         self._storage = storage
         self._is_shared = is_shared
@@ -94,11 +98,13 @@ class Volumes:
         finally:
             del self._operations[holder]
 
-    async def claims(self, volumes: Collection[VolumeId]) -> dict[VolumeId, list[Claim]]:
+    async def claims(self, volumes: Collection[VolumeId], only: str = "") -> dict[VolumeId, list[Claim]]:
         """Returns who needs each of these disks. Accesses no storage, so it finds no unnamed linked clones.
 
         A claim counts under any name that leads to the disk: its path, or its id on another storage with the
         same directory. A claim on a linked clone also counts for the clone's base.
+
+        If ``only`` is a claimant's label, only that claimant is asked.
         """
         if not volumes:
             return {}
@@ -110,9 +116,10 @@ class Volumes:
         hints = {*map(names.file_name, found), *by_place} if len(found) <= _MAX_HINTS else ()
         # An operation hands its disks over to a record, and a record to a configuration. Asking them in this
         # order, which is the reverse of the claimants' list, can't miss a disk that is being handed over.
-        claims = self._live_claims()
+        claims = [] if only else self._live_claims()
         for claimant in reversed(self._claimants):
-            claims = [*await claimant.claims(hints), *claims]
+            if only in ("", claimant.label):
+                claims = [*await claimant.claims(hints), *claims]
         for claim in claims:
             for place, storage in places.named(claim.name):
                 for volume in by_place.get(place, ()):

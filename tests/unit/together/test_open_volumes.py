@@ -32,7 +32,9 @@ async def cluster(monkeypatch: pytest.MonkeyPatch, three_nodes: ThreeNodes) -> A
         if three_nodes.runs_on(vmid):
             await power(three_nodes, vmid, "stop")
     await until(lambda: not active(three_nodes))
-    assert not [use for node in three_nodes.nodes.values() for use in node.service(Storages).volumes.opened.all()]
+    assert not [
+        use for node in three_nodes.nodes.values() for use in node.service(Storages).volumes.opened.all()
+    ]
 
 
 def active(cluster: ThreeNodes) -> set[str]:
@@ -80,7 +82,9 @@ async def test_a_failed_start_closes_the_disks(cluster: ThreeNodes) -> None:
     assert not active(cluster)
 
 
-async def test_a_restarted_daemon_counts_the_disks_again_and_deactivates_the_rest(cluster: ThreeNodes) -> None:
+async def test_a_restarted_daemon_counts_the_disks_again_and_deactivates_the_rest(
+    cluster: ThreeNodes,
+) -> None:
     await written(cluster)
     kind = cluster["n1"].service(Storages).get("thin")
     await kind.activate_volume(await kind.allocate(101, 1 << 20))  # as if the daemon had died during a copy
@@ -113,7 +117,9 @@ async def test_clone_move_back_up_restore_and_migrate(cluster: ThreeNodes, runni
     await until(lambda: only("n2 thin:vm-100-disk-0"))
     assert await read(cluster, 100) == 7
 
-    await cluster.run("POST", f"{cluster.vm(100)}/move_disk", {"disk": "scsi0", "storage": "lun", "delete": 1})
+    await cluster.run(
+        "POST", f"{cluster.vm(100)}/move_disk", {"disk": "scsi0", "storage": "lun", "delete": 1}
+    )
     assert await read(cluster, 100) == 7 and only("n2 lun:vm-100-disk-0")
     assert not await cluster.call("GET", "/nodes/n2/storage/thin/content")
 

@@ -233,7 +233,9 @@ CLAIMS: dict[str, dict[str, MakeClaim]] = {
         "VM 901 has it as a pending scsi1": configured("[PENDING]\nscsi1: {volume}\n"),
         "snapshot 'old' of VM 901": configured("[old]\nscsi0: {volume}\n"),
         "VM 901 has its saved memory there": configured("vmstate: {volume}\n"),
-        "line 3 of /etc/pve/nodes/n1/qemu-server/901.conf": configured("scsi0 file={volume},size=?\n[broken\n"),
+        "line 3 of /etc/pve/nodes/n1/qemu-server/901.conf": configured(
+            "scsi0 file={volume},size=?\n[broken\n"
+        ),
         "VM 901 has it as sata0": configured("sata0: {path}\n"),
         "VM 901 has it as sata1": configured("sata1: twin:{name}\n"),
     },
@@ -281,7 +283,9 @@ def _claims() -> Iterator[tuple[int, str, str, MakeClaim]]:
 @pytest.mark.parametrize(
     "command", [command for commands in COMMANDS.values() for command in commands], ids=lambda f: f.__name__
 )
-async def test_a_command_removes_a_disk_only_if_nobody_needs_it(cluster: ThreeNodes, command: Command) -> None:
+async def test_a_command_removes_a_disk_only_if_nobody_needs_it(
+    cluster: ThreeNodes, command: Command
+) -> None:
     unclaimed = await Case.new(cluster, 100)
     await command(unclaimed)
     assert not unclaimed.survived

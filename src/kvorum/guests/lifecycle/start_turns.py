@@ -17,7 +17,7 @@ from kvorum.core.errors import Conflict, KvorumError
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.errors import GuestError
 from kvorum.guests.qemu.disks import is_read_only
-from kvorum.guests.volumes.in_use import guests_naming
+from kvorum.guests.volumes.claims import guests_naming
 from kvorum.storage import Storages
 from kvorum.store import Store
 
@@ -35,7 +35,7 @@ async def turn(store: Store, storages: Storages, config: GuestConfig) -> AsyncIt
 
     Raises ``KvorumError`` if the lease can't be had.
     """
-    if not _has_common_disk(store, storages, config):
+    if not await _has_common_disk(storages, config):
         yield
         return
     owner = f"vm-{config.vmid}-{uuid.uuid4().hex}"
@@ -48,10 +48,10 @@ async def turn(store: Store, storages: Storages, config: GuestConfig) -> AsyncIt
             await store.release_lease(LEASE, owner)
 
 
-def _has_common_disk(store: Store, storages: Storages, config: GuestConfig) -> bool:
+async def _has_common_disk(storages: Storages, config: GuestConfig) -> bool:
     volumes = [disk.volume for disk in config.disks.values() if disk.volume and not is_read_only(disk)]
     shared = {entry.id for entry in storages.config().entries if entry.shared} if volumes else set()
-    return any(len(guests_naming(store, storages, v)) > 1 for v in volumes if v.storage in shared)
+    return bool(await guests_naming(storages, *(v for v in volumes if v.storage in shared)) - {config.vmid})
 
 
 async def _acquire(store: Store, owner: str, vmid: int) -> None:

@@ -108,8 +108,8 @@ def holder_of(path: str, key: str, section: str = "") -> str:
     return f"{path}[{section}]{key}"
 
 
-async def guests_naming(storages: Storages, volume: VolumeId) -> set[int]:
-    """Returns the ids of the VMs whose configurations name a volume."""
-    claims = (await storages.volumes.claims([volume]))[volume]
-    matches = (_GUEST.match(claim.holder) for claim in claims if claim.type == ConfigurationClaims.label)
+async def guests_naming(storages: Storages, *volumes: VolumeId) -> set[int]:
+    """Returns the ids of the VMs whose configurations name one of the volumes."""
+    found = await storages.volumes.claims(volumes, only=ConfigurationClaims.label)
+    matches = (_GUEST.match(claim.holder) for claims in found.values() for claim in claims)
     return {int(match[1]) for match in matches if match}

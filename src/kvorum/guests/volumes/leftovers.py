@@ -137,7 +137,9 @@ class Leftovers:
                 log.warn(f"'{orphan.volume}' can't be removed: {error}")
 
     async def _find(self, on_skip: LogLine) -> list[Leftover]:
-        leftovers = [item for keeper in self._keepers for item in await keeper.find()] + await self._recorded()
+        leftovers = [
+            item for keeper in self._keepers for item in await keeper.find()
+        ] + await self._recorded()
         volumes = await all_volumes(self._storages, self._manager.store, on_skip)
         store = self._manager.store
         nodes = owners(store.guests())
