@@ -14,8 +14,6 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
-from kvorum.storage import volumes
-
 sys.path.insert(0, str(Path(__file__).parent))  # Python runs in isolated mode (-I)
 
 from held_daemon import CONTROL_DIR, reach
@@ -27,6 +25,7 @@ from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.snapshots import memory
 from kvorum.guests.snapshots.disks import Disks
 from kvorum.guests.volumes.unfinished import Unfinished, VolumeOperation
+from kvorum.storage import volumes
 from kvorum.storage.images import disk_files, operations
 from kvorum.store import Delete, Rename, Write
 from kvorum.store.ipc.client import StoreClient

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator
+from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 from three_nodes import ThreeNodes, until
@@ -12,6 +14,7 @@ from vanishing_kind import VanishingStorage
 from kvorum.core.ids import VolumeId
 from kvorum.guests import GuestManager
 from kvorum.guests.migration.source import Migration
+from kvorum.guests.snapshots import memory
 from kvorum.replication.target import Receiver
 from kvorum.storage import StorageError, Storages, opened
 from kvorum.storage.kinds.registry import KINDS
@@ -154,18 +157,43 @@ async def test_replicate_and_migrate_to_the_replica(cluster: ThreeNodes) -> None
         await cluster[node].restart_daemon()  # ends the job's run in the other direction
 
 
-async def test_snapshot_hibernate_resize_and_import(cluster: ThreeNodes) -> None:
+async def test_hibernate_and_snapshot_with_memory(
+    cluster: ThreeNodes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Saving real memory needs QEMU 9, so stand-ins write and read the memory's volume."""
+    loaded = []
+
+    async def save(self: memory.MemorySaver, path: Path) -> None:
+        await self._monitor.execute("stop")
+        with path.open("r+b") as file:
+            file.write(b"memory")
+
+    async def load(monitor: object, path: Path, *_: object) -> None:
+        with path.open("rb") as file:
+            loaded.append(file.read(6))
+
+    monkeypatch.setattr(memory.MemorySaver, "save_until_paused", save)
+    monkeypatch.setattr(memory.MemorySaver, "finish", AsyncMock())
+    monkeypatch.setattr(memory, "load", load)
     await written(cluster)
-    vm = cluster.vm(100)
+    vm, drives = cluster.vm(100), {"n1 thin:vm-100-disk-0"}
     await cluster.run("POST", f"{vm}/snapshot", {"snapname": "one", "vmstate": 1})
-    await cluster.write(100, 8)
-    await cluster.run("POST", f"{vm}/snapshot/one/rollback")
-    assert await read(cluster, 100) == 7 and active(cluster) == {"n1 thin:vm-100-disk-0"}
+    assert active(cluster) == drives
     await power(cluster, 100, "suspend", todisk=1)
     assert not active(cluster)
     await power(cluster, 100, "start")
-    assert cluster["n1"].service(GuestManager).running(100) and active(cluster) == {"n1 thin:vm-100-disk-0"}
-    await power(cluster, 100, "stop")
+    assert cluster["n1"].service(GuestManager).running(100) and active(cluster) == drives
+    await cluster.run("POST", f"{vm}/snapshot/one/rollback")
+    assert loaded == [b"memory"] * 2 and active(cluster) == drives
+
+
+async def test_snapshot_resize_and_import(cluster: ThreeNodes) -> None:
+    await written(cluster)
+    vm = cluster.vm(100)
+    await cluster.run("POST", f"{vm}/snapshot", {"snapname": "one"})
+    await cluster.write(100, 8)
+    await cluster.run("POST", f"{vm}/snapshot/one/rollback")
+    assert await read(cluster, 100) == 7 and not active(cluster)
     await cluster.run("PUT", f"{vm}/resize", {"disk": "scsi0", "size": "2M"})
     await cluster.create(101, scsi0="lun:0,import-from=thin:vm-100-disk-0,format=raw")
     assert await read(cluster, 101) == 7 and cluster.config(101).disks["scsi0"].size_bytes == 2 << 20

@@ -354,5 +354,5 @@ def test_disks_are_removed_in_one_place_and_the_table_has_all_its_callers() -> N
     }
 
 
-def test_the_table_has_all_types_of_claims(tmp_path: Path) -> None:
+async def test_the_table_has_all_types_of_claims(tmp_path: Path) -> None:
     assert set(services_in(tmp_path, MemoryStore("n1")).get(Storages).volumes.claim_types) == CLAIMS.keys()
