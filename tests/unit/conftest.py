@@ -55,7 +55,7 @@ def reused_rsa_keys() -> Iterator[None]:
         yield
 
 
-_PASS_ON = ("kvorum.store.api", "kvorum.store.edits", "guests_world")
+_PASS_ON = ("kvorum.store.api", "kvorum.store.edits")
 """The modules that only pass on the writes of their callers."""
 _WRITE_ANY_FILE = ("kvorum.store.fuse", "kvorum.store.locks", "kvorum.cluster.methods.history")
 """The modules that write the files that an administrator or another program asks for."""
@@ -69,7 +69,10 @@ def undeclared_writes() -> Iterator[list[str]]:
 
     async def checked(self: MemoryStore, operations: Sequence[Operation], *args: Any, **more: Any) -> int:
         frame: FrameType | None = sys._getframe(1)
-        while frame is not None and frame.f_globals["__name__"] in _PASS_ON:
+        # A test's view of the store passes writes on in a ``transact`` of its own.
+        while frame is not None and (
+            frame.f_globals["__name__"] in _PASS_ON or frame.f_code.co_name == "transact"
+        ):
             frame = frame.f_back
         writer = frame.f_globals["__name__"] if frame is not None else ""
         if writer.startswith("kvorum.") and not writer.startswith(_WRITE_ANY_FILE):

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from kvorum.store import Delete, Expect, File, Operation, Store, Write
+from kvorum.store import Edit, File, Store, edit_files
 
 OWN = "pveproxy-ssl"
 FORMER = "former-ssl"
@@ -50,14 +50,13 @@ async def keep_page_certificate(store: Store, notes: Mapping[str, str]) -> None:
     if "page" not in notes:
         return
     path = f"nodes/{store.node}/{notes['page']}"
-    if store.read(f"{path}.pem") is None:
-        await store.transact(
-            [
-                Write.of(f"{path}.key", notes["page_key"]),
-                Write.of(f"{path}.pem", notes["page_pem"]),
-            ],
-            who="kvorum: the page's certificate",
-        )
+
+    def change(edit: Edit) -> None:
+        if not edit.exists(f"{path}.pem"):
+            edit.write(f"{path}.key", notes["page_key"])
+            edit.write(f"{path}.pem", notes["page_pem"])
+
+    await edit_files(store, change, who="kvorum: the page's certificate")
 
 
 def former_files(store: Store, node: str) -> list[File]:
@@ -72,8 +71,10 @@ async def delete_former(store: Store, node: str, who: str) -> bool:
     The node's web interface then uses the certificate that the cluster's CA has signed. Returns whether there
     was a certificate to delete. Raises the errors of ``Store.transact``.
     """
-    existing = former_files(store, node)
-    operations: list[Operation] = [Delete(file.path) for file in existing]
-    if operations:
-        await store.transact(operations, [Expect.of(file) for file in existing], who=who)
-    return bool(operations)
+
+    def change(edit: Edit) -> bool:
+        for file in former_files(store, node):
+            edit.delete(file.path)
+        return bool(edit.operations)
+
+    return await edit_files(store, change, who=who)

@@ -7,6 +7,11 @@ FIREWALL_FILE = "firewall/{vmid}.fw"
 
 FILES = (
     ClusterFile("nodes/{node}/qemu-server/{vmid}.conf"),
-    ClusterFile("nodes/{node}/fenced-guests/{vmid}"),
+    # The text is the name of the fenced node, for the start's log. It is empty if that node is unknown.
+    ClusterFile(
+        "nodes/{node}/fenced-guests/{vmid}",
+        rename_node=lambda text, old, new: f"{new}\n" if text.strip() == old else text,
+        remove_node=lambda text, node: "\n" if text.strip() == node.name else text,
+    ),
     ClusterFile(FIREWALL_FILE),
 )

@@ -1,10 +1,27 @@
 """Declares the files in /etc/pve that hold the settings and the state of notifications."""
 
+import re
+
 from kvorum.notifications import conditions, configuration, matching
-from kvorum.store.cluster_files import ClusterFile
+from kvorum.store.cluster_files import ClusterFile, change_sections
+
+_HOSTNAMES = "exact:hostname="
+
+
+def _rename_node(text: str, old: str, new: str) -> str:
+    """Rename the node in the matchers that list it. A regular expression stays as it is."""
+
+    def renamed(rule: str) -> str:
+        if not rule.startswith(_HOSTNAMES):
+            return rule
+        return _HOSTNAMES + re.sub(rf"(?<![^,\s]){re.escape(old)}(?![^,\s])", new, rule[len(_HOSTNAMES) :])
+
+    return change_sections(text, lambda section: section.rewritten(("match-field",), renamed))
+
 
 FILES = (
-    ClusterFile(configuration.FILE, check=matching.problems),
+    # A matcher keeps the name of a removed node, because without that rule it would match more events.
+    ClusterFile(configuration.FILE, check=matching.problems, rename_node=_rename_node),
     ClusterFile(configuration.PRIVATE_FILE),
     ClusterFile(conditions.FILE),  # each check of a condition drops the nodes and guests that are gone
 )

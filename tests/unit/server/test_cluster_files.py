@@ -7,6 +7,7 @@ import re
 from pathlib import Path
 
 import pytest
+from declared_files import renamed
 from method_world import World
 
 from kvorum.cluster.leave.removal import remove
@@ -48,12 +49,14 @@ EXAMPLES = {
     "priv/known_hosts": "n1,10.0.0.1 ssh-rsa AAA\n",
     "priv/authorized_keys": "ssh-rsa AAA root@n1\n",
     "nodes/{node}/qemu-server/{vmid}.conf": "memory: 64\n",
+    "nodes/{node}/fenced-guests/{vmid}": "n2\n",
+    "notifications.cfg": f"{NOTE}matcher: a\n\tmatch-field exact:hostname=n2,n1\n",
 }
 """The files whose text names the node n1 or its guest 100. The guest 200 belongs to another node."""
 FIXED_TEXT = "priv/ha-fence/pdu"
 """This file of secrets belongs to the node's fence device. Its text names the node only for the test."""
 NAME_NOBODY = """
-authkey.pub authkey.pub.old datacenter.cfg domains.cfg job-runs.json notifications.cfg pve-root-ca.pem
+authkey.pub authkey.pub.old datacenter.cfg domains.cfg job-runs.json pve-root-ca.pem
 pve-www.key sessions.json priv/authkey.key priv/corosync-authkey.next priv/ha.key priv/ha.key.next
 priv/notifications.cfg priv/pve-root-ca.key priv/qdevice/hostkey priv/qdevice/qdevice-net-node.p12
 priv/qdevice/qnetd-cacert.crt priv/realm/{name}.pw priv/shadow.cfg priv/storage/{name}.login
@@ -116,16 +119,32 @@ def test_every_declared_file_has_an_example_or_names_nobody() -> None:
 async def test_no_file_names_a_node_after_it_was_renamed_and_removed(tmp_path: Path) -> None:
     store = MemoryStore("n1")
     await fill(store, tmp_path)
+    await store.write("nodes/n2/fenced-guests/300", "n1\n")
     before = naming(store, "n1")
     await rename(store, CLUSTER_FILES, "n1", "hp", "root@pam", ["10.0.0.1"], "hp.example")
     assert naming(store, "n1") == [FIXED_TEXT]
     assert {*naming(store, "hp"), FIXED_TEXT} == {path.replace("n1", "hp") for path in before}
     await remove(store, CLUSTER_FILES, "hp", "root@pam", ("100",))
-    assert naming(store, "hp") == naming(store, "n1") == naming(store, "100") == []
+    assert naming(store, "n1") == naming(store, "100") == []
+    assert naming(store, "hp") == ["notifications.cfg"], "a matcher without its rule would match more events"
     assert sorted(naming(store, "200")) == [
         "backup-state.json", "ha/resources.cfg", "ha/rules.cfg", "jobs.cfg", "user.cfg",
     ]  # fmt: skip
     assert notes_survive(store)
+
+
+@pytest.mark.parametrize(
+    ("rule", "after"),
+    [
+        ("exact:hostname=n1", "exact:hostname=hp"),
+        ("exact:hostname=n11, n1 ,n1-a", "exact:hostname=n11, hp ,n1-a"),
+        ("exact:job-id=n1", "exact:job-id=n1"),
+        ("regex:hostname=n1", "regex:hostname=n1"),
+    ],
+)
+def test_a_matcher_follows_a_renamed_node(rule: str, after: str) -> None:
+    text = "matcher: n1\n\tmatch-field exact:type=fencing\n\tmatch-field {}\n"
+    assert renamed("notifications.cfg", text.format(rule), "n1", "hp") == text.format(after)
 
 
 async def test_no_file_names_a_guest_after_it_was_destroyed(tmp_path: Path) -> None:

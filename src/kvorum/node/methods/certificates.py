@@ -8,7 +8,7 @@ from kvorum.core.errors import Conflict
 from kvorum.interface import Boolean, Command, Context, LoggedIn, Where, method
 from kvorum.node import certificates
 from kvorum.node.methods.models import MODIFY, NodePath, Row
-from kvorum.store import Delete, Expect, Operation, Write
+from kvorum.store import Edit, edit_files
 
 
 class Upload(NodePath):
@@ -77,19 +77,18 @@ async def info(ctx: Context, p: NodePath) -> list[Row]:
 )
 async def upload(ctx: Context, p: Upload) -> Row:
     """Install a custom certificate and its private key for a node's web page and API."""
-    path = f"nodes/{p.node}/pveproxy-ssl"
-    old, old_key = ctx.store.read(f"{path}.pem"), ctx.store.read(f"{path}.key")
-    if old is not None and not p.force:
-        raise Conflict("this node already has a custom certificate; use force=1 to replace it")
-    key = p.key.encode() if p.key else old_key.data if old_key else b""
-    chain = p.certificates.encode()
-    certificates.check_pair(chain, key)
-    operations = [Write(f"{path}.key", key), Write(f"{path}.pem", chain)]
-    expect = [
-        Expect(f"{path}.{extension}", file.version if file else None)
-        for extension, file in (("pem", old), ("key", old_key))
-    ]
-    await ctx.store.transact(operations, expect, who=ctx.identity.name)
+    path, chain = f"nodes/{p.node}/pveproxy-ssl", p.certificates.encode()
+
+    def change(edit: Edit) -> None:
+        if edit.exists(f"{path}.pem") and not p.force:
+            raise Conflict("this node already has a custom certificate; use force=1 to replace it")
+        old_key = edit.original(f"{path}.key")
+        key = p.key.encode() if p.key else old_key.data if old_key else b""
+        certificates.check_pair(chain, key)
+        edit.write(f"{path}.key", key)
+        edit.write(f"{path}.pem", chain)
+
+    await edit_files(ctx.store, change, who=ctx.identity.name)
     return certificates.row("pveproxy-ssl.pem", chain)
 
 
@@ -103,7 +102,9 @@ async def upload(ctx: Context, p: Upload) -> Row:
 )
 async def remove(ctx: Context, p: Removal) -> None:
     """Remove a node's custom certificate and its key. The node then uses a generated certificate again."""
-    paths = [f"nodes/{p.node}/pveproxy-ssl.{extension}" for extension in ("pem", "key")]
-    operations: list[Operation] = [Delete(path) for path in paths if ctx.store.read(path) is not None]
-    if operations:
-        await ctx.store.transact(operations, who=ctx.identity.name)
+
+    def change(edit: Edit) -> None:
+        for extension in ("pem", "key"):
+            edit.delete(f"nodes/{p.node}/pveproxy-ssl.{extension}")
+
+    await edit_files(ctx.store, change, who=ctx.identity.name)

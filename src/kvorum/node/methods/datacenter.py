@@ -9,11 +9,11 @@ from pydantic import Field, GetCoreSchemaHandler, GetJsonSchemaHandler
 from pydantic.json_schema import JsonSchemaValue
 from pydantic_core import CoreSchema, core_schema
 
-from kvorum.core.errors import ParameterError
 from kvorum.core.options_file import OptionsFile
 from kvorum.interface import Context, LoggedIn, NoParameters, Parameters, SchemaPattern, TextList, method
 from kvorum.node import datacenter
 from kvorum.node.methods.models import CLUSTER_MODIFY, Row
+from kvorum.node.methods.option_edits import option_edit
 from kvorum.store import edit_file
 
 
@@ -154,13 +154,5 @@ async def read_options(ctx: Context, p: NoParameters) -> Row:
 async def set_options(ctx: Context, p: Options) -> None:
     """Change or remove options that apply to the whole cluster. The others keep their values."""
     changes = p.model_dump(by_alias=True, exclude_none=True, exclude={"delete", "description"})
-    if conflicts := sorted(set(p.delete) & changes.keys()):
-        raise ParameterError({key: f"can't delete '{key}' and set it at the same time" for key in conflicts})
-
-    def change(text: str) -> str:
-        new = OptionsFile.parse(text).changed({key: str(value) for key, value in changes.items()}, p.delete)
-        if p.description is not None or "description" in p.delete:
-            new = new.with_description(p.description or "")
-        return new.render()
-
+    change = option_edit(changes, p.delete, p.description)
     await edit_file(ctx.store, datacenter.FILE, change, who=ctx.identity.name)

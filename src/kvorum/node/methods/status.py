@@ -14,6 +14,7 @@ from kvorum.guests.lifecycle.host_boot import LONGEST_DELAY_S
 from kvorum.interface import Command, Context, LoggedIn, Privilege, TextList, Where, method
 from kvorum.node import facts, node_config, record, report, wake
 from kvorum.node.methods.models import AUDIT, CLUSTER_AUDIT, CLUSTER_MODIFY, NodePath, Row
+from kvorum.node.methods.option_edits import option_edit
 from kvorum.node.services import ServiceControl
 from kvorum.node.version import VERSION, Version
 from kvorum.store import edit_file
@@ -176,16 +177,8 @@ async def set_config(ctx: Context, p: Config) -> None:
     changes = p.model_dump(
         by_alias=True, exclude_none=True, exclude={"node", "delete", "digest", "description"}
     )
-    if conflicts := sorted(set(p.delete) & changes.keys()):
-        raise ParameterError({key: f"can't delete '{key}' and set it at the same time" for key in conflicts})
+    change = option_edit(changes, p.delete, p.description)
     node_config.check(changes)
-
-    def change(text: str) -> str:
-        new = OptionsFile.parse(text).changed({key: str(value) for key, value in changes.items()}, p.delete)
-        if p.description is not None or "description" in p.delete:
-            new = new.with_description(p.description or "")
-        return new.render()
-
     await edit_file(ctx.store, node_config.path(p.node), change, digest=p.digest, who=ctx.identity.name)
 
 
