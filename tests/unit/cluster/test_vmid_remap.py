@@ -225,7 +225,7 @@ async def _cut(node: Node, plan: Renumbering, moment: int) -> bool:
 
     node.store.transact = transact  # type: ignore[method-assign]
     try:
-        await carry_out(plan, node.store, Cut(node.store, node.paths))
+        await carry_out(plan, node.store, Cut(node.store, node.paths, ()))
     except PowerCut:
         return True
     finally:
