@@ -25,6 +25,12 @@ _SECRET = re.compile(
 )
 _PRETENDERS = frozenset({"fence_crosslink", "fence_dummy", "fence_evacuate"})
 """The agents whose metadata describes a power switch, although they switch nothing."""
+_IDLE_OPTIONS = frozenset({"network_fencing", "help", "version"})
+"""The options with which an agent succeeds without switching the power.
+
+Azure's agent obeys ``network_fencing`` whatever its value is. At the others, any agent only prints a text.
+"""
+_WAITS = frozenset({"delay", "power_timeout", "power_wait"})
 
 TIMEOUT_S = 180
 """The default time limit for a fence agent. The slowest agent for x86 nodes, Azure's, waits 150 s itself."""
@@ -48,7 +54,7 @@ class FenceDevice:
     @property
     def time_limit(self) -> int:
         """The seconds after which the agent is killed. The default outlasts the agent's own waiting."""
-        own = (self.options.get(key, "") for key in ("delay", "power_timeout", "power_wait"))
+        own = (text for key, text in self.options.items() if key.replace("-", "_") in _WAITS)
         return self.timeout or max(TIMEOUT_S, 30 + sum(int(text) for text in own if text.isdecimal()))
 
 
@@ -120,7 +126,7 @@ def power_switch_obstacle(agent: str, metadata: str) -> str:
 def options_obstacle(options: Iterable[str]) -> str:
     """Returns why an agent is no power switch if it gets options with these names, or "" if it is one."""
     for name in options:
-        if name.replace("-", "_") == "network_fencing":  # Azure's agent obeys it whatever its value is
+        if name.replace("-", "_") in _IDLE_OPTIONS:
             return f"With the option {name}, the agent reports success while the node still runs. Remove it."
     return ""
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import stat
+import subprocess
 from collections.abc import AsyncIterator
 from pathlib import Path
 
@@ -14,7 +15,14 @@ from kvorum.ha.config import FENCING, HaFile, fence_devices, nodes_requiring_age
 from kvorum.ha.crm import Record
 from kvorum.ha.daemons import fence_agents, power_switch
 from kvorum.ha.daemons.power_switch import PowerSwitch
-from kvorum.ha.fence_devices import FenceDevice, agent_input, levels, parse_options, power_switch_obstacle
+from kvorum.ha.fence_devices import (
+    FenceDevice,
+    agent_input,
+    is_secret,
+    levels,
+    parse_options,
+    power_switch_obstacle,
+)
 from kvorum.ha.model import Event
 from kvorum.lab import fence_lab
 from kvorum.lab import power_switch as lab_switch
@@ -223,3 +231,79 @@ async def test_an_option_that_cuts_the_network_instead_of_the_power_is_refused(
     with pytest.raises(KvorumError, match=r"cloud: With the option network.fencing"):
         await fence_agents.switch(store, "n3", "off")
     assert strip.requests == []
+
+
+@pytest.mark.parametrize("option", ["version=1", "help=yes"])
+async def test_an_option_at_which_the_agent_only_prints_a_text_is_refused(
+    tmp_path: Path, strip: Strip, option: str
+) -> None:
+    store = await configured(tmp_path, ("strip", f"n3,{option}", 1))
+    with pytest.raises(KvorumError, match="reports success while the node still runs"):
+        await fence_agents.switch(store, "n3", "off")
+
+
+@pytest.mark.parametrize(
+    ("options", "timeout", "seconds"),
+    [
+        ({}, 0, 180),
+        ({"power_timeout": "60"}, 0, 180),
+        ({"power_timeout": "300", "delay": "20", "power_wait": "5"}, 0, 355),
+        ({"power-timeout": "300", "power-wait": "5"}, 0, 335),  # agents accept both spellings
+        ({"power_timeout": "soon"}, 0, 180),
+        ({"power_timeout": "300"}, 7, 7),
+    ],
+)
+def test_the_time_limit_outlasts_the_agents_own_waiting(
+    options: dict[str, str], timeout: int, seconds: int
+) -> None:
+    assert FenceDevice("bmc", "n3", "fence_lab", options, timeout=timeout).time_limit == seconds
+
+
+async def scripted(tmp_path: Path, script: str, settings: str = "") -> MemoryStore:
+    """Returns a store in which n3 has a device whose agent runs a shell script for all that switches."""
+    actions = '<agent><action name="off"/><action name="on"/><action name="status"/></agent>'
+    agent = tmp_path / "fence_script"
+    agent.write_text(f"#!/bin/sh\ngrep -q action=metadata && echo '{actions}' && exit\n{script}\n")
+    agent.chmod(0o700)
+    store = MemoryStore("n1")
+    await store.write(FENCING, f"device: bmc\n\tnode n3\n\tagent fence_script\n{settings}")
+    return store
+
+
+@pytest.mark.parametrize("ending", ["wait", "exit 0"], ids=["agent waits", "agent has ended"])
+async def test_an_agent_is_killed_with_its_children_at_the_time_limit(
+    tmp_path: Path, strip: Strip, ending: str
+) -> None:
+    store = await scripted(tmp_path, f"flock {tmp_path} sleep 100 &\n{ending}")
+    (device,) = fence_agents.devices_of(store, "n3")[0]
+    with pytest.raises(KvorumError, match=r"bmc: fence_script did not end within 0.5 s.* --timeout"):
+        await fence_agents.run(store, device, "off", 0.5)
+    await until(
+        lambda: subprocess.run(["flock", "--nonblock", tmp_path, "true"], check=False).returncode == 0
+    )
+
+
+async def test_a_device_has_its_own_time_limit(tmp_path: Path, strip: Strip) -> None:
+    store = await scripted(tmp_path, "exec sleep 100", "\ttimeout 1\n")
+    with pytest.raises(KvorumError, match="did not end within 1 s"):
+        await fence_agents.switch(store, "n3", "off")
+
+
+async def test_an_agents_error_keeps_its_reason_without_the_usage_hint(tmp_path: Path, strip: Strip) -> None:
+    lines = ("Failed: You have to enter fence address", "Please use '-h' for usage")
+    script = "".join(f'echo "2026-01-02 03:04:05,678 ERROR: {line}\n" >&2\n' for line in lines)
+    with pytest.raises(KvorumError, match=r"^bmc: Failed: You have to enter fence address$"):
+        await fence_agents.switch(await scripted(tmp_path, f"{script}exit 1"), "n3", "off")
+
+
+def test_the_secret_options_of_debians_agents_are_known() -> None:
+    secrets = (
+        "secret_key",
+        "api_token",
+        "community",
+        "hexadecimal_kg",
+        "snmp_priv_passwd",
+        "snmp-priv-passwd",
+    )
+    assert all(map(is_secret, secrets))
+    assert not any(map(is_secret, ("ip", "username", "plug", "password_script", "identity_file")))

@@ -37,6 +37,7 @@ _PATH = "/usr/sbin:/usr/bin:/sbin:/bin"
 _LOG_PREFIX = re.compile(r"^(\d{4}-\d\d-\d\d [\d:,]+ )?(ERROR|WARNING): ")
 _USAGE_HINT = "Please use '-h' for usage"
 _MAX_ERROR = 600
+_KILL_S = 5.0
 _obstacles: dict[tuple[Path, int], str] = {}
 """The result of ``power_switch_obstacle`` for each agent's file and the time of its last change."""
 
@@ -144,20 +145,31 @@ async def _call(agent: str, text: str, timeout_s: float, stderr: int) -> tuple[i
         )
     except OSError as error:
         raise _missing(agent, error) from None
+    has_ended = False
     try:
         async with asyncio.timeout(timeout_s):
             output, errors = await process.communicate(text.encode())
+        has_ended = True
     except TimeoutError:
         raise KvorumError(
             f"{agent} did not end within {timeout_s:g} s. If the device is that slow, raise its --timeout."
         ) from None
     finally:
-        if process.returncode is None:
-            # With its children, because a surviving ipmitool could cut the power after HA has restored it.
-            with contextlib.suppress(ProcessLookupError):
-                os.killpg(process.pid, signal.SIGKILL)
-            await process.wait()
+        if not has_ended:
+            await _kill(process)
     return await process.wait(), output.decode(errors="replace"), (errors or b"").decode(errors="replace")
+
+
+async def _kill(process: asyncio.subprocess.Process) -> None:
+    """Kill an agent and its children, even if only the children are left.
+
+    A surviving ipmitool could cut the power after HA has restored it.
+    """
+    with contextlib.suppress(ProcessLookupError):
+        os.killpg(process.pid, signal.SIGKILL)
+    with contextlib.suppress(TimeoutError):  # a child in a session of its own can keep the pipes open
+        async with asyncio.timeout(_KILL_S):
+            await process.communicate()
 
 
 def _missing(agent: str, error: OSError) -> MissingAgent:
