@@ -13,14 +13,12 @@ from dataclasses import dataclass, field
 
 from kvorum.ha.admission import Shortage
 from kvorum.ha.model import Disarm, ManagerStatus, Mode, Request, Resource, State, Status
-from kvorum.ha.reports import CrmReport, LateReset, LrmReport
+from kvorum.ha.reports import ENABLE, CrmReport, LateReset, LrmReport
 from kvorum.ha.timing import Timing
 from kvorum.replication.failover import Failover
 
 Row = dict[str, object]
 
-ENABLE = "systemctl enable --now pve-ha-lrm pve-ha-crm"
-"""The shell command that enables HA on a node."""
 _MODES = {Mode.MAINTENANCE: "maintenance mode", Mode.RESTART: "restart mode", Mode.SHUTDOWN: "shutdown mode"}
 
 

@@ -22,6 +22,8 @@ from kvorum.ha.waits import Wait
 from kvorum.ha.watchdogs import Driver
 from kvorum.store import Store
 
+ENABLE = "systemctl enable --now pve-ha-lrm pve-ha-crm"
+"""The shell command that enables HA on a node."""
 LRM, CRM = "ha-lrm", "ha-crm"
 """The keys under which the reports are published."""
 TTL_S = 30.0
@@ -128,7 +130,10 @@ def daemons_run(store: Store) -> bool:
 def require_daemons(store: Store) -> None:
     """Raise ``KvorumError`` if no HA daemon is running to carry out an administrator's order."""
     if not daemons_run(store):
-        raise KvorumError("No HA daemon runs in the cluster, so no node would follow the order.")
+        raise KvorumError(
+            "No HA daemon runs in the cluster, so no node would follow the order. "
+            f"Run on every node: {ENABLE}"
+        )
 
 
 def _reports(store: Store, key: str, kind: type[_Report]) -> dict[str, _Report]:

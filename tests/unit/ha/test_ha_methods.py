@@ -228,6 +228,11 @@ async def test_a_cluster_that_ha_can_not_keep_is_warned_of(api: Api) -> None:
     assert warning.startswith("HA does not survive a failure of n1")
 
 
+async def test_add_names_the_command_that_switches_ha_on(api: Api) -> None:
+    warning = (await api("POST", "resources", sid="100"))["warnings"][-1]
+    assert warning.endswith("Run on every node: systemctl enable --now pve-ha-lrm pve-ha-crm")
+
+
 async def test_what_is_not_known_about_a_node_is_warned_of(api: Api) -> None:
     warnings = (await api("POST", "resources", sid="100"))["warnings"]
     assert any("not known whether node 'n2' can run the CPU type" in warning for warning in warnings)
@@ -387,7 +392,7 @@ async def test_a_confirmation_is_refused_while_ha_is_disarmed_unless_disarming_w
 
 async def test_orders_wait_for_the_manager_in_their_order(api: Api) -> None:
     await api("POST", "resources", sid="100")
-    with pytest.raises(KvorumError, match="No HA daemon runs in the cluster"):
+    with pytest.raises(KvorumError, match=r"No HA daemon runs in the cluster.* systemctl enable --now"):
         await api("POST", "resources/100/migrate", node="n2")
     await daemons(api.store)
     assert await api("POST", "resources/100/migrate", node="n2") == {"sid": "vm:100", "requested-node": "n2"}

@@ -18,7 +18,7 @@ from kvorum.ha.daemons.replicas import ReplicaFacts
 from kvorum.ha.model import vmid_of
 from kvorum.ha.overview import late_reset_message, no_watchdog_message
 from kvorum.ha.preconditions import contradictions, obstacles, targets
-from kvorum.ha.reports import daemons_run, lrm_reports
+from kvorum.ha.reports import ENABLE, daemons_run, lrm_reports
 from kvorum.ha.timing import Timing
 from kvorum.replication.jobs import jobs
 from kvorum.store import Store
@@ -71,7 +71,9 @@ def warnings(store: Store, files: Draft, sid: str, owner: str) -> list[str]:
     messages += [no_watchdog_message(node, report) for node, report in by_node if report.watchdog.problem]
     messages += [late_reset_message(node, late) for node, late in late_resets.read(store, nodes).items()]
     if not daemons_run(store):
-        messages.append("No HA daemon runs in the cluster, so HA does nothing yet.")
+        messages.append(
+            f"No HA daemon runs in the cluster, so HA does nothing yet. Run on every node: {ENABLE}"
+        )
     return messages
 
 

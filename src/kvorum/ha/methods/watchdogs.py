@@ -14,8 +14,7 @@ from kvorum.ha.daemons.measurements import Measurements
 from kvorum.ha.daemons.watchdog_devices import explain
 from kvorum.ha.methods.models import AUDIT
 from kvorum.ha.methods.status import majority_without
-from kvorum.ha.overview import ENABLE
-from kvorum.ha.reports import WatchdogReport, lrm_reports
+from kvorum.ha.reports import ENABLE, WatchdogReport, lrm_reports
 from kvorum.ha.watchdogs import Driver
 from kvorum.interface import (
     Boolean,
