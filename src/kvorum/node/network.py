@@ -71,9 +71,9 @@ class Link:
     mac: str = ""
     """The MAC address. Empty if the interface is not of the type Ethernet."""
     untagged: int | None = None
-    """The untagged VLAN of a guest's tap on a VLAN-aware bridge. ``None`` for any other interface."""
+    """The untagged VLAN of a port of a VLAN-aware bridge. ``None`` for any other interface."""
     tagged: tuple[tuple[int, int], ...] = ()
-    """The tagged VLANs of such a tap, as ranges of the form ``(first, last)``."""
+    """The tagged VLANs of such a port, as ranges of the form ``(first, last)``."""
 
     @property
     def has_dynamic_ipv6(self) -> bool:
@@ -106,7 +106,7 @@ def read() -> list[Link]:
             if aware := {link.index for link in links.values() if link.vlan_aware}:
                 for message in route.link("dump", family=socket.AF_BRIDGE, ext_mask=_VLAN_RANGES):
                     port = links.get(message["index"])
-                    if port and port.master in aware and is_guest_interface(port.name):
+                    if port and port.master in aware:
                         links[port.index] = _with_vlans(port, message)
             return list(links.values())
     except NetlinkError as error:
@@ -242,4 +242,6 @@ def _with_vlans(port: Link, message: object) -> Link:
             untagged = vlan["vid"]
         else:
             tagged.append((tagged.pop()[0] if vlan["flags"] & _RANGE_END else vlan["vid"], vlan["vid"]))
+    if untagged is None and not tagged:
+        return port  # the driver of a card with a switch of its own adds a second message, without VLANs
     return replace(port, untagged=untagged, tagged=tuple(tagged))

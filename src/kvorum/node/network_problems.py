@@ -11,11 +11,13 @@ from kvorum.core.problems import Object, Problem, Severity
 from kvorum.guests import Registry
 from kvorum.node.host_files import HostFiles
 from kvorum.node.interfaces import Interfaces
+from kvorum.node.network import is_guest_interface
 from kvorum.node.network_apply import CURRENT, NetworkChange
 from kvorum.node.network_host import NetworkHost
 from kvorum.node.network_rules import member_devices, options_of
 from kvorum.node.network_sources import with_sourced
 from kvorum.node.network_steps import Running
+from kvorum.node.network_taps import has_tag
 from kvorum.node.network_tools import Tools, lacks
 from kvorum.store import Store
 
@@ -71,8 +73,32 @@ def problems_of(
                 f"Run 'pvenode network bridge --bridge {bridge}' on {node}, or give the VM another bridge.",
                 {"vmid": vmid, "bridge": bridge, "node": node},
             )
+    for bridge in sorted(bridges):
+        if _keeps_vlans_on_node(running, bridge):
+            yield Problem(
+                "bridge-without-vlans",
+                Severity.WARNING,
+                Object.node(node),
+                f"The bridge {bridge} on node {node} passes no VLAN to its network card, so VMs with a VLAN "
+                "tag can't reach the network.",
+                f"Set the allowed VLANs (bridge_vids) of {bridge}, which needs the package ifupdown2. Or "
+                "stop these VMs, and turn 'VLAN aware' off; their tags then work without further settings.",
+                {"node": node, "bridge": bridge},
+            )
     if tools.program:
         yield from _problems_of_file(node, file, tools, running, configured)
+
+
+def _keeps_vlans_on_node(running: Running, bridge: str) -> bool:
+    """Returns whether a guest has a tag on a VLAN-aware bridge whose cards have only the default VLAN.
+
+    ifupdown leaves the cards like that, because bridge-utils-interfaces(5) has no option for their VLANs.
+    """
+    ports = [link for name, link in running.links.items() if running.master(name) == bridge]
+    cards = [port for port in ports if not is_guest_interface(port.name)]
+    if not cards or any(card.tagged or has_tag(card) for card in cards):
+        return False
+    return any(map(has_tag, ports))
 
 
 def _problems_of_file(

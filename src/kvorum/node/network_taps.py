@@ -22,20 +22,25 @@ _VLAN_BRIDGE = re.compile(r"(.+)v([1-9][0-9]{0,3})")
 
 
 def check(new: Interfaces, now: Running) -> None:
-    """Raise ``Conflict`` if the file would move a running guest from its VLAN to the untagged network."""
-    for tap in filter(_has_tag, now.links.values()):
+    """Raise ``Conflict`` if the file would take a VLAN away from guests, by a change of *VLAN aware*."""
+    for tap in (link for link in now.links.values() if is_guest_interface(link.name)):
         bridge = now.master(tap.name)
-        vlan_aware = options_of(new, bridge).get("bridge-vlan-aware", "").lower() in (
-            "yes",
-            "1",
-            "on",
-            "true",
-        )
-        if new.stanzas(bridge) and not vlan_aware:
+        if has_tag(tap) and new.stanzas(bridge) and not _is_vlan_aware(new, bridge):
             raise Conflict(
                 f"'{bridge}' must stay VLAN aware, because a running guest uses VLAN {tap.untagged} on it "
                 f"({tap.name}); stop that guest, or give it another bridge first"
             )
+        if (match := _VLAN_BRIDGE.fullmatch(bridge)) and not new.stanzas(bridge):
+            base, vlan = match.groups()
+            if _is_vlan_aware(new, base) and base in now.links and not now.links[base].vlan_aware:
+                raise Conflict(
+                    f"'{base}' can't become VLAN aware, because a running guest uses VLAN {vlan} through "
+                    f"'{bridge}' ({tap.name}); stop that guest, or give it another bridge first"
+                )
+
+
+def _is_vlan_aware(file: Interfaces, bridge: str) -> bool:
+    return options_of(file, bridge).get("bridge-vlan-aware", "").lower() in ("yes", "1", "on", "true")
 
 
 def reconnect(
@@ -55,7 +60,7 @@ def reconnect(
             if former is None or former.index != tap.index or not (name := state.master(tap.name)):
                 continue
             bridge = now.links.get(name)
-            if bridge is None or (_has_tag(former) and not bridge.vlan_aware):
+            if bridge is None or (has_tag(former) and not bridge.vlan_aware):
                 cut_off[tap.name] = name
             else:
                 steps.append(Attach(tap.name, tuple(_tap_commands(former, bridge))))
@@ -68,7 +73,7 @@ def _tap_commands(tap: Link, bridge: Link) -> Iterator[tuple[str, ...]]:
     yield ("ip", "link", "set", "dev", tap.name, "down", "master", bridge.name)
     if bridge.vlan_aware and tap.untagged is not None:
         add = ("bridge", "vlan", "add", "dev", tap.name, "vid")
-        if _has_tag(tap):
+        if has_tag(tap):
             yield ("bridge", "vlan", "del", "dev", tap.name, "vid", str(_DEFAULT_VLAN))
             yield (*add, str(tap.untagged), "pvid", "untagged")
         for first, last in tap.tagged:
@@ -84,15 +89,14 @@ def _carrier_steps(history: Sequence[Running], now: Running, configured: Collect
             continue
         base, vlan = match.groups()
         ports = _cards(now, base)
-        for port in sorted(set().union(*(_cards(state, base) for state in history)) - ports):
+        # A VLAN device takes the VLAN's frames away from a bridge that has become VLAN aware.
+        has_guests = any(now.master(name) == bridge.name for name in filter(is_guest_interface, now.links))
+        wanted = set() if ports and now.links[base].vlan_aware and not has_guests else ports
+        for port in sorted(ports.union(*(_cards(state, base) for state in history)) - wanted):
             if now.master(name := f"{port}.{vlan}") == bridge.name:
                 remove = ("set", "dev", name, "nomaster") if name in configured else ("delete", "dev", name)
                 yield Attach(name, (("ip", "link", *remove),))
-        # A VLAN device would take the VLAN's frames away from a bridge that has become VLAN aware.
-        has_guests = any(now.master(name) == bridge.name for name in filter(is_guest_interface, now.links))
-        if ports and now.links[base].vlan_aware and not has_guests:
-            continue
-        for port in sorted(ports):
+        for port in sorted(wanted):
             name = f"{port}.{vlan}"
             attach = ("ip", "link", "set", "dev", name, "master", bridge.name, "up")
             if name not in now.links:
@@ -107,5 +111,6 @@ def _cards(state: Running, bridge: str) -> set[str]:
     return {name for name in state.links if not is_guest_interface(name) and state.master(name) == bridge}
 
 
-def _has_tag(tap: Link) -> bool:
+def has_tag(tap: Link) -> bool:
+    """Returns whether a port of a VLAN-aware bridge has another untagged VLAN than the default."""
     return tap.untagged not in (None, _DEFAULT_VLAN)

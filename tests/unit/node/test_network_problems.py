@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from unittest.mock import Mock
 
 import pytest
-from network_world import AUTO6, BRIDGE, BRIDGED, CARD, DHCP, ONE, PORT, STATIC, TWO, running
+from network_world import AUTO6, BRIDGE, BRIDGED, CARD, DHCP, ONE, PORT, STATIC, TAP, TWO, running
 
 from kvorum.core.problems import Object, Problem
 from kvorum.node.interfaces import Interfaces
-from kvorum.node.network import Link
+from kvorum.node.network import Link, _with_vlans
 from kvorum.node.network_problems import problems_of
 from kvorum.node.network_tools import Tools
 
 LOOSE = replace(PORT, master=None)
+AWARE, TAGGED, PLAIN = replace(BRIDGE, vlan_aware=True), replace(TAP, untagged=20), replace(PORT, untagged=1)
 
 
 def problems(text: str, links: list[Link], tools: Tools = ONE, *bridges: str) -> list[Problem]:
@@ -34,6 +36,11 @@ def problems(text: str, links: list[Link], tools: Tools = ONE, *bridges: str) ->
         (BRIDGED.replace("ports eno1", "ports regex eno.*"), [PORT, BRIDGE], ONE, []),
         (BRIDGED, [PORT, BRIDGE], Tools("ifupdown"), ["network-package-missing"]),
         (BRIDGED, [LOOSE, BRIDGE], Tools(""), []),
+        (BRIDGED, [PLAIN, AWARE, TAGGED], ONE, ["bridge-without-vlans"]),
+        (BRIDGED, [PLAIN, AWARE, replace(TAP, untagged=1, tagged=((2, 4094),))], ONE, []),
+        (BRIDGED, [replace(PLAIN, tagged=((2, 10),)), AWARE, TAGGED], TWO, []),
+        (BRIDGED, [replace(PORT, untagged=20), AWARE, TAGGED], TWO, []),
+        ("", [AWARE, TAGGED], Tools(""), []),
     ],
 )
 def test_a_node_has_exactly_the_problems_of_its_network(
@@ -52,3 +59,12 @@ def test_dhcp_that_will_fail_at_the_next_boot_names_the_package() -> None:
     _, problem = problems(DHCP, [CARD], Tools("ifupdown2", frozenset({"dhcpcd"})))
     assert problem.values == {"node": "n1", "iface": "eno1", "package": "isc-dhcp-client"}
     assert problem.remedy == "Run 'apt install isc-dhcp-client' on n1."
+
+
+def test_a_message_from_the_cards_driver_does_not_hide_the_cards_vlans() -> None:
+    def message(*vlans: tuple[int, int]) -> Mock:
+        attributes = [{"vid": vid, "flags": flags} for vid, flags in vlans]
+        return Mock(get_attr=lambda name: Mock(get_attrs=lambda name: attributes))
+
+    card = _with_vlans(_with_vlans(PORT, message((1, 0x6), (2, 0x8), (4094, 0x10))), message())
+    assert (card.untagged, card.tagged) == (1, ((2, 4094),))

@@ -112,3 +112,30 @@ def test_a_bridge_must_stay_vlan_aware_while_a_guest_has_a_tag_on_it() -> None:
     check(Interfaces.parse(BRIDGED), running(PORT, AWARE, replace(TAP, untagged=1)))
     with pytest.raises(Conflict, match=r"'vmbr0' must stay VLAN aware, .* VLAN 20 on it \(tap100i0\)"):
         check(Interfaces.parse(BRIDGED), running(PORT, AWARE, TAGGED))
+
+
+def test_a_bridge_that_has_become_vlan_aware_gets_the_frames_of_its_vlans_back() -> None:
+    aware = running(AWARE, PORT, SPARE, VLAN_BRIDGE, CARRIER, TAP)
+    assert commands(aware, ON_ENO1) == ["ip link delete dev eno1.5"]
+    assert commands(aware, ON_ENO1, configured=("eno1.5",)) == ["ip link set dev eno1.5 nomaster"]
+    assert commands(aware, ON_ENO1, configured=("vmbr0v5",)) == []
+    assert commands(running(AWARE, PORT, VLAN_BRIDGE), ON_ENO1) == []
+
+
+def test_a_bridge_can_not_become_vlan_aware_while_a_guest_is_on_the_bridge_of_one_of_its_vlans() -> None:
+    text, on_vlan = (
+        BRIDGED + "\tbridge-vlan-aware yes\n",
+        (PORT, VLAN_BRIDGE, CARRIER, replace(TAP, master=6)),
+    )
+    with pytest.raises(Conflict, match=r"'vmbr0' can't become VLAN aware, .* VLAN 5 .* \(tap100i0\)"):
+        check(Interfaces.parse(text), running(BRIDGE, *on_vlan))
+    check(Interfaces.parse(text), ON_ENO1)
+    check(Interfaces.parse(BRIDGED), running(BRIDGE, *on_vlan))
+    check(Interfaces.parse(text + "iface vmbr0v5 inet manual\n"), running(BRIDGE, *on_vlan))
+    # If the administrator has made the change by hand, the guest keeps its network.
+    check(Interfaces.parse(text), running(AWARE, *on_vlan))
+    assert commands(running(AWARE, *on_vlan), running(BRIDGE, *on_vlan)) == []
+
+
+def test_the_untagged_vlan_of_a_card_is_not_taken_for_a_guests() -> None:
+    check(Interfaces.parse(BRIDGED), running(replace(PORT, untagged=20), AWARE))
