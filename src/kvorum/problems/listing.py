@@ -23,6 +23,8 @@ _UNREACHABLE = frozenset({"node-offline", "read-only", "store-down"})
 """The codes which say that a node's guests can't be managed."""
 _INCOMPLETE = frozenset({"node-silent", "node-too-old", "check-failed", "check-hangs", "report-too-long"})
 """The codes which say that a node may have further problems."""
+_NO_STORAGE = "storage-config-invalid"
+"""The code which says that storage.cfg defines no storage. Its message can quote the file."""
 
 Rights = Callable[[str, str], bool]
 
@@ -60,7 +62,11 @@ def listing(
     for finding in findings:
         (visible if may_see(is_allowed, finding.problem.object) else hidden).append(finding)
     nodes: dict[Problem, set[str]] = defaultdict(set)
-    for finding in (*visible, *_replacements(hidden, is_allowed, placement)):
+    stand_ins = (
+        *_replacements(hidden, is_allowed, placement),
+        *_without_storage(hidden, is_allowed, placement),
+    )
+    for finding in (*visible, *stand_ins):
         nodes[finding.problem].update(finding.nodes)
     entries = [
         Finding(problem, tuple(sorted(nodes[problem])))
@@ -85,6 +91,25 @@ def _replacements(hidden: list[Finding], is_allowed: Rights, placement: Placemen
         nodes = tuple(node for node in in_doubt if entry.available_on(node))
         if nodes and may_see(is_allowed, Object.storage(entry.id)):
             yield Finding(_storage_unchecked(entry.id), nodes)
+
+
+def _without_storage(hidden: list[Finding], is_allowed: Rights, placement: Placement) -> Iterator[Finding]:
+    """Yields an entry for each of the user's guests if no storage can be used. No storage has a name then."""
+    if any(finding.problem.code == _NO_STORAGE for finding in hidden):
+        for vmid, node in placement.owners().items():
+            if may_see(is_allowed, Object.guest(vmid)):
+                yield Finding(_guest_storage_unusable(vmid), (node,))
+
+
+def _guest_storage_unusable(vmid: int) -> Problem:
+    return Problem(
+        code="guest-storage-unusable",
+        severity=Severity.ERROR,
+        object=Object.guest(vmid),
+        message=f"VM {vmid} can't open disks on any storage, because the storages' configuration is invalid.",
+        remedy="Ask the administrator of the cluster. Don't stop the VM until then, if it runs.",
+        values={"vmid": vmid},
+    )
 
 
 def _guest_unreachable(vmid: int, node: str) -> Problem:

@@ -134,7 +134,7 @@ from kvorum.server.peers import NodePeers
 from kvorum.storage import IncompleteVolumes, Storages
 from kvorum.storage import service as storage_service
 from kvorum.storage.claims import Claimant
-from kvorum.storage.problems import unsafe_smb_mounts
+from kvorum.storage.problems import unsafe_mounts
 from kvorum.store import ClusterLog, Severity, Store
 from kvorum.store.cluster_files import ClusterFiles
 from kvorum.store.node_versions import node_versions
@@ -255,7 +255,7 @@ def build(
     settle = partial(guests_service.recover_at_boot, manager, recoverers)
     host = services.add(HostGuests, HostGuests(manager, tasks, paths.run / "guests-at-boot", settle, ha))
 
-    services.checks.add("smb-mounts", lambda: unsafe_smb_mounts(storages, store.node))
+    services.checks.add("mounts", lambda: unsafe_mounts(storages, store.node))
     parts = {
         "tasks": tasks_part,
         "storage": storage_service.running(storages, store),

@@ -7,37 +7,59 @@ import asyncio
 from kvorum.core.errors import KvorumError
 from kvorum.core.problems import Object, Problem, Severity
 from kvorum.storage.kinds.network.cifs import CifsStorage
+from kvorum.storage.kinds.network.nfs import NfsStorage
 from kvorum.storage.storages import Storages
 
 
-async def unsafe_smb_mounts(storages: Storages, node: str) -> list[Problem]:
-    """Returns an entry for each share with guests' disks whose mount lacks ``cifs.DISK_OPTIONS``.
+async def unsafe_mounts(storages: Storages, node: str) -> list[Problem]:
+    """Returns an entry for each storage on a file server whose mount options endanger guests' disks.
 
     A mount keeps its options as long as it is in use, for example after an upgrade.
     """
     try:
         entries = [entry for entry in storages.config().entries if entry.available_on(node)]
-        kinds = [storages.get(entry.id) for entry in entries if entry.type == CifsStorage.type]
+        types = (CifsStorage.type, NfsStorage.type)
+        kinds = [storages.get(entry.id) for entry in entries if entry.type in types and not entry.error]
     except KvorumError:
         return []  # another check reports invalid settings
     problems = []
     for kind in kinds:
-        assert isinstance(kind, CifsStorage)
-        if missing := ",".join(await asyncio.to_thread(kind.missing_disk_options)):
-            problems.append(
-                Problem(
-                    code="smb-mount-unsafe",
-                    severity=Severity.WARNING,
-                    object=Object.storage(kind.id),
-                    message=(
-                        f"Node {node} has mounted storage {kind.id} without {missing}, so its VMs can lose "
-                        "write access to their disks and fail over late."
-                    ),
-                    remedy=(
-                        f"Shut down all VMs on {node} that use the storage, and start them again when this "
-                        "entry has vanished. Remove 'brl' from the storage's options, if it is there."
-                    ),
-                    values={"node": node, "storage": kind.id, "options": missing},
-                )
-            )
+        if isinstance(kind, CifsStorage) and (missing := await asyncio.to_thread(kind.missing_disk_options)):
+            problems.append(_unsafe_smb(node, kind.id, ",".join(missing)))
+        if isinstance(kind, NfsStorage) and (unsafe := await asyncio.to_thread(kind.unsafe_disk_options)):
+            problems.append(_unsafe_nfs(node, kind.id, ",".join(unsafe)))
     return problems
+
+
+def _unsafe_smb(node: str, storage: str, missing: str) -> Problem:
+    return Problem(
+        code="smb-mount-unsafe",
+        severity=Severity.WARNING,
+        object=Object.storage(storage),
+        message=(
+            f"Node {node} has mounted storage {storage} without {missing}, so its VMs can lose "
+            "write access to their disks and fail over late."
+        ),
+        remedy=(
+            f"Shut down all VMs on {node} that use the storage, and start them again when this "
+            "entry has vanished. Remove 'brl' from the storage's options, if it is there."
+        ),
+        values={"node": node, "storage": storage, "options": missing},
+    )
+
+
+def _unsafe_nfs(node: str, storage: str, options: str) -> Problem:
+    return Problem(
+        code="nfs-mount-unsafe",
+        severity=Severity.WARNING,
+        object=Object.storage(storage),
+        message=(
+            f"Node {node} has mounted storage {storage} with {options}, so its VMs' disks can be damaged by "
+            "a second writer or by a slow server."
+        ),
+        remedy=(
+            "Remove nolock, local_lock, soft and softerr from the storage's options. Then shut down all VMs "
+            f"on {node} that use the storage, and start them again when this entry has vanished."
+        ),
+        values={"node": node, "storage": storage, "options": options},
+    )

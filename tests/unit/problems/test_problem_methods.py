@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from pathlib import Path
 from typing import Any
 
 import msgspec
@@ -15,13 +16,15 @@ from kvorum.cli.output.problems import listing as printed
 from kvorum.cluster.watch import report as watch
 from kvorum.core.errors import ParameterError
 from kvorum.core.features import NODE_RECORD_KEY, Advertised, own_advertised
+from kvorum.core.paths import Paths
 from kvorum.core.problems import Object, Problem, Severity
 from kvorum.interface import Context, Identity, Services
 from kvorum.interface.encode import plain
 from kvorum.problems import report
+from kvorum.problems.checks import storages
 from kvorum.problems.listing import MAX_ENTRIES
 from kvorum.problems.methods import ProblemFilter, list_problems
-from kvorum.storage import StorageRecord, statistics
+from kvorum.storage import StorageRecord, Storages, statistics
 from kvorum.store import Member, Membership
 from kvorum.store.memory import MemoryStore
 
@@ -179,6 +182,18 @@ async def test_a_tenant_learns_that_the_node_of_her_guest_is_offline(cluster: Cl
 async def test_a_tenant_learns_that_a_report_is_incomplete(cluster: Cluster, code: str) -> None:
     cluster.reports("n1", fault(Object.node("n1"), code))
     assert await seen(cluster, ANNA) == ["storage-unchecked nas", "guest-unchecked 100"]
+
+
+async def test_a_tenant_learns_that_no_storage_works_but_not_what_the_file_says(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    await cluster.write("storage.cfg", "hush\n")
+    for node in cluster.all:
+        cluster.reports(node, *await storages.check(Storages(cluster, Paths.under(tmp_path), ()), node))
+    assert await seen(cluster) == ["storage-config-invalid"]
+    assert await seen(cluster, ANNA) == ["guest-storage-unusable 100", "guest-storage-unusable 300"]
+    assert "hush" not in repr(await rows(cluster, ANNA))
+    assert await seen(cluster, Identity("nobody@pve")) == []
 
 
 async def test_the_list_can_be_limited_to_one_node(cluster: Cluster) -> None:

@@ -30,6 +30,7 @@ from kvorum.storage.kinds.network import directory as network
 from kvorum.storage.kinds.network import scan
 from kvorum.storage.kinds.registry import KINDS
 from kvorum.storage.mounts import Mounts
+from kvorum.storage.problems import unsafe_mounts
 from kvorum.store.memory import MemoryStore
 
 MIB = 1 << 20
@@ -63,6 +64,33 @@ def opened(mount_manager: Mounts, tmp_path: Path) -> Open:
 
 
 # Mounting
+
+
+@pytest.mark.parametrize(
+    ("type", "content", "in_use", "expected"),
+    [
+        ("nfs", "images", "hard,local_lock=none", ""),
+        ("nfs", "images", "hard,local_lock=flock", ""),
+        ("nfs", "images", "hard,nolock,local_lock=all", "nfs-mount-unsafe local_lock=all"),
+        ("nfs", "images", "soft,local_lock=posix", "nfs-mount-unsafe local_lock=posix,soft"),
+        ("nfs", "backup", "soft,local_lock=all", ""),
+        ("cifs", "images", "soft,nobrl,nolease", ""),
+        ("cifs", "images", "soft,nolease", "smb-mount-unsafe nobrl"),
+        ("cifs", "backup", "soft", ""),
+    ],
+)
+async def test_mount_options_that_endanger_disks_are_a_problem(
+    server: FileServer, opened: Open, tmp_path: Path, type: str, content: str, in_use: str, expected: str
+) -> None:
+    kind, store = opened(type, content=content), MemoryStore("n1")
+    text = "".join(f"\t{key} {value}\n" for key, value in kind.entry.options.items())
+    await store.write("storage.cfg", f"{type}: nas\n{text}")
+    storages = Storages(store, Paths.under(tmp_path), (), Mounts(tmp_path / "notes", table=server.table))
+    assert await unsafe_mounts(storages, "n1") == []
+    kind.status_blocking()
+    server.table.write_text(f"{server.table.read_text().rstrip()},{in_use}\n")
+    problems = await unsafe_mounts(storages, "n1")
+    assert " ".join(f"{problem.code} {problem.values['options']}" for problem in problems) == expected
 
 
 def test_a_storage_is_mounted_once_with_its_options(server: FileServer, opened: Open) -> None:

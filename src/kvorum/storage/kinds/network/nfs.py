@@ -13,6 +13,13 @@ from kvorum.storage.kinds.network.settings import host, options_error, server_er
 from kvorum.storage.model import InvalidSetting, Setting
 from kvorum.storage.mounts import Mount
 
+UNSAFE_OPTIONS = ("local_lock=all", "local_lock=posix", "soft", "softerr")
+"""The mount options that endanger guests' disks, as the kernel shows them (nfs(5)).
+
+With the first two, other nodes don't see a guest's locks; ``nolock`` shows as ``local_lock=all``. With the
+others, a write fails if the server is slow, which can corrupt data silently.
+"""
+
 
 class NfsStorage(NetworkStorage):
     """An export of an NFS server."""
@@ -32,6 +39,11 @@ class NfsStorage(NetworkStorage):
                 "export", f"'{export}' is not a path", "the path of a directory on the server"
             )
         return server_error(entry) or options_error(entry, ()) or DirectoryStorage.find_invalid_setting(entry)
+
+    def unsafe_disk_options(self) -> list[str]:
+        """Returns the ``UNSAFE_OPTIONS`` of this node's mount, if it is for guests' disks. Blocks."""
+        in_use = self._mounts.options_in_use(self.mount) if "images" in self.entry.content else None
+        return [option for option in UNSAFE_OPTIONS if option in (in_use or ())]
 
     @property
     def mount(self) -> Mount:
