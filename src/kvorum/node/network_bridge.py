@@ -1,7 +1,8 @@
 """Plans a bridge that takes over a card's addresses, for ``pvenode network bridge``. Does no I/O.
 
 The bridge gets the card's MAC address. dhcpcd and dhclient derive their client id from the MAC address and
-from a DUID that belongs to the host, so the DHCP server sees the same client as before.
+from a DUID that belongs to the host, so the DHCP server sees the same client as before. The exception is a
+VLAN device, for which dhcpcd takes the VLAN instead of the MAC address (dhcpcd.conf(5), ``iaid``).
 """
 
 from __future__ import annotations
