@@ -23,7 +23,10 @@ HERE = Path(__file__).parent
 FILES = (
     HERE / "nas_machine.sh",
     HERE / "nas_failover.py",
-    *(HERE.parent / "shared" / f"{name}.py" for name in ("guests_world", "stand_ins", "command_lines")),
+    *(
+        HERE.parent / "shared" / f"{name}.py"
+        for name in ("guests_world", "built", "stand_ins", "command_lines")
+    ),
 )
 
 

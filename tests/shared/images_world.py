@@ -44,8 +44,8 @@ class ImagesWorld:
     async def next_daemon(self) -> None:
         """Runs the recovery that the daemon runs at start-up."""
         await self.node.unfinished.recover_interrupted()
-        await self.node.snapshots.recover_interrupted()
-        await self.node.templates.recover_interrupted()
+        await self.node.snapshots.finisher.finish(None)
+        await self.node.templates.finisher.finish(None)
         await self.node.unfinished.recover_interrupted()
 
     @property

@@ -7,12 +7,9 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 from kvorum.backup.jobs import JOB_TYPE, watch
-from kvorum.backup.restore_test.runner import RestoreTests
-from kvorum.backup.vzdump.hold import Holds
 from kvorum.backup.vzdump.reporter import BackupReporter
 from kvorum.core.background import cancelled_on_exit, keep_running
 from kvorum.core.errors import KvorumError
-from kvorum.core.recovery import Recovery
 from kvorum.core.sections import Section
 from kvorum.store import Store
 from kvorum.tasks.scheduler import LocalJobStateStore, Scheduler
@@ -24,13 +21,8 @@ async def running(
     state_file: Path,
     start_job: Callable[[Section], Awaitable[None]],
     reporter: BackupReporter,
-    holds: Holds,
-    tests: RestoreTests,
 ) -> AsyncIterator[None]:
     """Call ``start_job`` for each due job while the context is open. ``state_file`` records the last runs."""
-    recovery = Recovery(store.watch_membership)
-    recovery.register("backups", holds.finish, holds.needs_recovery)
-    recovery.register("restore tests", tests.finish, tests.needs_recovery)
 
     async def start(job: Section) -> None:
         try:
@@ -41,9 +33,5 @@ async def running(
             raise
 
     scheduler = Scheduler(store, JOB_TYPE, LocalJobStateStore(state_file), start)
-    loops = [
-        keep_running("recovery of backups", recovery.run),
-        keep_running("backup jobs", scheduler.run),
-    ]
-    async with cancelled_on_exit(*loops):
+    async with cancelled_on_exit(keep_running("backup jobs", scheduler.run)):
         yield

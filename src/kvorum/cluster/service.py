@@ -20,13 +20,13 @@ from kvorum.cluster.qdevice.follower import DeviceFollower
 from kvorum.cluster.qdevice.recovery import recover as recover_device
 from kvorum.cluster.rename.restart_daemon import restart_daemon
 from kvorum.cluster.rename.steps import Renaming, recover_rename
-from kvorum.cluster.saga import SequenceFailed
+from kvorum.cluster.saga import Journal, SequenceFailed
 from kvorum.cluster.watch.watcher import Watcher
 from kvorum.cluster.withdrawal import Withdrawal
 from kvorum.core.background import cancelled_on_exit, keep_running
 from kvorum.core.errors import KvorumError
 from kvorum.core.paths import Paths
-from kvorum.core.recovery import Recovery
+from kvorum.core.recovery import Finisher, Pending
 from kvorum.store import Membership, Store
 
 RENEW_EVERY_S = 43_200.0
@@ -37,37 +37,58 @@ _logger = logging.getLogger(__name__)
 
 @asynccontextmanager
 async def running(
-    cluster: Cluster,
-    follower: CorosyncConfiguration,
-    qdevice: DeviceFollower,
-    watcher: Watcher,
-    renaming: Renaming,
-    changer: Changer,
-    relinker: Relinker,
+    cluster: Cluster, follower: CorosyncConfiguration, qdevice: DeviceFollower, watcher: Watcher
 ) -> AsyncIterator[None]:
     """Run the background work of ``kvorum.cluster`` while the context is open."""
-    store, paths = cluster.store, cluster.paths
-
-    async def finish_changes() -> None:
-        if await finish(cluster, renaming):
-            cluster.change_ended.set()
-
-    recovery = Recovery(store.watch_membership)
-    recovery.register(
-        "changes of the cluster", finish_changes, cluster.change_ended, interval_without_quorum_s=RETRY_S
-    )
-    recovery.register("change of the QDevice", lambda: finish_device(changer), changer.change_ended)
     work = [
         keep_running("apply corosync.conf", follower.follow),
         keep_running("watch for this node's removal", lambda: watch_for_removal(cluster)),
-        keep_running("renew this node's certificate", lambda: renew(store, paths)),
+        keep_running("renew this node's certificate", lambda: renew(cluster.store, cluster.paths)),
         keep_running("apply the QDevice's settings", qdevice.follow),
         keep_running("watch links and clocks", watcher.watch),
-        keep_running("recovery of link changes", lambda: relinker.run_recovery(_warn)),
-        keep_running("recovery of cluster changes", recovery.run),
     ]
     async with cancelled_on_exit(*work):
         yield
+
+
+def finishers(renaming: Renaming, changer: Changer, relinker: Relinker) -> list[Finisher]:
+    """Returns the finishers for the changes of the cluster, of its QDevice and of its links."""
+    cluster = renaming.cluster
+
+    async def finish_changes(task_log: object) -> None:
+        if await finish(cluster, renaming):
+            cluster.change_ended.set()
+
+    async def pending_changes() -> list[Pending]:
+        pending = await _unfinished(cluster.journal, cluster.change_lock, "the cluster change '{}'")
+        return pending + [
+            Pending(f"{withdrawal.host} has not been told yet that this node's join failed")
+            for withdrawal in await asyncio.to_thread(cluster.withdrawals.read)
+        ]
+
+    changes = Finisher(
+        "changes of the cluster", finish_changes, pending_changes, cluster.change_ended,
+        needs_quorum=False, retry_s=RETRY_S,
+    )  # fmt: skip
+    return [changes, device_finisher(changer), relinker.finisher(_warn)]
+
+
+def device_finisher(changer: Changer) -> Finisher:
+    """Returns the finisher for the setup and the removal of the QDevice."""
+    return Finisher(
+        "change of the QDevice",
+        lambda task_log: finish_device(changer),
+        lambda: _unfinished(changer.journal, changer.change_lock, "the {} of the QDevice"),
+        changer.change_ended,
+    )
+
+
+async def _unfinished(journal: Journal, change_lock: asyncio.Lock, subject: str) -> list[Pending]:
+    """Describe the plan in ``journal``, unless it is running. ``{}`` in ``subject`` stands for its kind."""
+    plan = await asyncio.to_thread(journal.load)
+    if plan is None or change_lock.locked():
+        return []
+    return [Pending(f"{subject.format(plan[0])} was not completed")]
 
 
 def _warn(line: str) -> None:

@@ -4,7 +4,7 @@ After a crash or a power cut, the restarted daemon finds the records, and finish
 Typical use, with ``Recovery`` for interrupted operations::
 
     copies = IntentLog(paths.state / "copies", Copy)  # Copy is a msgspec.Struct
-    recovery.register("copies", lambda: copies.finish(remove_copy), copies.needs_recovery)
+    finisher = copies.finisher("copies", remove_copy, lambda copy: Pending(f"{copy.volume} is incomplete"))
 
     with copies.operation() as intent:
         await durable.in_thread(intent.write, Copy(volume=name))
@@ -24,7 +24,7 @@ import contextlib
 import json
 import logging
 import secrets
-from collections.abc import Awaitable, Callable, Container, Iterator
+from collections.abc import Awaitable, Callable, Container, Iterable, Iterator
 from pathlib import Path
 from typing import Generic, TypeVar
 
@@ -32,6 +32,7 @@ import msgspec
 
 from kvorum.core import durable
 from kvorum.core.errors import KvorumError
+from kvorum.core.recovery import Finisher, Pending, Urgency
 
 log = logging.getLogger(__name__)
 T = TypeVar("T")
@@ -161,6 +162,29 @@ class IntentLog(Generic[T]):
         The result has the same form as that of ``read_all``. Blocks on the disk.
         """
         return read_all(self.directory, self._record_type, self._under_way)
+
+    async def pending(self, describe: Callable[[T], Iterable[Pending]]) -> list[Pending]:
+        """Describe the unfinished operations for ``Finisher.pending``, including the unreadable ones."""
+        pending: list[Pending] = []
+        for _, record in await asyncio.to_thread(self.unfinished):
+            pending += [Pending(record, automatic=False)] if isinstance(record, str) else describe(record)
+        return pending
+
+    def finisher(
+        self,
+        kind: str,
+        finish: Finish[T],
+        describe: Callable[[T], Pending],
+        urgency: Urgency = Urgency.BACKGROUND,
+    ) -> Finisher:
+        """Returns a finisher that passes the record of each unfinished operation to ``finish``."""
+        return Finisher(
+            kind,
+            lambda task_log: self.finish(finish, task_log.warn if task_log is not None else None),
+            lambda: self.pending(lambda record: [describe(record)]),
+            self.needs_recovery,
+            urgency,
+        )
 
     async def finish(self, finish: Finish[T], report_error: ReportError | None = None) -> None:
         """Call ``finish_one`` for each unfinished operation.

@@ -1,8 +1,16 @@
 """Finishes operations that were interrupted by a failure, a crash or a power cut.
 
-Each kind of operation registers a *finisher*: a function that completes or undoes its interrupted operations.
+Each kind of operation has a ``Finisher``, and pvedaemon's one ``Recovery`` knows them all::
+
+    recovery = Recovery(store, [snapshots.finisher, backups.finisher])
+    async with recovery.running():                   # calls each finisher whenever it has work
+        await recovery.catch_up(Urgency.BEFORE_GUESTS)
+        for item in await recovery.pending():        # qm disk leftovers
+            print(item.text)
+        await recovery.finish_now(task_log)          # qm disk cleanup
+
 If a finisher fails, it is called again every minute, and whenever the cluster's membership changes, for
-instance when quorum returns.
+instance when quorum returns. A finisher never runs twice at once.
 """
 
 from __future__ import annotations
@@ -10,10 +18,12 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from collections.abc import AsyncIterator, Awaitable, Callable
-from dataclasses import dataclass
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from dataclasses import dataclass, field
+from enum import IntEnum
 from typing import Protocol
 
+from kvorum.core.background import cancelled_on_exit, keep_running, start_task
 from kvorum.core.errors import KvorumError
 
 log = logging.getLogger(__name__)
@@ -24,7 +34,8 @@ MIN_PAUSE_S = 1.0
 
 The pause prevents a busy loop: an attempt may itself change the membership, which triggers the next attempt.
 """
-Finish = Callable[[], Awaitable[None]]
+CATCH_UP_S = 10.0
+"""How long ``Recovery.catch_up`` waits for each finisher, in seconds."""
 
 
 class Quorum(Protocol):
@@ -36,76 +47,191 @@ class Quorum(Protocol):
         ...
 
 
+class Memberships(Protocol):
+    """The part of the store that recovery needs."""
+
+    @property
+    def membership(self) -> Quorum:
+        """The current membership."""
+        ...
+
+    def watch_membership(self) -> AsyncIterator[Quorum]:
+        """Yields the current membership, and then each new one."""
+        ...
+
+
+class Log(Protocol):
+    """The log of the task that has asked for a clean-up."""
+
+    def line(self, text: str) -> None: ...
+
+    def warn(self, text: str) -> None: ...
+
+    def progress(self, fraction: float, text: str = "") -> None: ...
+
+
+class DaemonLog:
+    """A task log that writes to the daemon's log, for operations that have no task.
+
+    With ``quiet``, warnings are dropped. Set it for a retry, so that the same warnings aren't logged again.
+    """
+
+    def __init__(self, quiet: bool = False) -> None:
+        self._quiet = quiet
+
+    def line(self, text: str) -> None:
+        log.info("%s", text)
+
+    def warn(self, text: str) -> None:
+        if not self._quiet:
+            log.warning("%s", text)
+
+    def progress(self, fraction: float, text: str = "") -> None:
+        return
+
+
+class Urgency(IntEnum):
+    """What waits for a finisher. A more urgent finisher has a lower value."""
+
+    BEFORE_REQUESTS = 1
+    """A restarted pvedaemon waits, so that a user who repeats the operation does not meet its leftovers."""
+    BEFORE_GUESTS = 2
+    """The start of the guests at boot waits, because the operation may have left a guest locked."""
+    BACKGROUND = 3
+
+
+@dataclass(frozen=True, slots=True)
+class Pending:
+    """An interrupted operation that has not been finished or undone yet."""
+
+    text: str
+    """Says what was interrupted, as in "the backup of VM 100 was not completed"."""
+    vmid: int = 0
+    volume: str = ""
+    """The id of a volume, or the path of a file, that the operation has left behind."""
+    automatic: bool = True
+    """Whether the finisher will clean up. If not, ``text`` also says what the administrator must do."""
+
+
+@dataclass(frozen=True, slots=True)
+class Finisher:
+    """Completes or undoes the interrupted operations of one kind."""
+
+    kind: str
+    """The kind of operation, for the log."""
+    finish: Callable[[Log | None], Awaitable[None]]
+    """Does the work. Without a task's log, it should log a recurring problem only once."""
+    pending: Callable[[], Awaitable[Sequence[Pending]]]
+    """Returns the operations that ``finish`` has to deal with. Running operations are left out."""
+    needs_recovery: asyncio.Event
+    """An operation sets this event if it leaves work behind. ``finish`` sets it to request a retry."""
+    urgency: Urgency = Urgency.BACKGROUND
+    needs_quorum: bool = True
+    retry_s: float | None = None
+    """The longest pause before a retry, if it differs from ``RETRY_S``."""
+    follows_membership: bool = False
+    """Whether to call ``finish`` after each change of the membership, to take over a lost node's work."""
+
+
 class Recovery:
-    """Runs the finishers (recovery functions) of one package, each in its own asyncio task."""
+    """Runs all finishers of a node."""
 
-    def __init__(self, watch_membership: Callable[[], AsyncIterator[Quorum]]) -> None:
-        self._watch_membership = watch_membership
-        self._finishers: list[_Finisher] = []
+    def __init__(self, store: Memberships, finishers: Sequence[Finisher]) -> None:
+        """``catch_up`` and ``finish_now`` call the finishers in the given order."""
+        self._store = store
+        self.finishers = tuple(finishers)
+        self._runners = [_Runner(finisher) for finisher in finishers]
+        self._attempts: set[asyncio.Task[None]] = set()
 
-    def register(
-        self,
-        kind: str,
-        finish: Finish,
-        needs_recovery: asyncio.Event,
-        *,
-        interval_without_quorum_s: float | None = None,
-    ) -> None:
-        """Register ``finish``, a function that completes or undoes interrupted operations.
-
-        ``run`` calls ``finish`` at startup, and whenever ``needs_recovery`` is set. To request a retry,
-        ``finish`` sets that event. ``finish`` should log a recurring problem only once.
-
-        By default, ``finish`` is only called while the node has quorum. If ``interval_without_quorum_s`` is
-        given, ``finish`` is also called without quorum, with a pause of that many seconds between calls.
-        """
-        needs_recovery.set()
-        self._finishers.append(_Finisher(kind, finish, needs_recovery, interval_without_quorum_s))
+    @contextlib.asynccontextmanager
+    async def running(self) -> AsyncIterator[None]:
+        """Run the finishers while the context is open. With quorum, entering waits for the most urgent."""
+        try:
+            if self._store.membership.quorate:
+                await self.catch_up(Urgency.BEFORE_REQUESTS)
+            async with cancelled_on_exit(keep_running("recovery", self.run)):
+                yield
+        finally:
+            async with cancelled_on_exit(*self._attempts):
+                pass
 
     async def run(self) -> None:
-        """Call each registered recovery function whenever it has work to do. Runs until cancelled."""
+        """Call each finisher now, and whenever it has work to do. Runs until cancelled."""
         async with asyncio.TaskGroup() as group:
-            for finisher in self._finishers:
-                group.create_task(self._keep_finishing(finisher), name=f"recovery: {finisher.kind}")
+            for runner in self._runners:
+                runner.finisher.needs_recovery.set()
+                group.create_task(self._keep_finishing(runner), name=f"recovery: {runner.finisher.kind}")
+            async for _ in self._store.watch_membership():
+                for finisher in self.finishers:
+                    if finisher.follows_membership:
+                        finisher.needs_recovery.set()
 
-    async def _keep_finishing(self, finisher: _Finisher) -> None:
+    async def catch_up(self, urgency: Urgency) -> None:
+        """Call each finisher that is at least this urgent. The node must have quorum.
+
+        A finisher that takes longer than ``CATCH_UP_S`` goes on in the background.
+        """
+        for runner in self._runners:
+            if runner.finisher.urgency <= urgency:
+                attempt = start_task(runner.attempt(None), keep_in=self._attempts)
+                await asyncio.wait([attempt], timeout=CATCH_UP_S)
+                if not attempt.done():
+                    log.error("%s: the clean-up takes longer than %g s", runner.finisher.kind, CATCH_UP_S)
+
+    async def finish_now(self, task_log: Log) -> None:
+        """Call each finisher that has work. A failure is only a warning. The node must have quorum."""
+        for runner in self._runners:
+            if await runner.pending():
+                await runner.attempt(task_log)
+
+    async def pending(self) -> list[Pending]:
+        """Returns all interrupted operations that are still waiting for their clean-up."""
+        return [item for runner in self._runners for item in await runner.pending()]
+
+    async def _keep_finishing(self, runner: _Runner) -> None:
+        finisher = runner.finisher
         while True:
             await finisher.needs_recovery.wait()
-            if finisher.interval_without_quorum_s is not None:
-                await finisher.attempt()
-                if finisher.needs_recovery.is_set():
-                    await asyncio.sleep(finisher.interval_without_quorum_s)
-                continue
-            memberships = self._watch_membership()
+            memberships = self._store.watch_membership()
             async for membership in memberships:
-                if membership.quorate:
+                if membership.quorate or not finisher.needs_quorum:
                     break
-            await finisher.attempt()
+            await runner.attempt(None)
             if finisher.needs_recovery.is_set():
                 await asyncio.sleep(MIN_PAUSE_S)
                 with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(RETRY_S):
+                    async with asyncio.timeout(finisher.retry_s or RETRY_S):
                         await anext(memberships)  # also sees a change made during the attempt
 
 
 @dataclass(slots=True)
-class _Finisher:
-    kind: str
-    finish: Finish
-    needs_recovery: asyncio.Event
-    interval_without_quorum_s: float | None
+class _Runner:
+    finisher: Finisher
+    lock: asyncio.Lock = field(default_factory=asyncio.Lock)
     last_error: str = ""
     """The last failure that was logged."""
 
-    async def attempt(self) -> None:
+    async def attempt(self, task_log: Log | None) -> None:
         """Call ``finish`` once. If it fails (say, on a read-only disk), log the error and request a retry."""
-        self.needs_recovery.clear()
+        finisher = self.finisher
+        async with self.lock:
+            if task_log is None:  # a task can be stopped, and the request for a retry must survive that
+                finisher.needs_recovery.clear()
+            try:
+                await finisher.finish(task_log)
+            except Exception as error:
+                reason = str(error) or type(error).__name__
+                message = f"{finisher.kind}: {reason}; the node tries again later"
+                if task_log is not None:
+                    task_log.warn(message)
+                if self.last_error != reason:
+                    log.error("%s", message, exc_info=not isinstance(error, KvorumError | OSError))
+                self.last_error = reason
+                finisher.needs_recovery.set()
+
+    async def pending(self) -> Sequence[Pending]:
+        """Returns the finisher's pending operations. A record that can't be read counts as one."""
         try:
-            await self.finish()
-        except Exception as error:
-            reason = str(error) or type(error).__name__
-            if self.last_error != reason:
-                is_bug = not isinstance(error, KvorumError | OSError)
-                log.error("%s: %s; the node tries again later", self.kind, reason, exc_info=is_bug)
-            self.last_error = reason
-            self.needs_recovery.set()
+            return await self.finisher.pending()
+        except (KvorumError, OSError) as error:
+            return [Pending(f"{self.finisher.kind}: {error}", automatic=False)]

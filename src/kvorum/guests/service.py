@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import AsyncIterator, Awaitable, Iterable, Sequence
+from collections.abc import AsyncIterator, Awaitable
 from contextlib import AsyncExitStack, asynccontextmanager
 
 from kvorum.core.background import cancelled_on_exit, keep_running
 from kvorum.core.errors import KvorumError
-from kvorum.core.recovery import Recovery
 from kvorum.guests.clone.running import cancel_stale_clone_jobs
 from kvorum.guests.fit import offers
 from kvorum.guests.hibernate.hibernation import Hibernator
@@ -17,89 +16,64 @@ from kvorum.guests.lifecycle.attach import attach_all, stop_if_half_started
 from kvorum.guests.lifecycle.host_boot import HostGuests
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.lifecycle.recalls import Recalls
-from kvorum.guests.migration.recovery import recover_source, recover_stopped
+from kvorum.guests.migration.recovery import recover_source
 from kvorum.guests.migration.target import Incoming
 from kvorum.guests.point_in_time import PointsInTime
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.qemu.host_resources import SystemHostResources
 from kvorum.guests.qemu.late_removals import LateRemovals
 from kvorum.guests.qemu.process import end, left_over
-from kvorum.guests.volumes.settling import Recoverer
-from kvorum.storage import IncompleteVolumes
 
 log = logging.getLogger(__name__)
 
 SETTLE_DEADLINE_S = 10.0
-_STOPPED_MIGRATIONS = "interrupted migrations of stopped guests"
 
 
 @asynccontextmanager
-async def running(
+async def attached(
     manager: GuestManager,
-    host: HostGuests,
     incoming: Incoming,
     late_removals: LateRemovals,
     hibernator: Hibernator,
     points: PointsInTime,
-    incomplete: IncompleteVolumes,
-    recoverers: Sequence[Recoverer],
 ) -> AsyncIterator[None]:
-    """Attach to the running guests, and publish the guests' status while the context is open.
-
-    Guests continue to run after the context has ended.
-    """
-    store, storages = manager.store, manager.starter.storages
+    """Attach to the running guests while the context is open. They continue to run after it has ended."""
     async with AsyncExitStack() as stack:
         manager.starter.files.prepare()
         late_removals.start()
         stack.push_async_callback(late_removals.close)
         await manager.registry.read_all()
-        waiting = await attach_all(manager)
+        incoming.attach(await attach_all(manager))
+        stack.push_async_callback(manager.detach)
+        stack.push_async_callback(incoming.close)
         await _end_earlier_operations(manager, hibernator, points)
         if isinstance(manager.starter.resources, SystemHostResources):
             await asyncio.to_thread(_kill_leftover_processes)
-        await _log_errors("interrupted volume operations", incomplete.remove_leftovers(), SETTLE_DEADLINE_S)
-        if store.membership.quorate:
-            # Clean up before serving requests, so that a user who repeats an interrupted operation does not
-            # run into its leftovers.
-            await _recover_operations(recoverers)
-        recovery = Recovery(store.watch_membership)
-        recovery.register(
-            "interrupted volume operations", incomplete.remove_leftovers, incomplete.needs_recovery
-        )
-        for recoverer in recoverers:
-            recovery.register(recoverer.label, recoverer.recover_interrupted, recoverer.needs_recovery)
-        stack.push_async_callback(manager.detach)
-        stack.push_async_callback(incoming.close)
-        stack.callback(host.mark_exiting)
-        attached = [guest for guest in manager.all_running() if not guest.record.incoming]
-        recoveries = {
-            f"VM {guest.vmid}": _recover_guest(manager, hibernator, points, guest) for guest in attached
-        }
-        recoveries["interrupted migrations to this node"] = incoming.recover(waiting)
-        recoveries[_STOPPED_MIGRATIONS] = recover_stopped(manager)
-        tasks = [
-            keep_running("recovery of guests", recovery.run),
-            keep_running("locks of fenced nodes", manager.stale_locks.run),
-            keep_running("recall of NFS delegations", Recalls(store, storages).run),
-            keep_running(
-                "the node's offer", lambda: offers.publish_forever(store, manager.starter, storages)
-            ),
-            keep_running("guests' statistics", manager.publish_forever),
-            *(
-                asyncio.create_task(_log_errors(label, coroutine), name=label)
-                for label, coroutine in recoveries.items()
-            ),
-        ]
+        yield
+
+
+@asynccontextmanager
+async def running(
+    manager: GuestManager, host: HostGuests, hibernator: Hibernator, points: PointsInTime
+) -> AsyncIterator[None]:
+    """Publish the guests' status while the context is open. The daemon must be ``attached``."""
+    store, storages = manager.store, manager.starter.storages
+    tasks = [
+        keep_running("locks of fenced nodes", manager.stale_locks.run),
+        keep_running("recall of NFS delegations", Recalls(store, storages).run),
+        keep_running("the node's offer", lambda: offers.publish_forever(store, manager.starter, storages)),
+        keep_running("guests' statistics", manager.publish_forever),
+    ]
+    for guest in manager.all_running():
+        if not guest.record.incoming:
+            label, work = f"VM {guest.vmid}", _recover_guest(manager, hibernator, points, guest)
+            tasks.append(asyncio.create_task(_log_errors(label, work), name=label))
+    try:
         async with cancelled_on_exit(*tasks):
             host.resume()
             yield
-
-
-async def recover_at_boot(manager: GuestManager, recoverers: Iterable[Recoverer]) -> None:
-    """Finish or undo the operations that a power failure has interrupted."""
-    await _recover_operations(recoverers)
-    await _log_errors(_STOPPED_MIGRATIONS, recover_stopped(manager), SETTLE_DEADLINE_S)
+    finally:
+        host.mark_exiting()
 
 
 async def _end_earlier_operations(
@@ -115,12 +89,6 @@ async def _end_earlier_operations(
         await _log_errors(f"VM {guest.vmid}", points.remove_stale_nodes(guest), SETTLE_DEADLINE_S)
         await _log_errors(f"VM {guest.vmid}", cancel_stale_clone_jobs(manager, guest), SETTLE_DEADLINE_S)
     await _log_errors("paused guests", hibernator.resume_left_paused(responsive), SETTLE_DEADLINE_S)
-
-
-async def _recover_operations(recoverers: Iterable[Recoverer]) -> None:
-    """Finish or undo the operations that pvedaemon's restart interrupted. Failures are retried later."""
-    for recoverer in recoverers:
-        await _log_errors(recoverer.label, recoverer.recover_interrupted(), SETTLE_DEADLINE_S)
 
 
 def _kill_leftover_processes() -> None:

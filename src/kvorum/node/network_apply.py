@@ -22,6 +22,7 @@ from pydantic import TypeAdapter
 
 from kvorum.core import durable
 from kvorum.core.errors import Conflict, KvorumError
+from kvorum.core.recovery import DaemonLog, Finisher, Pending
 from kvorum.interface import TaskLog
 from kvorum.node import network_steps, network_taps
 from kvorum.node.host_files import HostFiles
@@ -69,6 +70,10 @@ class NetworkChange:
         self._attempt_file = attempt_file
         self._lock = asyncio.Lock()
         self._confirmed: asyncio.Event | None = None
+        self._has_recovered = False
+        self.finisher = Finisher(
+            "network configuration", self._recover_once, self._pending, asyncio.Event(), needs_quorum=False
+        )
 
     def record_confirmation(self) -> bool:
         """Confirm the current network change, because the client has reached this node.
@@ -141,6 +146,21 @@ class NetworkChange:
                 raise
             await durable.in_thread(self._commit, new_text)
 
+    async def _recover_once(self, task_log: object) -> None:
+        """A second attempt could overwrite a repair that an administrator has made by hand."""
+        if not self._has_recovered:
+            self._has_recovered = True
+            try:
+                await self.recover()
+            except KvorumError as error:
+                _log.error("network configuration: %s", error)
+
+    async def _pending(self) -> list[Pending]:
+        if not await asyncio.to_thread((self._files.etc / BACKUP_FILE).exists) or self.is_busy():
+            return []
+        remedy = f"move /etc/{BACKUP_FILE} to /etc/{CURRENT}, then reboot"
+        return [Pending(f"a change of the network was not completed; {remedy}", automatic=False)]
+
     async def recover(self) -> None:
         """Restore and load the old interfaces file, if the daemon was interrupted during a change."""
         async with self._lock:
@@ -150,7 +170,7 @@ class NetworkChange:
             _log.warning("a change of /etc/%s was interrupted; restoring the old configuration", CURRENT)
             old = await asyncio.to_thread(self._files.read, BACKUP_FILE)
             loaded, before = await asyncio.to_thread(self._read_attempt)
-            await self._restore(loaded, old, before, _DaemonLog())
+            await self._restore(loaded, old, before, DaemonLog())
 
     async def _load(self, old: str, new: str, before: Running, log: TaskLog, *, back: bool = False) -> None:
         """Take the running network from the file ``old`` to ``new``, which must be the current file."""
@@ -308,17 +328,4 @@ async def _pause(confirmed: asyncio.Event) -> None:
         async with asyncio.timeout(POLL_INTERVAL_S):
             await confirmed.wait()
     except TimeoutError:
-        return
-
-
-class _DaemonLog:
-    """A ``TaskLog`` that writes to the daemon's log, because ``recover`` runs outside any task."""
-
-    def line(self, text: str) -> None:
-        _log.info("network: %s", text)
-
-    def warn(self, text: str) -> None:
-        _log.warning("network: %s", text)
-
-    def progress(self, fraction: float, text: str = "") -> None:
         return

@@ -12,7 +12,6 @@ from kvorum.core.errors import KvorumError
 from kvorum.node import edited_files, record
 from kvorum.node.facts import Sampler
 from kvorum.node.history import Recorder
-from kvorum.node.network_apply import NetworkChange
 from kvorum.node.services import ServiceControl
 from kvorum.store import Store
 from kvorum.store.cluster_files import ClusterFiles
@@ -29,7 +28,6 @@ async def running(
     sampler: Sampler,
     recorder: Recorder,
     control: ServiceControl,
-    change: NetworkChange,
     realm_jobs: Scheduler,
     warn: Callable[[str], None],
 ) -> AsyncIterator[None]:
@@ -38,7 +36,6 @@ async def running(
     When the context ends, the recorded usage statistics (RRD) are saved to disk.
     """
     tasks = [
-        asyncio.create_task(_recover_network(change), name="network"),
         keep_running("publish node record", lambda: _publish(sampler, store)),
         keep_running("note nodes' versions", lambda: _track_node_versions(store)),
         keep_running("record history", recorder.run),
@@ -51,13 +48,6 @@ async def running(
     finally:
         await recorder.close()
         await control.close()
-
-
-async def _recover_network(change: NetworkChange) -> None:
-    try:
-        await change.recover()
-    except KvorumError as error:
-        log.error("network configuration: %s", error)
 
 
 async def _publish(sampler: Sampler, store: Store) -> None:

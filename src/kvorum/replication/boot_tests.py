@@ -22,9 +22,10 @@ from kvorum.backup.restore_test.isolation import FIRST_ID, IDS, memory_shortage
 from kvorum.core import durable
 from kvorum.core.errors import KvorumError
 from kvorum.core.intents import SUFFIX, Intent, read_all
+from kvorum.core.recovery import DaemonLog
 from kvorum.guests import GuestConfig, GuestManager
 from kvorum.guests.lifecycle.destroy import Removal
-from kvorum.guests.volumes.unfinished import DaemonLog, Unfinished
+from kvorum.guests.volumes.unfinished import Unfinished
 from kvorum.interface import TaskLog
 from kvorum.replication import notice
 from kvorum.replication.clone import clone
@@ -108,6 +109,7 @@ class BootTests:
         self._replicas = replicas
         self._folder = folder / "results"
         self._vms = boot.TestVms(manager, Removal(manager, storages, unfinished), folder / "vms")
+        self.finisher = self._vms.finisher
         self._free_memory = free_memory
         self._test_lock = asyncio.Lock()
         self._current_test: asyncio.Task[None] | None = None
@@ -119,7 +121,6 @@ class BootTests:
             while True:
                 try:
                     if self._manager.store.membership.quorate:
-                        await self._vms.finish()
                         await self._poll()
                 except KvorumError as error:
                     log.warning("boot test of a replica: %s", error)

@@ -7,18 +7,18 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import logging
 import time
 
 import msgspec
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.memo import MemoEach
+from kvorum.core.recovery import DaemonLog, Finisher, Pending
 from kvorum.guests import GuestConfig, GuestManager, config_path
 from kvorum.guests.snapshots import tree
 from kvorum.guests.snapshots.disks import Disks
 from kvorum.guests.volumes.references import replaced
-from kvorum.guests.volumes.unfinished import DaemonLog, Unfinished
+from kvorum.guests.volumes.unfinished import Unfinished
 from kvorum.interface import TaskLog
 from kvorum.replication import failover
 from kvorum.replication.failover import Copy, Failover
@@ -29,8 +29,6 @@ from kvorum.replication.takeover import from_point, raw_tpm_state
 from kvorum.replication.target import Receiver
 from kvorum.storage import Storages
 from kvorum.store import Delete, Edit, Expect, File, Store, edit_files
-
-log = logging.getLogger(__name__)
 
 PUBLISH_INTERVAL_S = 10.0
 MIN_PUBLISH_INTERVAL_S = 1.0
@@ -49,9 +47,12 @@ class Failovers:
         self._store: Store = manager.store
         self._last_published: tuple[float, bytes] = (0.0, failover.encode(()))
         self._copies: MemoEach[str, Replica, Copy | None] = MemoEach(lambda job, replica: _copy(replica))
+        self.finisher = Finisher(
+            "failovers", self._settle_all, self._pending, asyncio.Event(), retry_s=RETRY_S
+        )
 
     async def run(self) -> None:
-        """Complete pending failovers, and tell the other nodes which replicas this node has.
+        """Tell the other nodes which replicas this node has, and wake the finisher for each failover.
 
         Runs until it is cancelled.
         """
@@ -62,17 +63,13 @@ class Failovers:
             while True:
                 wake.clear()
                 early_s = next_publish - time.monotonic()
-                try:
-                    if early_s <= 0:
-                        next_publish = time.monotonic() + MIN_PUBLISH_INTERVAL_S
-                        await self._publish()
-                    done = not self._store.membership.quorate or await self._settle_all()
-                except Exception:
-                    log.exception("replicas")  # an error with one replica must not block the others
-                    done = False
-                pause_s = PUBLISH_INTERVAL_S if done else RETRY_S
+                if self._store.names(failover.FOLDER):
+                    self.finisher.needs_recovery.set()
+                if early_s <= 0:
+                    next_publish = time.monotonic() + MIN_PUBLISH_INTERVAL_S
+                    await self._publish()
                 with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(early_s if early_s > 0 else pause_s):
+                    async with asyncio.timeout(early_s if early_s > 0 else PUBLISH_INTERVAL_S):
                         await wake.wait()
         finally:
             watcher.cancel()
@@ -102,23 +99,32 @@ class Failovers:
     def _copy(self, replica: Replica) -> Copy | None:
         return self._copies.of(replica.job, replica)
 
-    async def _settle_all(self) -> bool:
-        """Process the failover records of this node's guests. Return ``False`` if any needs a retry."""
-        done = True
-        for record in failover.read_all(self._store):
-            if self._store.read(config_path(self._store.node, record.vmid)) is None:
-                continue
+    def _own_records(self) -> list[Failover]:
+        store = self._store
+        records = failover.read_all(store)
+        return [each for each in records if store.read(config_path(store.node, each.vmid)) is not None]
+
+    async def _pending(self) -> list[Pending]:
+        return [
+            Pending(f"the failover of VM {record.vmid} to its replica was not completed", record.vmid)
+            for record in self._own_records()
+            if not record.settled and not self._manager.is_held(record.vmid)
+        ]
+
+    async def _settle_all(self, task_log: TaskLog | None) -> None:
+        """Process the failover records of this node's guests."""
+        task_log = task_log or DaemonLog()
+        for record in self._own_records():
             try:
                 if not record.settled:
-                    await self.settle(record.vmid, DaemonLog())
+                    await self.settle(record.vmid, task_log)
                 elif await self._finish(record):
                     await self._forget(record)
                 else:
-                    done = False
+                    self.finisher.needs_recovery.set()
             except KvorumError as error:
-                log.warning("VM %d can't start from its replica yet: %s", record.vmid, error)
-                done = False
-        return done
+                task_log.warn(f"VM {record.vmid} can't start from its replica yet: {error}")
+                self.finisher.needs_recovery.set()
 
     async def settle(self, vmid: int, task_log: TaskLog) -> None:
         """Switch a guest with a pending failover to its replica's disks. Raises ``KvorumError``."""

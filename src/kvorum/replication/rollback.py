@@ -3,8 +3,8 @@
 First, a replication run saves the current disks as a new restore point. Then the blocks that differ from the
 chosen restore point are fetched from the target. The guest keeps its configuration and snapshots.
 
-The guest has the lock ``rollback`` while its disks are only partly restored. If the rollback is interrupted,
-the user can run the same command again.
+The guest has the lock ``rollback`` while its disks are only partly restored. If the rollback is interrupted
+before it has changed a disk, the recovery unlocks the guest. Otherwise, the user runs the same command again.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ import msgspec
 
 from kvorum.core import durable
 from kvorum.core.errors import KvorumError
+from kvorum.core.recovery import DaemonLog, Finisher, Pending, Urgency
 from kvorum.guests import GuestConfig, GuestManager
 from kvorum.guests.config.devices import render_size
 from kvorum.guests.point_in_time import Extent, PointDisk, storage_daemon
@@ -25,7 +26,7 @@ from kvorum.guests.snapshots import tree
 from kvorum.interface import TaskLog
 from kvorum.replication import failover
 from kvorum.replication.copying import RateLimiter, copy
-from kvorum.replication.jobs import Job
+from kvorum.replication.jobs import Job, jobs
 from kvorum.replication.remote import connect_nbd
 from kvorum.replication.replicas import ReplicationError
 from kvorum.replication.serving import Endpoint
@@ -48,6 +49,15 @@ class Rollback:
         A marker exists from the start of a rollback until the guest's current disks are saved as a restore
         point.
         """
+        self._running: list[int] = []
+        """The guests that are being rolled back. A rollback doesn't hold its guest's mutex all the time."""
+        self.finisher = Finisher(
+            "rollbacks to restore points",
+            self._unlock_unchanged,
+            self._pending,
+            asyncio.Event(),
+            Urgency.BEFORE_GUESTS,
+        )
 
     def check(self, vmid: int) -> GuestConfig:
         """Check that the guest can be rolled back now, and return its configuration.
@@ -61,22 +71,34 @@ class Rollback:
                 f"VM {vmid} is a template and can't be rolled back; make a new VM from the restore point "
                 "with 'pvesr clone'"
             )
-        has_other_operation = tree.unsettled(config) or failover.pending(self._manager.store, vmid)
-        if config.lock != LOCK or has_other_operation:
+        if not self._has_own_lock(config):
             self._manager.check_unlocked(config)
         if self._manager.running(vmid) is not None:
             raise ReplicationError(f"VM {vmid} is running; shut it down first: 'qm shutdown {vmid}'")
         return config
 
+    def _has_own_lock(self, config: GuestConfig) -> bool:
+        """Returns whether the guest's lock is this rollback's. Snapshots and failovers use the same lock."""
+        if config.lock != LOCK:
+            return False
+        return not (tree.unsettled(config) or failover.pending(self._manager.store, config.vmid))
+
     async def run(self, job: Job, id: str, *, who: str, log: TaskLog) -> None:
         """Roll the guest's disks back to a restore point. Raises ``KvorumError``."""
+        self._running.append(job.vmid)
+        try:
+            await self._roll_back(job, id, who, log)
+        finally:
+            self._running.remove(job.vmid)
+
+    async def _roll_back(self, job: Job, id: str, who: str, log: TaskLog) -> None:
         vmid, registry, purpose = job.vmid, self._manager.registry, f"rollback to restore point {id}"
         async with self._manager.exclusive(vmid, purpose):
             config = self.check(vmid)
             if config.lock != LOCK:
                 await self._set_unsaved_marker(vmid, unsaved=True)
                 await registry.edit(vmid, {"lock": LOCK}, who=who)
-            maybe_modified = not await asyncio.to_thread((self._folder / str(vmid)).exists)
+            maybe_modified = not await self._is_unchanged(vmid)
         try:
             # If an earlier attempt has saved the disks, they are in the newest restore point, because the
             # guest's lock has blocked all runs since then.
@@ -123,6 +145,37 @@ class Rollback:
                 f"the rolled-back disks could not be replicated: {error}; until the job's next run, a "
                 "failover would use the disks from before the rollback"
             )
+
+    def _is_interrupted(self, vmid: int) -> bool:
+        registry = self._manager.registry
+        with contextlib.suppress(KvorumError):  # the guest has left, or its configuration is invalid
+            if vmid not in self._running and registry.lock(vmid) == LOCK:
+                return self._has_own_lock(registry.config(vmid))
+        return False
+
+    def _interrupted(self) -> list[int]:
+        """Returns the replicated guests of this node whose rollback was interrupted."""
+        return sorted(filter(self._is_interrupted, {job.vmid for job in jobs(self._manager.store).values()}))
+
+    async def _is_unchanged(self, vmid: int) -> bool:
+        return await asyncio.to_thread((self._folder / str(vmid)).exists)
+
+    async def _pending(self) -> list[Pending]:
+        pending = []
+        for vmid in self._interrupted():
+            text = f"the rollback of VM {vmid} to a restore point was not completed"
+            if not (is_unchanged := await self._is_unchanged(vmid)):
+                text += ", so its disks may be partly rolled back; run 'pvesr rollback' again"
+            pending.append(Pending(text, vmid, automatic=is_unchanged))
+        return pending
+
+    async def _unlock_unchanged(self, task_log: TaskLog | None) -> None:
+        """Unlock the guests whose rollback was interrupted before it changed a disk."""
+        for vmid in self._interrupted():
+            async with self._manager.exclusive(vmid, "clean up after a rollback"):
+                if await self._is_unchanged(vmid) and self._is_interrupted(vmid):
+                    await self._manager.registry.edit(vmid, {}, frozenset({"lock"}), who="root@pam")
+                    (task_log or DaemonLog()).line(f"VM {vmid} was not rolled back; its disks are unchanged")
 
     async def _set_unsaved_marker(self, vmid: int, *, unsaved: bool) -> None:
         """Create a guest's marker file if ``unsaved`` is true, or else remove it.

@@ -14,7 +14,7 @@ A constructor gets all its collaborators as arguments. If two services need each
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass
 from functools import partial
@@ -60,6 +60,7 @@ from kvorum.cluster.watch.watcher import Watcher
 from kvorum.core.features import KEPT_CPU
 from kvorum.core.paths import Paths
 from kvorum.core.problems import Checks
+from kvorum.core.recovery import Finisher, Recovery, Urgency
 from kvorum.guests import emulation
 from kvorum.guests import service as guests_service
 from kvorum.guests.change import Changes
@@ -75,6 +76,7 @@ from kvorum.guests.lifecycle.host_boot import HostGuests
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.lifecycle.stray_qemus import StrayQemus
 from kvorum.guests.migration.copies import Copies
+from kvorum.guests.migration.recovery import stopped_finisher
 from kvorum.guests.migration.session import IncomingClaims
 from kvorum.guests.migration.source import Services as MigrationServices
 from kvorum.guests.migration.target import Incoming
@@ -192,13 +194,10 @@ class _Base:
 class _Guests:
     manager: GuestManager
     unfinished: Unfinished
-    incomplete: IncompleteVolumes
-    snapshots: Snapshots
     hibernator: Hibernator
-    templates: Templates
     points: PointsInTime
-    incoming: Incoming
-    late_removals: LateRemovals
+    finishers: Sequence[Finisher]
+    part: Part
 
 
 @dataclass(frozen=True, slots=True)
@@ -214,12 +213,20 @@ class _Replication:
     copies: Copies
     failovers: Failovers
     last_states: LastStates
+    finishers: Sequence[Finisher]
     part: Part
 
 
 @dataclass(frozen=True, slots=True)
 class _Backup:
     holds: Holds
+    finishers: Sequence[Finisher]
+    part: Part
+
+
+@dataclass(frozen=True, slots=True)
+class _Package:
+    finishers: Sequence[Finisher]
     part: Part
 
 
@@ -247,30 +254,28 @@ def build(
     device = services.add(LocalDevice, LocalDevice(paths))
 
     manager = guests.manager
-    recoverers = (guests.unfinished, guests.snapshots, guests.hibernator, guests.templates)
-    keepers = [replication.last_states]
-    services.add(
-        Leftovers, Leftovers(manager, storages, guests.unfinished, guests.incomplete, recoverers, keepers)
-    )
-    settle = partial(guests_service.recover_at_boot, manager, recoverers)
+    cluster, node = _cluster(base, authentication, device), _node(base, machine, manager)
+    finishers = [*guests.finishers, *backup.finishers, *replication.finishers]
+    recovery = services.add(Recovery, Recovery(store, [*finishers, *cluster.finishers, *node.finishers]))
+    services.add(Leftovers, Leftovers(manager, storages, recovery, [replication.last_states]))
+    settle = partial(recovery.catch_up, Urgency.BEFORE_GUESTS)
     host = services.add(HostGuests, HostGuests(manager, tasks, paths.run / "guests-at-boot", settle, ha))
 
     services.checks.add("mounts", lambda: unsafe_mounts(storages, store.node))
     parts = {
         "tasks": tasks_part,
         "storage": storage_service.running(storages, store),
-        "guests": guests_service.running(
-            manager, host, guests.incoming, guests.late_removals, guests.hibernator, guests.points,
-            guests.incomplete, recoverers,
-        ),
+        "attach": guests.part,
+        "recovery": recovery.running(),
+        "guests": guests_service.running(manager, host, guests.hibernator, guests.points),
         "notifications": notifications.part,
         "replication": replication.part,
         "backup": backup.part,
-        "cluster": _cluster(base, authentication, device),
+        "cluster": cluster.part,
         "ha": _ha(base, guests, host, replication, backup, notifications),
-        "node": _node(base, machine, manager),
+        "node": node.part,
         "problems": _problems(base, machine, services.checks, manager, device),
-    }  # fmt: skip
+    }
     return Daemon(services, router, caller, parts)
 
 
@@ -331,24 +336,26 @@ def _guests(base: _Base, machine: Machine) -> _Guests:
     add(GuestManager, manager)
     restore = DiskReconciler(manager, storages).restore
     unfinished = add(Unfinished, Unfinished(manager, storages, state / "unfinished", restore))
-    incomplete = IncompleteVolumes(storages, state / "half-made")
+    incomplete = add(IncompleteVolumes, IncompleteVolumes(storages, state / "half-made"))
     points: PointsInTime = add(PointsInTime, PointsInTime(manager, storages, state / "scratch"))
     hibernator: Hibernator = add(Hibernator, Hibernator(manager, storages, unfinished))
     add(Clones, Clones(manager, storages, unfinished))
     add(SerialPorts, SerialPorts(manager))
     add(SpiceSessions, SpiceSessions())
     base.services.checks.add("kvm", lambda: emulation.check_kvm(manager), every_s=emulation.CHECK_EVERY_S)
-    return _Guests(
-        manager=manager,
-        unfinished=unfinished,
-        incomplete=add(IncompleteVolumes, incomplete),
-        snapshots=add(Snapshots, Snapshots(manager, storages, unfinished)),
-        hibernator=hibernator,
-        templates=add(Templates, Templates(manager, storages, state / "templates")),
-        points=points,
-        incoming=add(Incoming, Incoming(manager, storages, state)),
-        late_removals=add(LateRemovals, LateRemovals(manager, Changes(manager, storages, unfinished))),
-    )
+    incoming = add(Incoming, Incoming(manager, storages, state))
+    finishers = [
+        incomplete.finisher,
+        unfinished.finisher,
+        add(Snapshots, Snapshots(manager, storages, unfinished)).finisher,
+        hibernator.finisher,
+        add(Templates, Templates(manager, storages, state / "templates")).finisher,
+        stopped_finisher(manager),
+        incoming.finisher,
+    ]
+    late_removals = add(LateRemovals, LateRemovals(manager, Changes(manager, storages, unfinished)))
+    part = guests_service.attached(manager, incoming, late_removals, hibernator, points)
+    return _Guests(manager, unfinished, hibernator, points, finishers, part)
 
 
 def _notifications(base: _Base, machine: Machine) -> _Notifications:
@@ -386,10 +393,11 @@ def _replication(base: _Base, guests: _Guests, notifications: _Notifications) ->
     copies = add(Copies, ReplicaCopies(manager, storages, points, sender, receiver, runner.run))
     tests = BootTests(manager, storages, guests.unfinished, replicas, state / "boot-tests", notify)
     add(BootTests, tests)
-    add(Rollback, Rollback(manager, storages, sender, state / "unsaved-rollbacks"))
+    rollback = add(Rollback, Rollback(manager, storages, sender, state / "unsaved-rollbacks"))
     add(GuestReplication, Requirements(store, storages))
     part = replication_service.running(runner, failovers, tests, sender, receiver)
-    return _Replication(runner, copies, failovers, last_states, part)
+    finishers = [failovers.finisher, rollback.finisher, tests.finisher]
+    return _Replication(runner, copies, failovers, last_states, finishers, part)
 
 
 def _backup(base: _Base, guests: _Guests, ha: HighAvailability, notifications: _Notifications) -> _Backup:
@@ -405,25 +413,28 @@ def _backup(base: _Base, guests: _Guests, ha: HighAvailability, notifications: _
     add(BackupJobs, BackupJobs(manager, backups, reporter))
     backup_watch.register(notifications.conditions, store)
     start = partial(start_job, base.services, store)
-    part = backup_service.running(store, state / "backup-jobs.json", start, reporter, holds, tests)
-    return _Backup(holds, part)
+    part = backup_service.running(store, state / "backup-jobs.json", start, reporter)
+    return _Backup(holds, [holds.finisher, tests.finisher], part)
 
 
-def _cluster(base: _Base, authentication: Authentication, device: LocalDevice) -> Part:
+def _cluster(base: _Base, authentication: Authentication, device: LocalDevice) -> _Package:
     add, store, paths, peers = base.services.add, base.store, base.paths, base.peers
     cluster = add(Cluster, cluster_on(store, paths, CLUSTER_FILES, authentication.keep_root_logout))
     follower = CorosyncConfiguration.of(cluster, peers, lambda reason: base.warn(f"corosync.conf: {reason}"))
     applied = partial(wait_until_applied, store)
     changer = Changer(store, peers, Journal(paths.state / "qdevice-change.json"), CorosyncVote(applied))
-    return cluster_service.running(
+    part = cluster_service.running(
         cluster,
         add(CorosyncConfiguration, follower),
         add(DeviceFollower, DeviceFollower(store, device, running_version)),
         Watcher(store, base.warn),
+    )
+    finishers = cluster_service.finishers(
         add(Renaming, Renaming(cluster, LocalName(paths, cluster.host), peers)),
         add(Changer, changer),
         add(Relinker, Relinker(store, peers, applied)),
     )
+    return _Package(finishers, part)
 
 
 def _ha(
@@ -455,7 +466,7 @@ def _ha(
     return ha_service.running(agent)
 
 
-def _node(base: _Base, machine: Machine, manager: GuestManager) -> Part:
+def _node(base: _Base, machine: Machine, manager: GuestManager) -> _Package:
     add, store, paths = base.services.add, base.store, base.paths
     sampler = add(Sampler, Sampler(lambda: manager.starter.facts.accelerator))
     recorder = add(Recorder, Recorder(store, sampler, Databases(paths.run / "rrd", paths.state / "rrd")))
@@ -468,9 +479,8 @@ def _node(base: _Base, machine: Machine, manager: GuestManager) -> Part:
         network_problems.CHECK, lambda: network_problems.find(store, files, network, change)
     )
     control, realm_jobs = add(ServiceControl, ServiceControl()), realm_sync.scheduler(base.services, store)
-    return node_service.running(
-        store, CLUSTER_FILES, sampler, recorder, control, change, realm_jobs, base.warn
-    )
+    part = node_service.running(store, CLUSTER_FILES, sampler, recorder, control, realm_jobs, base.warn)
+    return _Package([change.finisher], part)
 
 
 def _problems(

@@ -20,6 +20,7 @@ import msgspec
 
 from kvorum.core.ids import VolumeId
 from kvorum.core.intents import Intent, IntentLog, ReportError
+from kvorum.core.recovery import Finisher, Pending, Urgency
 from kvorum.storage.claims import VolumeNeeded
 from kvorum.storage.errors import StorageError
 from kvorum.storage.kind import OnReserve
@@ -46,7 +47,13 @@ class IncompleteVolumes:
     def __init__(self, storages: Storages, directory: Path) -> None:
         self._storages = storages
         self._intents = IntentLog(directory, Note)
-        self.needs_recovery = self._intents.needs_recovery
+        self.finisher = Finisher(
+            "interrupted volume operations",
+            lambda task_log: self.remove_leftovers(task_log.line if task_log is not None else None),
+            lambda: self._intents.pending(_describe),
+            self._intents.needs_recovery,
+            Urgency.BEFORE_REQUESTS,
+        )
 
     @contextlib.asynccontextmanager
     async def tracking(self) -> AsyncIterator[OnReserve]:
@@ -100,13 +107,6 @@ class IncompleteVolumes:
         """
         self._intents.end(intent)
 
-    async def list_leftovers(self) -> list[Note | str]:
-        """Returns the records of the volumes and files that were left incomplete.
-
-        For a record that can't be read, the list contains an error message instead.
-        """
-        return [record for _, record in await asyncio.to_thread(self._intents.unfinished)]
-
     async def remove_leftovers(self, report: ReportError | None = None) -> None:
         """Remove the volumes and files that were left incomplete by a failure or a restart of the daemon.
 
@@ -147,6 +147,11 @@ class IncompleteVolumes:
         file = Path(record.file)
         kind = self._storages.find_by_path(file)
         return await (kind.access(_remove, file) if kind else asyncio.to_thread(_remove, file))
+
+
+def _describe(record: Note) -> list[Pending]:
+    name = record.volume or record.file
+    return [Pending(f"'{name}' was not completed", volume=name)]
 
 
 def _remove(file: Path) -> bool:

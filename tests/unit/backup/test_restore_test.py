@@ -201,7 +201,7 @@ async def test_a_daemon_that_dies_during_a_test_leaves_no_vm(
     task = asyncio.create_task(under_test.test())
     await started.wait()
     assert [is_test_vm(guest.vmid) for guest in under_test.node.manager.all_running()] == [True]
-    await under_test.daemon().finish()
+    await under_test.daemon().finisher.finish(None)
     under_test.assert_clean()
     task.cancel()
     await asyncio.gather(task, return_exceptions=True)

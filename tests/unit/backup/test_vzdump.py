@@ -201,7 +201,7 @@ async def test_the_next_daemon_removes_the_lock_of_a_killed_one(saved: Saved) ->
     saved.dump.mkdir(parents=True, exist_ok=True)
     (saved.dump / "x.vma.part").write_text("half")
     restarted = Holds(saved.node.manager, saved.node.storages, saved.node.paths.state / "backups")
-    await restarted.finish()
+    await restarted.finisher.finish(None)
     saved.assert_free()
 
 
@@ -263,11 +263,13 @@ async def test_a_target_that_stops_answering_ends_the_backup_and_is_used_again(
     assert any("'nas' does not answer; check the server" in line for line in saved.log.lines)
     assert await node.manager.require_running(100).refresh() == "running"
     assert node.manager.registry.lock(100) == "" and not list(saved.dump.glob("*.vma.zst"))
-    assert list(saved.dump.glob("*.part")) and saved.holds.needs_recovery.is_set(), "it is removed later"
+    assert list(saved.dump.glob("*.part")) and saved.holds.finisher.needs_recovery.is_set(), (
+        "it is removed later"
+    )
 
     server.answers = True
     await asyncio.to_thread(node.storages.get("nas").status_blocking)  # as the daemon does all the time
-    await saved.holds.finish()
+    await saved.holds.finisher.finish(None)
     saved.assert_free()
     await saved.back_up(storage="nas")
     assert len(list(saved.dump.glob("*.vma.zst"))) == 1

@@ -269,8 +269,6 @@ LOOPS = (
     "renew",
     "DeviceFollower.follow",
     "Watcher.watch",
-    "Relinker.run_recovery",
-    "Recovery.run",
 )
 
 

@@ -7,12 +7,15 @@ import contextlib
 import logging
 from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass
+from types import SimpleNamespace
+from typing import Any
 
 import pytest
+from stand_ins import Lines
 
 from kvorum.core import recovery
 from kvorum.core.errors import KvorumError
-from kvorum.core.recovery import Recovery
+from kvorum.core.recovery import Finisher, Pending, Recovery, Urgency
 
 
 @dataclass(frozen=True)
@@ -31,7 +34,13 @@ class Kind:
         self.calls = 0
         self.called = asyncio.Condition()
 
-    async def finish(self) -> None:
+    def finisher(self, name: str, **options: Any) -> Finisher:
+        return Finisher(name, self.finish, self.pending, self.has_unfinished, **options)
+
+    async def pending(self) -> list[Pending]:
+        return [Pending(str(error)) for error in self.fails]
+
+    async def finish(self, task_log: object) -> None:
         async with self.called:
             self.calls += 1
             self.called.notify_all()
@@ -43,13 +52,15 @@ class Kind:
             await self.called.wait_for(lambda: self.calls >= times)
 
 
+def recovery_of(memberships: Callable[[], AsyncIterator[Membership]], *finishers: Finisher) -> Recovery:
+    return Recovery(SimpleNamespace(membership=Membership(True), watch_membership=memberships), finishers)
+
+
 @contextlib.asynccontextmanager
 async def running(
     kinds: dict[str, Kind], memberships: Callable[[], AsyncIterator[Membership]]
 ) -> AsyncIterator[None]:
-    loop = Recovery(memberships)
-    for name, kind in kinds.items():
-        loop.register(name, kind.finish, kind.has_unfinished)
+    loop = recovery_of(memberships, *(kind.finisher(name) for name, kind in kinds.items()))
     task = asyncio.create_task(loop.run())
     try:
         yield
@@ -122,14 +133,68 @@ async def test_a_failure_is_retried_at_once_when_the_membership_changes() -> Non
         await kind.until_called(2)
 
 
-async def test_a_kind_that_needs_no_quorum_does_not_wait_for_it() -> None:
+async def test_a_kind_that_needs_no_quorum_does_not_wait_for_it(monkeypatch: pytest.MonkeyPatch) -> None:
     async def memberships() -> AsyncIterator[Membership]:
         yield Membership(False)
         await asyncio.Event().wait()
 
-    kind, loop = Kind(KvorumError("no answer")), Recovery(memberships)
-    loop.register("joins", kind.finish, kind.has_unfinished, interval_without_quorum_s=0.01)
+    monkeypatch.setattr(recovery, "MIN_PAUSE_S", 0.0)
+    kind = Kind(KvorumError("no answer"))
+    loop = recovery_of(memberships, kind.finisher("joins", needs_quorum=False, retry_s=0.01))
     task = asyncio.create_task(loop.run())
     await kind.until_called(2)
     task.cancel()
     await asyncio.gather(task, return_exceptions=True)
+
+
+async def test_only_urgent_finishers_are_awaited_and_a_slow_one_goes_on_alone(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(recovery, "CATCH_UP_S", 0.01)
+    events, first, second = list[str](), Kind(), Kind()
+
+    async def hang(task_log: object) -> None:
+        events.append("begun")
+        try:
+            await asyncio.Event().wait()
+        finally:
+            events.append("cancelled")
+
+    loop = recovery_of(
+        quorate,
+        Finisher("slow", hang, Kind().pending, asyncio.Event(), Urgency.BEFORE_REQUESTS),
+        first.finisher("first", urgency=Urgency.BEFORE_REQUESTS),
+        second.finisher("second", urgency=Urgency.BEFORE_GUESTS),
+    )
+    async with loop.running():
+        assert (first.calls, second.calls) == (1, 0)
+        await second.until_called(1)
+        await loop.catch_up(Urgency.BEFORE_GUESTS)
+        assert second.calls == 2 and events == ["begun"]
+    assert events == ["begun", "cancelled"]
+
+
+async def test_a_requested_clean_up_calls_only_finishers_with_work_and_survives_their_failures() -> None:
+    async def unreadable() -> list[Pending]:
+        raise KvorumError("can't read the journal")
+
+    bad, good, idle, log = Kind(KvorumError("no answer")), Kind(None), Kind(), Lines()
+    damaged = Finisher("joins", Kind().finish, unreadable, asyncio.Event())
+    loop = recovery_of(quorate, bad.finisher("bad"), damaged, good.finisher("good"), idle.finisher("idle"))
+    await loop.finish_now(log)
+    assert (bad.calls, good.calls, idle.calls) == (1, 1, 0)
+    assert "bad: no answer; the node tries again later" in log.text and bad.has_unfinished.is_set()
+    assert await loop.pending() == [Pending("joins: can't read the journal", automatic=False)]
+
+
+async def test_the_loop_starts_again_after_an_unexpected_error(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("kvorum.core.background.RESTART_S", 0.0)
+    errors, kind = [KvorumError("unexpected")], Kind()
+
+    def memberships() -> AsyncIterator[Membership]:
+        if errors:
+            raise errors.pop()
+        return quorate()
+
+    async with recovery_of(memberships, kind.finisher("copies")).running():
+        await kind.until_called(1)

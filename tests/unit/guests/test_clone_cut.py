@@ -178,10 +178,7 @@ async def test_a_conversion_to_a_template_waits_for_quorum_and_then_completes(
         with pytest.raises(KvorumError, match="one of three"):
             await template(world)
     assert world.config().lock == "clone"
-    recovery = Recovery(world.store.watch_membership)
-    recovery.register(
-        "templates", world.node.templates.recover_interrupted, world.node.templates.needs_recovery
-    )
+    recovery = Recovery(world.store, [world.node.templates.finisher])
     recovery_task = asyncio.create_task(recovery.run())
     try:
         await asyncio.sleep(0)

@@ -91,7 +91,7 @@ class World:
     async def next_daemon(self) -> None:
         await self.node.hibernator.resume_left_paused(self.node.manager.all_running())
         await self.node.unfinished.recover_interrupted()
-        await self.node.hibernator.recover_interrupted()
+        await self.node.hibernator.finisher.finish(None)
         await self.node.unfinished.recover_interrupted()
 
     def assert_sound(self) -> None:

@@ -70,7 +70,7 @@ class World:
 
     async def settle(self) -> None:
         await self.node.unfinished.recover_interrupted()
-        await self.node.snapshots.recover_interrupted()
+        await self.node.snapshots.finisher.finish(None)
 
     async def guest(self, vmid: int, text: str, node: str = "n1") -> None:
         await self.store.write(f"nodes/{node}/qemu-server/{vmid}.conf", f"memory: 64\n{text}")

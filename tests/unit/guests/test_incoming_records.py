@@ -60,14 +60,14 @@ async def until_no_record(world: World) -> None:
 
 async def test_a_copy_recorded_by_version_0_1_0_is_removed_if_the_guest_stayed(world: World) -> None:
     await world.shared.write(SOURCE_PATH, CONFIG)
-    await world.nodes["n2"].incoming.recover([])
+    await world.nodes["n2"].incoming.recover()
     await until_no_record(world)
     assert disks(world) == {"vm-100-disk-0.qcow2"}
 
 
 async def test_the_copy_is_kept_if_the_guest_has_arrived(world: World) -> None:
     await world.shared.write(TARGET_PATH, CONFIG.replace("disk-0", "disk-1"))
-    await world.nodes["n2"].incoming.recover([])
+    await world.nodes["n2"].incoming.recover()
     await until_no_record(world)
     assert disks(world) == {"vm-100-disk-0.qcow2", "vm-100-disk-1.qcow2"}
 
@@ -80,7 +80,7 @@ async def test_a_failure_is_retried_and_reported_once(
     membership = world.shared.membership
     world.shared.set_membership(Membership(membership.cluster, membership.members, False, 2, "one of two"))
     with caplog.at_level(logging.ERROR):
-        await world.nodes["n2"].incoming.recover([])
+        await world.nodes["n2"].incoming.recover()
         async with asyncio.timeout(10):
             while "one of two" not in caplog.text:
                 await asyncio.sleep(0.01)
@@ -98,6 +98,6 @@ async def test_an_unreadable_record_is_reported_and_kept(
     file.write_text(text)
     await world.shared.write(SOURCE_PATH, CONFIG)
     with caplog.at_level(logging.ERROR):
-        await world.nodes["n2"].incoming.recover([])
+        await world.nodes["n2"].incoming.recover()
     assert str(file) in caplog.text
     assert file.exists() and len(disks(world)) == 2

@@ -19,7 +19,7 @@ from kvorum.guests.errors import MigrationFailed
 from kvorum.guests.lifecycle.attach import attach_all
 from kvorum.guests.migration import recovery
 from kvorum.guests.migration import target as target_module
-from kvorum.guests.migration.recovery import recover_source, recover_stopped
+from kvorum.guests.migration.recovery import recover_source, stopped_finisher
 from kvorum.guests.migration.source import Migration
 from kvorum.guests.qemu import block_nodes
 from kvorum.guests.snapshots.quiesce import resume_if_left_paused
@@ -288,7 +288,7 @@ async def test_a_stopped_guest_whose_source_daemon_died_is_unlocked_and_the_targ
     assert target_copy.exists()
     node = world.nodes["n1"]
     node.rebuild()
-    await recover_stopped(node.manager)
+    await stopped_finisher(node.manager).finish(None)
     assert "lock:" not in world.shared.read("nodes/n1/qemu-server/100.conf").text
     async with asyncio.timeout(10):
         while target_copy.exists():
@@ -391,7 +391,7 @@ async def test_a_target_that_was_cut_off_for_long_boots_the_guest_only_after_a_c
     if ending == "committed":
         await migration._commit()
     elif ending == "cancelled":
-        await recover_stopped(source)
+        await stopped_finisher(source).finish(None)
     else:
         rename = Rename("nodes/n1/qemu-server/100.conf", "nodes/n2/qemu-server/100.conf")
         await world.shared.transact([MakeDirectory("nodes/n2/qemu-server"), rename])
@@ -408,7 +408,7 @@ async def restart_target(world: World) -> None:
     """Starts the target's recovery anew, without a waiting QEMU, and waits until it has ended."""
     node = world.nodes["n2"]
     node.incoming = target_module.Incoming(node.manager, node.storages, node.paths.state)
-    await node.incoming.recover([])
+    await node.incoming.recover()
     await asyncio.wait_for(node.incoming._sessions[100].watcher, 20)
     await node.incoming.close()
 

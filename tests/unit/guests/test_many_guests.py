@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -37,9 +38,8 @@ async def test_the_daemon_answers_while_it_scans_for_leftovers(node: Node) -> No
     running = asyncio.create_task(others())
     for work in (
         node.manager.registry.read_all,
-        node.snapshots.recover_interrupted,
-        node.hibernator.recover_interrupted,
-        node.templates.recover_interrupted,
+        *(partial(each.finisher.finish, None) for each in (node.snapshots, node.hibernator, node.templates)),
+        node.snapshots.finisher.pending,
     ):
         iterations = 0
         await work()
@@ -58,6 +58,6 @@ async def test_each_file_is_split_once(node: Node, monkeypatch: pytest.MonkeyPat
     monkeypatch.setattr(Document, "parse", counted)
     await node.manager.registry.read_all()
     for _ in range(3):
-        await node.snapshots.recover_interrupted()
+        await node.snapshots.finisher.finish(None)
         node.manager.records()
     assert split == GUESTS

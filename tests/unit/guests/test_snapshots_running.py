@@ -210,7 +210,7 @@ async def test_whatever_qemu_refuses_the_guest_keeps_running_and_nothing_is_left
                 _storage_deletes(patch, world.qemu)
             with contextlib.suppress(GuestError, asyncio.CancelledError):
                 await task
-            await world.node.snapshots.recover_interrupted()
+            await world.node.snapshots.finisher.finish(None)
             await world.node.unfinished.recover_interrupted()
         world.assert_sound()
 
@@ -272,7 +272,7 @@ async def test_the_next_daemon_resumes_a_guest_that_a_killed_one_paused(world: W
     restarted.manager._running[100] = world.qemu  # type: ignore[assignment]
     await resume_if_left_paused(restarted.manager, world.qemu)  # type: ignore[arg-type]
     assert world.qemu.status == "running" and world.qemu.migration == "cancelled"
-    await restarted.snapshots.recover_interrupted()
+    await restarted.snapshots.finisher.finish(None)
     await restarted.unfinished.recover_interrupted()
     world.assert_sound()
     assert not tree.snapshots(world.config)
@@ -438,7 +438,7 @@ async def test_after_a_failed_thaw_the_next_daemon_leaves_a_paused_guest_paused_
     monkeypatch.setattr(quiesce, "RETRY_INTERVAL_S", 0)
     node, before = restart(world, agent), set(quiesce._retry_tasks)
     if clean_up == "with quorum":
-        await node.hibernator.recover_interrupted()
+        await node.hibernator.finisher.finish(None)
         assert world.qemu.status == "paused"
     await node.hibernator.resume_left_paused(node.manager.all_running())
     assert world.qemu.status == "paused"

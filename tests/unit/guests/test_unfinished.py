@@ -175,10 +175,7 @@ async def test_without_quorum_the_recovery_waits_and_then_completes(tmp_path: Pa
         with pytest.raises(Exception, match="one of three"):
             await world.do(configuration.update, {"scsi7": "local:0.001"})
     assert len(world.images) == 3 and len(world.notes) == 1
-    recovery = Recovery(world.store.watch_membership)
-    recovery.register(
-        "unfinished", world.node.unfinished.recover_interrupted, world.node.unfinished.needs_recovery
-    )
+    recovery = Recovery(world.store, [world.node.unfinished.finisher])
     recovery_task = asyncio.create_task(recovery.run())
     try:
         await asyncio.sleep(0)

@@ -423,12 +423,16 @@ async def test_a_replica_that_is_being_read_delays_no_failover_and_is_removed_la
     sent, replicas = await lost.replication.run(), lost.replication.replicas
     await lost.copies()
     await lost.take_over()
+    finisher = lost.failovers.finisher
     with replicas.holding("100-0", sent.id):  # as a clone or a boot test does
         await lost.settle()
         await lost.node.manager.start(100)
-        await lost.failovers._settle_all()
+        await finisher.finish(None)
+        assert finisher.needs_recovery.is_set()
         assert replicas.read("100-0") is not None
-    assert await lost.failovers._settle_all()
+    finisher.needs_recovery.clear()
+    await finisher.finish(None)
+    assert not finisher.needs_recovery.is_set()
     assert replicas.read("100-0") is None
     await lost.node.manager.stop(100)
     assert reads(lost, 1, at_mib=0)

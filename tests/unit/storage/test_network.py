@@ -328,7 +328,7 @@ async def test_an_upload_ends_when_the_server_does_not_answer_and_its_rest_is_re
 
     with pytest.raises(StorageError, match="does not answer"):
         await IncomingFile(path, half_made, access=kind.access).receive(sent(True))
-    assert list(path.parent.glob(".arriving-*")) and half_made.needs_recovery.is_set()
+    assert list(path.parent.glob(".arriving-*")) and half_made.finisher.needs_recovery.is_set()
     server.answers = True
     kind.status_blocking()
     await half_made.remove_leftovers()
@@ -336,7 +336,7 @@ async def test_an_upload_ends_when_the_server_does_not_answer_and_its_rest_is_re
     arrival = IncomingFile(path, half_made, access=kind.access)
     await arrival.receive(sent(False))
     await arrival.commit()
-    assert path.read_bytes() == b"iso" and not await half_made.list_leftovers()
+    assert path.read_bytes() == b"iso" and not await half_made.finisher.pending()
 
 
 async def test_a_volume_that_can_not_be_recorded_is_not_made(server: FileServer, opened: Open) -> None:

@@ -209,6 +209,17 @@ def _damaged(case: Case) -> Path:
 
 
 @contextlib.asynccontextmanager
+async def migrating(case: Case) -> AsyncIterator[None]:
+    """A running migration. ``qm disk cleanup`` would undo an interrupted one."""
+    incoming = case.cluster["n1"].service(Incoming)
+    session = incoming._begin(_request(OTHER))
+    session.volumes["scsi0"] = case.volume
+    session.save()
+    yield
+    await incoming._end(session)
+
+
+@contextlib.asynccontextmanager
 async def reassigned(case: Case) -> AsyncIterator[None]:
     new = f"local:{OTHER + 1}/vm-{OTHER + 1}-disk-{case.vmid}.raw"
     note = Note(vmid=OTHER + 1, purpose="reassign disk", reassigned=((str(case.volume), new),))
@@ -244,11 +255,7 @@ CLAIMS: dict[str, dict[str, MakeClaim]] = {
         "the last state of scsi0 of VM 900": recorded(lambda case: _last_state(case, OTHER)),
         "the damaged record": recorded(_damaged),
     },
-    "migration": {
-        "which is migrating from 'n2'": recorded(
-            lambda case: case.record(f"incoming/{OTHER}", (_request(OTHER), {"scsi0": str(case.volume)}))
-        )
-    },
+    "migration": {"which is migrating from 'n2'": migrating},
     "reassignment": {"being reassigned to VM 901": reassigned},
     "operation": {
         "the operation 'import' of VM 900": lambda case: (

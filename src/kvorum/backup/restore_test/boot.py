@@ -18,9 +18,9 @@ import psutil
 from kvorum.backup.errors import BackupError
 from kvorum.core import durable
 from kvorum.core.intents import IntentLog
+from kvorum.core.recovery import DaemonLog, Pending
 from kvorum.guests import GuestError, GuestManager
 from kvorum.guests.lifecycle.destroy import Removal
-from kvorum.guests.volumes.unfinished import DaemonLog
 from kvorum.interface import TaskLog
 
 AGENT_DEADLINE_S = 600.0
@@ -50,6 +50,10 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
     name: str
 
 
+def _describe(record: Record) -> Pending:
+    return Pending(f"the test VM {record.vmid} ({record.name}) was not removed", record.vmid)
+
+
 class TestVms:
     """Creates, boots and removes test VMs on this node.
 
@@ -61,7 +65,7 @@ class TestVms:
         self._manager = manager
         self._removal = removal
         self._intents = IntentLog(folder, Record)
-        self.needs_recovery = self._intents.needs_recovery
+        self.finisher = self._intents.finisher("test VMs", self._remove, _describe)
 
     async def boot(self, vmid: int, name: str, create: Callable[[], Awaitable[None]], log: TaskLog) -> str:
         """Create a VM by calling ``create``, start the VM, and wait until it has booted.
@@ -78,10 +82,6 @@ class TestVms:
                 return await wait_for_boot(self._manager, vmid)
             finally:
                 await asyncio.shield(self._intents.finish_one(intent, record, self._remove, log.warn))
-
-    async def finish(self) -> None:
-        """Remove the test VMs that are left over from a crash of the daemon or from a failed removal."""
-        await self._intents.finish(self._remove)
 
     async def _remove(self, record: Record) -> None:
         registry = self._manager.registry

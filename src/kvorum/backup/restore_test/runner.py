@@ -42,7 +42,7 @@ class RestoreTests:
         self._free_memory = free_memory
         self._lock = asyncio.Lock()
         self._vms = boot.TestVms(manager, removal, directory)
-        self.needs_recovery = self._vms.needs_recovery
+        self.finisher = self._vms.finisher
 
     async def prepare(self, archive: Archive, storage: str = "") -> Prepared:
         """Read a backup, and choose storages for its disks. Raises ``KvorumError``. Changes nothing."""
@@ -74,10 +74,6 @@ class RestoreTests:
         if failed:
             raise BackupError(f"restore test of '{volume}' failed: {text}")
         log.line(f"restore test passed: {text}")
-
-    async def finish(self) -> None:
-        """Remove the test VMs that are left over from a crash of the daemon or from a failed removal."""
-        await self._vms.finish()
 
     async def _check_resources(self, prepared: Prepared) -> None:
         storages = {key: kind.id for key, (kind, _) in prepared.targets.items()}

@@ -17,6 +17,7 @@ import msgspec
 from kvorum.core import durable
 from kvorum.core.errors import Conflict
 from kvorum.core.intents import Intent, IntentLog
+from kvorum.core.recovery import Pending, Urgency
 from kvorum.guests import GuestManager
 from kvorum.guests.point_in_time import BACKUP
 from kvorum.storage import Storages
@@ -36,6 +37,10 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
     """The storage that the backup goes to; empty for a backup to ``dumpdir``."""
     needs_start: bool = msgspec.field(default=False, name="start")
     """Whether the guest was shut down for the backup, and has to be started again."""
+
+
+def _describe(record: Record) -> Pending:
+    return Pending(f"the backup of VM {record.vmid} was not completed", record.vmid, record.file)
 
 
 class Hold:
@@ -62,7 +67,7 @@ class Holds:
         self._manager = manager
         self._storages = storages
         self._intents = IntentLog(directory, Record)
-        self.needs_recovery = self._intents.needs_recovery
+        self.finisher = self._intents.finisher("backups", self._finish, _describe, Urgency.BEFORE_GUESTS)
 
     @contextlib.asynccontextmanager
     async def hold(self, vmid: int, file: str, storage: str, who: str) -> AsyncIterator[Hold]:
@@ -92,10 +97,6 @@ class Holds:
     def is_held(self, vmid: int) -> bool:
         """Returns whether this daemon is backing up the guest ``vmid`` now."""
         return any(record.vmid == vmid for record in self._intents.in_progress)
-
-    async def finish(self) -> None:
-        """Clean up after earlier backups, if the daemon crashed during them or their clean-up failed."""
-        await self._intents.finish(self._finish)
 
     async def _end(self, intent: Intent[Record]) -> None:
         if intent.record is not None:

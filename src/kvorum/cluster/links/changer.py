@@ -21,7 +21,7 @@ from kvorum.cluster.links.reach import probe_addresses
 from kvorum.cluster.links.readdress import Readdress
 from kvorum.cluster.quorum_wait import wait_quorate
 from kvorum.core.errors import Conflict, KvorumError, OutcomeUnknown
-from kvorum.core.recovery import Recovery
+from kvorum.core.recovery import Finisher, Pending
 from kvorum.corosync import Configuration, judge
 from kvorum.interface import Peers
 from kvorum.store import Delete, Expect, File, Operation, Store, Write
@@ -68,7 +68,7 @@ class Relinker:
         self._connect_s = connect_s
         self._lock = asyncio.Lock()
         self._wake_recovery = asyncio.Event()
-        """Wakes ``run_recovery`` after a link change on this node, or after a change of the membership."""
+        """Wakes the finisher after a link change on this node."""
 
     # Checks before a change
 
@@ -173,7 +173,7 @@ class Relinker:
     async def _undo(self, change: Change, who: str, log: Log, error: BaseException) -> None:
         """Undo a failed link change.
 
-        Without quorum this is impossible, and ``run_recovery`` finishes or undoes the change later.
+        Without quorum this is impossible, and the finisher finishes or undoes the change later.
         """
         if isinstance(error, OutcomeUnknown):
             await self._store.transact((), who=who)  # the local copy is up to date after this
@@ -184,17 +184,24 @@ class Relinker:
         await self._apply_versions(change.inverse, who, log, recovering=True)
         await self._delete_record(who)
 
-    async def run_recovery(self, log: Log) -> None:
-        """Finish or undo interrupted link changes in the background, until cancelled.
+    def finisher(self, log: Log) -> Finisher:
+        """Returns the finisher for link changes. It writes to ``log`` unless a task has called it.
 
-        This covers the changes that this node began, and those of nodes that are offline.
+        It covers the changes that this node began, and those of nodes that are offline.
         """
-        recovery = Recovery(self._store.watch_membership)
-        recovery.register("an interrupted change of links", lambda: self._finish(log), self._wake_recovery)
-        async with asyncio.TaskGroup() as group:
-            group.create_task(recovery.run())
-            async for _ in self._store.watch_membership():
-                self._wake_recovery.set()
+        return Finisher(
+            "an interrupted change of links",
+            lambda task_log: self._finish(task_log.line if task_log is not None else log),
+            self._pending,
+            self._wake_recovery,
+            follows_membership=True,
+        )
+
+    async def _pending(self) -> list[Pending]:
+        pending = None if self._lock.locked() else self.read_pending()
+        if pending is None or not self._is_responsible(pending):
+            return []
+        return [Pending(f"a change of the cluster's links on node '{pending.node}' was not completed")]
 
     async def _finish(self, log: Log) -> None:
         """Finish or undo an interrupted link change.

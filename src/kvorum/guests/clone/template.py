@@ -1,7 +1,7 @@
 """Converts a guest to a template: its disks become base images for linked clones, and it can't run again.
 
 The first step writes ``template: 1`` and ``lock: clone`` to the configuration. After that, the conversion is
-never rolled back. If it is interrupted, ``recover_interrupted`` converts the remaining disks.
+never rolled back. If it is interrupted, the recovery converts the remaining disks.
 
 The user can limit the conversion to one disk. That choice is saved in a file (``Conversion``), so that it
 survives an interruption.
@@ -17,6 +17,7 @@ import msgspec
 from kvorum.core import durable
 from kvorum.core.errors import KvorumError
 from kvorum.core.intents import SUFFIX, Intent
+from kvorum.core.recovery import Urgency
 from kvorum.guests.clone import plan
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import is_foreign
@@ -25,8 +26,7 @@ from kvorum.guests.lifecycle import next_start
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.snapshots import tree
 from kvorum.guests.volumes.references import check_own
-from kvorum.guests.volumes.settling import Recoverer
-from kvorum.guests.volumes.unfinished import DaemonLog
+from kvorum.guests.volumes.settling import MarkedGuests
 from kvorum.interface import TaskLog
 from kvorum.storage import Storages
 
@@ -40,13 +40,13 @@ class Conversion(msgspec.Struct, frozen=True):
     disk: str
 
 
-class Templates(Recoverer):
+class Templates:
     """Converts this node's guests to templates. The caller has checked the permissions."""
 
-    label = "templates"
-
     def __init__(self, manager: GuestManager, storages: Storages, directory: Path) -> None:
-        super().__init__(manager)
+        self._manager = manager
+        marked = MarkedGuests(manager, "a template", self._is_converting, self._finish_conversion)
+        self.finisher = marked.finisher(Urgency.BEFORE_REQUESTS)
         self._registry = manager.registry
         self._storages = storages
         self._directory = directory
@@ -102,7 +102,7 @@ class Templates(Recoverer):
                 await self._registry.replace(config, locked, who=who)
                 await self._convert(locked, disk, log)
             except BaseException:
-                self.needs_recovery.set()
+                self.finisher.needs_recovery.set()
                 raise
             await self._record_disk(vmid, "")
 
@@ -121,14 +121,6 @@ class Templates(Recoverer):
             raise GuestError(f"VM {vmid}: can't write to '{intent.path}': {error.strerror}") from error
 
     # Clean-up
-
-    async def recover_interrupted(self, task_log: TaskLog | None = None) -> None:
-        """Finish all interrupted conversions of guests to templates. This needs quorum."""
-        await self._recover_each(
-            "a template",
-            self._is_converting,
-            lambda vmid: self._finish_conversion(vmid, task_log or DaemonLog()),
-        )
 
     def _is_converting(self, vmid: int) -> bool:
         config = self._registry.config(vmid)
@@ -152,7 +144,7 @@ class Templates(Recoverer):
             next_step = "the node tries again every minute" if will_retry else f"run '{command}' to finish"
             log.warn(f"VM {vmid} is only partly converted to a template: {error}; {next_step}")
             if will_retry:
-                self.needs_recovery.set()
+                self.finisher.needs_recovery.set()
 
     async def _convert(self, config: GuestConfig, only_disk: str, log: TaskLog) -> None:
         """Convert the disks to base images, then save their new names and unlock the guest.

@@ -15,6 +15,7 @@ import time
 from collections.abc import Iterable
 
 from kvorum.core.errors import KvorumError
+from kvorum.core.recovery import DaemonLog, Urgency
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.errors import GuestError
 from kvorum.guests.hibernate import state
@@ -26,19 +27,20 @@ from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.snapshots import memory
 from kvorum.guests.snapshots.quiesce import Quiesce, resume_if_left_paused, thaw
 from kvorum.guests.snapshots.state_volume import make_state, saving, start_incoming_qemu, state_settings
-from kvorum.guests.volumes.settling import Recoverer, alive, run_to_completion, warn_on_error
-from kvorum.guests.volumes.unfinished import DaemonLog, Unfinished, VolumeOperation
+from kvorum.guests.volumes.settling import MarkedGuests, alive, run_to_completion, warn_on_error
+from kvorum.guests.volumes.unfinished import Unfinished, VolumeOperation
 from kvorum.interface import TaskLog
 from kvorum.storage import Storages
 
 
-class Hibernator(Recoverer):
+class Hibernator:
     """Hibernates this node's guests. The caller has checked the permissions."""
 
-    label = "suspensions"
-
     def __init__(self, manager: GuestManager, storages: Storages, unfinished: Unfinished) -> None:
-        super().__init__(manager)
+        self._manager = manager
+        self._store = manager.store
+        marked = MarkedGuests(manager, "a suspension", self._needs_recovery, self._finish_or_undo)
+        self.finisher = marked.finisher(Urgency.BEFORE_REQUESTS)
         self._registry = manager.registry
         self._storages = storages
         self._unfinished = unfinished
@@ -179,14 +181,6 @@ class Hibernator(Recoverer):
             )
         )
 
-    async def recover_interrupted(self, task_log: TaskLog | None = None) -> None:
-        """Clean up after interrupted hibernations. This needs quorum."""
-        await self._recover_each(
-            "a suspension",
-            self._needs_recovery,
-            lambda vmid: self._finish_or_undo(vmid, task_log or DaemonLog()),
-        )
-
     def _needs_recovery(self, vmid: int) -> bool:
         guest = self._manager.running(vmid)
         lock = self._registry.config(vmid).lock
@@ -230,4 +224,4 @@ class Hibernator(Recoverer):
                 f"VM {vmid}: can't clean up after the interrupted suspend: {error}; the node tries again "
                 "every minute"
             )
-            self.needs_recovery.set()
+            self.finisher.needs_recovery.set()

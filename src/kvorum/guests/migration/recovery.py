@@ -12,6 +12,7 @@ import logging
 from pathlib import Path
 
 from kvorum.core.errors import Conflict, KvorumError, OutcomeUnknown
+from kvorum.core.recovery import Finisher, Urgency
 from kvorum.guests.errors import MigrationFailed
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.migration import secret
@@ -19,6 +20,8 @@ from kvorum.guests.migration.handover import settle
 from kvorum.guests.migration.transfer import cancel_disk_jobs
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.registry import lock_of
+from kvorum.guests.volumes.settling import MarkedGuests
+from kvorum.interface import TaskLog
 
 log = logging.getLogger(__name__)
 
@@ -41,8 +44,8 @@ def _paused_file(manager: GuestManager, vmid: int) -> Path:
     return manager.starter.files.path(vmid, "paused")
 
 
-async def recover_stopped(manager: GuestManager) -> None:
-    """Remove the lock ``migrate`` from stopped guests whose migration from this node was interrupted.
+def stopped_finisher(manager: GuestManager) -> Finisher:
+    """Returns the finisher that unlocks stopped guests whose migration from this node was interrupted.
 
     Such a guest either was stopped all along, or lost its QEMU when the node went down.
 
@@ -50,29 +53,17 @@ async def recover_stopped(manager: GuestManager) -> None:
     Unlocking is still safe: the store accepts either the move or the unlock, never both. If the target node
     is waiting for the guest, it gives up when the lock disappears.
     """
-    store, registry = manager.store, manager.registry
-    async for membership in store.watch_membership():
-        if membership.quorate:
-            break
-    for vmid in registry.vmids():
-        try:
-            if manager.running(vmid) is not None or registry.lock(vmid) != "migrate":
-                continue
-            async with manager.exclusive(vmid, "clean up after migration"):
-                if registry.lock(vmid) == "migrate" and manager.running(vmid) is None:
-                    await registry.edit(vmid, {}, frozenset({"lock"}), who="root@pam")
+
+    def is_marked(vmid: int) -> bool:
+        return manager.running(vmid) is None and manager.registry.lock(vmid) == "migrate"
+
+    async def unlock(vmid: int, task_log: TaskLog) -> None:
+        if is_marked(vmid):
+            await manager.registry.edit(vmid, {}, frozenset({"lock"}), who="root@pam")
             secret.remove(secret.folder(manager.starter.files.directory, vmid))
-            log.info("VM %d: its migration was interrupted; the VM stays on this node", vmid)
-        except KvorumError as error:
-            log.warning(
-                (
-                    "VM %d: can't remove the lock of its interrupted migration: %s; "
-                    "remove it with 'qm unlock %d'"
-                ),
-                vmid,
-                error,
-                vmid,
-            )
+            task_log.line(f"VM {vmid}: its migration was interrupted; the VM stays on this node")
+
+    return MarkedGuests(manager, "a migration", is_marked, unlock).finisher(Urgency.BEFORE_GUESTS)
 
 
 async def recover_source(manager: GuestManager, guest: RunningGuest) -> None:

@@ -15,6 +15,7 @@ import asyncio
 import contextlib
 import logging
 import time
+from collections.abc import Iterable
 from pathlib import Path
 
 import msgspec
@@ -24,7 +25,7 @@ from kvorum.core.background import cancelled_on_exit, start_task
 from kvorum.core.errors import KvorumError, NoQuorum, OutcomeUnknown
 from kvorum.core.ids import VolumeId
 from kvorum.core.intents import IntentLog
-from kvorum.core.recovery import RETRY_S
+from kvorum.core.recovery import RETRY_S, Finisher, Pending
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.errors import GuestError, GuestLocked, QmpError
 from kvorum.guests.lifecycle.manager import GuestManager
@@ -77,6 +78,17 @@ class Incoming:
         ``resume`` call that arrives after the migration is over.
         """
         self._cleanup_tasks: set[asyncio.Task[None]] = set()
+        self._waiting: dict[int, RunningGuest] = {}
+        """The guests whose QEMU an earlier daemon has started for an incoming migration."""
+        self._errors: dict[int, str] = {}
+        """Why each stuck migration can't be completed, by VM id."""
+        self.finisher = Finisher(
+            "interrupted migrations to this node",
+            lambda task_log: self.recover(),
+            self._pending,
+            self._intents.needs_recovery,
+            needs_quorum=False,
+        )
 
     async def check(self, request: Request) -> list[str]:
         """Returns all reasons why the guest can't migrate to this node. Changes nothing."""
@@ -115,12 +127,13 @@ class Incoming:
         if session is not None and session.request.token == token and not session.resumed:
             await self._roll_back(session, source_has_disks=True)
 
-    async def recover(self, waiting: list[RunningGuest]) -> None:
-        """Complete or undo the migrations that a restart of the daemon has interrupted.
+    def attach(self, waiting: Iterable[RunningGuest]) -> None:
+        """Take over the QEMUs that were waiting for an incoming migration when the daemon started."""
+        self._waiting.update({guest.vmid: guest for guest in waiting})
 
-        ``waiting`` lists the guests whose QEMU on this node is waiting for an incoming migration.
-        """
-        guests = {guest.vmid: guest for guest in waiting}
+    async def recover(self) -> None:
+        """Complete or undo the migrations that a restart of the daemon has interrupted."""
+        guests = self._waiting
         for intent, record in await asyncio.to_thread(self._intents.unfinished):
             try:
                 if isinstance(record, str):
@@ -137,8 +150,16 @@ class Incoming:
             session = self._begin(request)
             session.volumes, session.guest = volumes, guests.pop(request.vmid, None)
             self._start_watcher(session, locked=True)
-        for guest in guests.values():
+        for vmid, guest in list(guests.items()):
             await guest.stop("its migration is unknown")
+            del guests[vmid]
+
+    async def _pending(self) -> list[Pending]:
+        def describe(vmid: int, reason: str = "") -> Pending:
+            return Pending(f"the migration of VM {vmid} to this node was not completed{reason}", vmid)
+
+        stuck = [describe(vmid, f" ({error})") for vmid, error in self._errors.items()]
+        return stuck + await self._intents.pending(lambda record: [describe(record[0].vmid)])
 
     async def close(self) -> None:
         """Wait until completed migrations have been cleaned up, and stop watching the unfinished migrations.
@@ -176,6 +197,7 @@ class Incoming:
         await durable.in_thread(session.intent.remove)
         self._intents.end(session.intent)
         self._sessions.pop(vmid, None)
+        self._errors.pop(vmid, None)
         if session.watcher is not None and session.watcher is not asyncio.current_task():
             session.watcher.cancel()
 
@@ -191,18 +213,17 @@ class Incoming:
         After an error, tries again every minute. This task is cancelled if the source's ``resume`` or
         ``abort`` call ends the session first.
         """
-        last_error = ""
+        vmid = session.request.vmid
         while True:
             try:
                 ending = await self._wait_for_ending(session, locked)
                 await self._resume_or_discard(session, ending)
                 return
             except (KvorumError, OSError) as error:
-                if str(error) != last_error:
-                    log.error(
-                        "VM %d: can't complete its migration to this node: %s", session.request.vmid, error
-                    )
-                last_error = str(error)
+                if str(error) != self._errors.get(vmid):
+                    log.error("VM %d: can't complete its migration to this node: %s", vmid, error)
+                if self._sessions.get(vmid) is session:
+                    self._errors[vmid] = str(error)
             await asyncio.sleep(RETRY_S)
             locked = True  # by now, the source's lock has reached this node's copy of the store
 

@@ -20,11 +20,11 @@ import msgspec
 
 from kvorum.core.background import start_task
 from kvorum.core.errors import KvorumError
+from kvorum.core.recovery import DaemonLog
 from kvorum.guests.errors import AgentAbsent, QmpError, QmpLost
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.snapshots import memory
-from kvorum.guests.volumes.unfinished import DaemonLog
 from kvorum.interface import TaskLog
 
 log = logging.getLogger(__name__)

@@ -21,6 +21,7 @@ import msgspec
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
+from kvorum.core.recovery import Urgency
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.errors import GuestError
 from kvorum.guests.lifecycle import hooks
@@ -32,19 +33,20 @@ from kvorum.guests.snapshots.disks import Disks
 from kvorum.guests.snapshots.quiesce import Quiesce
 from kvorum.guests.snapshots.state_volume import make_state, saving, start_incoming_qemu, state_settings
 from kvorum.guests.snapshots.tree import Snapshot, Step
-from kvorum.guests.volumes.settling import Recoverer, alive, run_to_completion, warn_on_error
-from kvorum.guests.volumes.unfinished import DaemonLog, Unfinished, VolumeOperation
+from kvorum.guests.volumes.settling import MarkedGuests, alive, run_to_completion, warn_on_error
+from kvorum.guests.volumes.unfinished import Unfinished, VolumeOperation
 from kvorum.interface import TaskLog
 from kvorum.storage import Storages
 
 
-class Snapshots(Recoverer):
+class Snapshots:
     """The snapshots of this node's guests. Callers must check the user's permissions."""
 
-    label = "snapshots"
-
     def __init__(self, manager: GuestManager, storages: Storages, unfinished: Unfinished) -> None:
-        super().__init__(manager)
+        self._manager = manager
+        self._store = manager.store
+        marked = MarkedGuests(manager, "a snapshot", self._needs_recovery, self._finish_or_undo)
+        self.finisher = marked.finisher(Urgency.BEFORE_REQUESTS)
         self._registry = manager.registry
         self._storages = storages
         self._unfinished = unfinished
@@ -279,7 +281,7 @@ class Snapshots(Recoverer):
                 await self._registry.replace(config, marked, who=who)
                 await self._delete(marked, tree.snapshot(marked, name), log, force=force)
             except BaseException:
-                self.needs_recovery.set()
+                self.finisher.needs_recovery.set()
                 await run_to_completion(warn_on_error(self._unlock(vmid), log))
                 raise
             log.line(f"snapshot '{name}' of VM {vmid} is deleted")
@@ -308,14 +310,6 @@ class Snapshots(Recoverer):
             await self._registry.replace(config, tree.described(config, name, description), who=who)
 
     # Clean-up
-
-    async def recover_interrupted(self, task_log: TaskLog | None = None) -> None:
-        """Complete or undo interrupted operations. This needs quorum."""
-        await self._recover_each(
-            "a snapshot",
-            self._needs_recovery,
-            lambda vmid: self._finish_or_undo(vmid, task_log or DaemonLog()),
-        )
 
     def _needs_recovery(self, vmid: int) -> bool:
         return tree.unsettled(self._registry.config(vmid))
@@ -349,7 +343,7 @@ class Snapshots(Recoverer):
                 f"VM {vmid}: can't finish or undo an operation on its snapshots: {error}; the node tries "
                 "again every minute"
             )
-            self.needs_recovery.set()
+            self.finisher.needs_recovery.set()
 
     def _disks(self, vmid: int) -> Disks:
         guest = self._manager.running(vmid)

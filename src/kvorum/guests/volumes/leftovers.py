@@ -1,6 +1,6 @@
 """Lists and removes leftovers: what interrupted operations and former guests have left on this node.
 
-An interrupted operation leaves a record on disk, which allows an automatic clean-up. The daemon attempts the
+An interrupted operation leaves a record, which allows an automatic clean-up. The daemon attempts the
 clean-up at startup, on gaining quorum, and every minute (``core.recovery``).
 
 The list of leftovers shows which clean-ups are still waiting, and why. It also shows leftovers that have no
@@ -17,14 +17,13 @@ import msgspec
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
+from kvorum.core.recovery import Pending, Recovery
 from kvorum.guests.disk_move.rescan import all_volumes
 from kvorum.guests.hibernate.state import SUSPENDED
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.registry import owners
-from kvorum.guests.volumes.settling import Recoverer
-from kvorum.guests.volumes.unfinished import Unfinished
 from kvorum.interface import TaskLog
-from kvorum.storage import IncompleteVolumes, Storages, Volume
+from kvorum.storage import Storages, Volume
 from kvorum.storage.names import is_generated
 
 LogLine = Callable[[str], None]
@@ -40,7 +39,7 @@ class Leftover(msgspec.Struct, frozen=True, kw_only=True):
     kind: str
     """The kind of leftover:
 
-    - ``noted``: recorded by an interrupted operation, and cleaned up automatically
+    - ``noted``: recorded by an interrupted operation, and usually cleaned up automatically
     - ``orphan``: a volume on a local storage, named after a guest that does not exist
     - ``unsure``: like ``orphan``, but on a shared storage, so it may belong to another cluster
     - ``unnamed``: a volume that is missing from its guest's configuration, or a local volume of a guest that
@@ -79,16 +78,12 @@ class Leftovers:
         self,
         manager: GuestManager,
         storages: Storages,
-        unfinished: Unfinished,
-        incomplete: IncompleteVolumes,
-        recoverers: Sequence[Recoverer],
+        recovery: Recovery,
         keepers: Sequence[Keeper],
     ) -> None:
         self._manager = manager
         self._storages = storages
-        self._unfinished = unfinished
-        self._incomplete = incomplete
-        self._recoverers = recoverers
+        self._recovery = recovery
         self._keepers = keepers
 
     async def find(self) -> list[Leftover]:
@@ -108,9 +103,7 @@ class Leftovers:
         Logs each leftover that remains. If a removal fails, logs a warning.
         """
         self._manager.check_quorum()
-        await self._incomplete.remove_leftovers(log.line)
-        for recoverer in self._recoverers:
-            await recoverer.recover_interrupted(log)
+        await self._recovery.finish_now(log)
         for leftover in await self._find(log.warn):
             if leftover.kind == "orphan" and orphans:
                 await self._remove(leftover, log)
@@ -137,9 +130,9 @@ class Leftovers:
                 log.warn(f"'{orphan.volume}' can't be removed: {error}")
 
     async def _find(self, on_skip: LogLine) -> list[Leftover]:
-        leftovers = [
-            item for keeper in self._keepers for item in await keeper.find()
-        ] + await self._recorded()
+        pending = await self._recovery.pending()
+        leftovers = [item for keeper in self._keepers for item in await keeper.find()]
+        leftovers += map(_noted, pending)
         volumes = await all_volumes(self._storages, self._manager.store, on_skip)
         store = self._manager.store
         nodes = owners(store.guests())
@@ -151,7 +144,7 @@ class Leftovers:
         }
         busy |= self._containers()
         leftovers += strays(volumes, {v: node == store.node for v, node in nodes.items()}, known, local, busy)
-        return leftovers + self._locks()
+        return leftovers + self._locks({item.vmid for item in pending})
 
     def _containers(self) -> set[int]:
         """Returns the ids of the LXC containers in /etc/pve. Kvorum must leave their volumes alone."""
@@ -159,32 +152,11 @@ class Leftovers:
         files = (name for node in store.names("nodes") for name in store.names(f"nodes/{node}/lxc"))
         return {int(name[:-5]) for name in files if re.fullmatch(r"\d+\.conf", name)}
 
-    async def _recorded(self) -> list[Leftover]:
-        """Returns the leftovers of interrupted operations, from their on-disk records."""
-        leftovers = []
-        for record in await self._incomplete.list_leftovers():
-            if isinstance(record, str):
-                leftovers.append(Leftover(kind="noted", why=record))
-                continue
-            name = record.volume or record.file
-            leftovers.append(
-                Leftover(kind="noted", volume=name, why=f"'{name}' was not completed; {_CLEANUP_HINT}")
-            )
-        for _, note in await self._unfinished.interrupted():
-            if isinstance(note, str):
-                leftovers.append(Leftover(kind="noted", why=note))
-                continue
-            message = f"{note.purpose} of VM {note.vmid} was not completed; {_CLEANUP_HINT}"
-            volumes = [*note.volumes, *(old for old, _ in note.reassigned)] or [""]
-            leftovers += [
-                Leftover(kind="noted", vmid=note.vmid, volume=name, why=message) for name in volumes
-            ]
-        return leftovers
-
-    def _locks(self) -> list[Leftover]:
+    def _locks(self, recovering: Collection[int]) -> list[Leftover]:
         """Returns a leftover for each guest lock that no operation holds.
 
-        Hibernated guests are skipped, because they must stay locked until their next start.
+        Hibernated guests are skipped, because they must stay locked until their next start. So are the
+        guests in ``recovering``, whose lock protects an interrupted operation.
         """
         leftovers = []
         for vmid in self._manager.registry.vmids():
@@ -192,10 +164,15 @@ class Leftovers:
                 lock = self._manager.registry.config(vmid).lock
             except KvorumError:
                 continue
-            if lock and lock != SUSPENDED and not self._manager.is_held(vmid):
+            if lock and lock != SUSPENDED and vmid not in recovering and not self._manager.is_held(vmid):
                 message = f"VM {vmid} is locked ({lock}), but no operation is running; run 'qm unlock {vmid}'"
                 leftovers.append(Leftover(kind="lock", vmid=vmid, why=message))
         return leftovers
+
+
+def _noted(item: Pending) -> Leftover:
+    why = f"{item.text}; {_CLEANUP_HINT}" if item.automatic else item.text
+    return Leftover(kind="noted", vmid=item.vmid, volume=item.volume, why=why)
 
 
 def strays(

@@ -6,12 +6,15 @@ If a clean-up fails, ``core.recovery`` retries it later.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
-from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from functools import partial
 from typing import TypeVar
 
 from kvorum.core.errors import KvorumError
+from kvorum.core.recovery import DaemonLog, Finisher, Pending, Urgency
 from kvorum.guests.errors import GuestLocked
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.qemu.guest import RunningGuest
@@ -23,47 +26,46 @@ QEMU_END_S = 5.0
 T = TypeVar("T")
 
 
-class Recoverer(ABC):
-    """The base class for services that finish or undo interrupted operations on this node's guests.
+@dataclass(frozen=True, slots=True)
+class MarkedGuests:
+    """Finds the guests whose configuration or QEMU shows an interrupted operation, and cleans up for them."""
 
-    Each subclass handles one kind of operation, such as snapshots.
-    """
+    manager: GuestManager
+    purpose: str
+    """The kind of operation, such as "a snapshot"."""
+    is_marked: Callable[[int], bool]
+    """Gets a guest's id. Also true while the operation is still running."""
+    finish_or_undo: Callable[[int, TaskLog], Awaitable[None]]
+    """Cleans up for one guest. Its caller has the guest's mutex."""
 
-    label: str
-    """The kind of operation, for the log."""
+    def finisher(self, urgency: Urgency) -> Finisher:
+        """Returns the finisher for this kind of operation."""
+        retry = asyncio.Event()
+        return Finisher(
+            f"clean-up after {self.purpose}", partial(self._finish, retry), self._pending, retry, urgency
+        )
 
-    def __init__(self, manager: GuestManager) -> None:
-        self._manager = manager
-        self._store = manager.store
-        self.needs_recovery = asyncio.Event()
-        """An event that is set when a clean-up has failed and must be retried."""
-
-    @abstractmethod
-    async def recover_interrupted(self, task_log: TaskLog | None = None) -> None:
-        """Finish or undo the operations that a crash or a failure has interrupted. This needs quorum.
-
-        If work remains, this method requests a retry by setting ``needs_recovery``.
-        """
-
-    async def _recover_each(
-        self, purpose: str, needs_recovery: Callable[[int], bool], recover: Callable[[int], Awaitable[None]]
-    ) -> None:
-        """Call ``recover(vmid)`` for each guest on this node for which ``needs_recovery(vmid)`` is true.
-
-        Skips guests that are busy with another operation. After a ``KvorumError``, this method logs the error
-        and sets the event ``self.needs_recovery`` to request a retry.
-        """
-        for vmid in self._manager.registry.vmids():
+    async def _finish(self, retry: asyncio.Event, task_log: TaskLog | None) -> None:
+        for vmid in self.manager.registry.vmids():
             await asyncio.sleep(0)  # there may be thousands of guests, so let other tasks run
             try:
-                if needs_recovery(vmid):
-                    async with self._manager.exclusive(vmid, f"clean up after {purpose}"):
-                        await recover(vmid)
+                if self.is_marked(vmid):
+                    async with self.manager.exclusive(vmid, f"clean up after {self.purpose}"):
+                        await self.finish_or_undo(vmid, task_log or DaemonLog())
             except GuestLocked:
                 continue  # another operation is under way
             except KvorumError as error:
-                log.info("VM %d: %s: %s", vmid, purpose, error)
-                self.needs_recovery.set()
+                log.info("VM %d: %s: %s", vmid, self.purpose, error)
+                retry.set()
+
+    async def _pending(self) -> list[Pending]:
+        pending = []
+        for vmid in self.manager.registry.vmids():
+            await asyncio.sleep(0)
+            with contextlib.suppress(KvorumError):  # the configuration is invalid, or has just been removed
+                if not self.manager.is_held(vmid) and self.is_marked(vmid):
+                    pending.append(Pending(f"{self.purpose} of VM {vmid} was not completed", vmid))
+        return pending
 
 
 async def alive(manager: GuestManager, vmid: int) -> RunningGuest | None:

@@ -28,10 +28,10 @@ from kvorum.core import durable
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.core.intents import Intent, IntentLog, read_all
+from kvorum.core.recovery import DaemonLog, Finisher, Pending, Urgency
 from kvorum.guests.errors import GuestError
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.volumes.claims import ConfigurationClaims, guests_naming
-from kvorum.guests.volumes.settling import Recoverer
 from kvorum.interface import TaskLog
 from kvorum.storage import Storages, names
 from kvorum.storage.claims import Claim, RecordClaimant, VolumeNeeded
@@ -153,10 +153,8 @@ class VolumeOperation:
         self.note = note
 
 
-class Unfinished(Recoverer):
+class Unfinished:
     """Tracks this node's operations on guests' volumes, and cleans up after the interrupted ones."""
-
-    label = "interrupted operations on guests"
 
     def __init__(
         self, manager: GuestManager, storages: Storages, directory: Path, restore: RestoreCallback
@@ -166,10 +164,17 @@ class Unfinished(Recoverer):
         It gets the guest's id and the operation's recorded volumes. It must make QEMU close each volume that
         will be removed. It raises ``KvorumError`` if the volumes can't be removed yet.
         """
-        super().__init__(manager)
+        self._manager = manager
+        self._store = manager.store
         self._storages = storages
         self._intents = IntentLog(directory, Note)
-        self.needs_recovery = self._intents.needs_recovery
+        self.finisher = Finisher(
+            "interrupted operations on guests",
+            self.recover_interrupted,
+            lambda: self._intents.pending(_describe),
+            self._intents.needs_recovery,
+            Urgency.BEFORE_REQUESTS,
+        )
         self._restore = restore
         self._warned: set[Path] = set()
         """The paths of the records whose clean-up has failed. Their warnings are not logged again."""
@@ -243,13 +248,13 @@ class Unfinished(Recoverer):
                     await self._clean_up(intent, note, record_log, committed=False)
             except KvorumError as error:
                 (task_log.warn if task_log is not None else log.info)(str(error))
-                self.needs_recovery.set()
+                self.finisher.needs_recovery.set()
             except (OSError, ValueError) as error:  # a read-only disk, or a damaged record
                 record_log.warn(
                     f"'{intent.path}': can't clean up now: {error}; the node tries again every minute"
                 )
                 self._warned.add(intent.path)
-                self.needs_recovery.set()
+                self.finisher.needs_recovery.set()
 
     async def _clean_up(
         self, intent: Intent[Note], note: Note, task_log: TaskLog, *, committed: bool
@@ -265,7 +270,7 @@ class Unfinished(Recoverer):
             self._warned.discard(intent.path)
             return
         self._warned.add(intent.path)
-        self.needs_recovery.set()
+        self.finisher.needs_recovery.set()
         if remaining != note:
             await durable.in_thread(
                 VolumeOperation(intent, note, self._storages.volumes.check_name).write, remaining
@@ -378,21 +383,8 @@ def _digest(data: bytes) -> str:
     return hashlib.sha1(data, usedforsecurity=False).hexdigest()
 
 
-class DaemonLog:
-    """A task log that writes to the daemon's log, for operations that have no task.
-
-    With ``quiet``, warnings are dropped. Set it for a retry, so that the same warnings aren't logged again.
-    """
-
-    def __init__(self, quiet: bool = False) -> None:
-        self._quiet = quiet
-
-    def line(self, text: str) -> None:
-        log.info("%s", text)
-
-    def warn(self, text: str) -> None:
-        if not self._quiet:
-            log.warning("%s", text)
-
-    def progress(self, fraction: float, text: str = "") -> None:
-        return
+def _describe(note: Note) -> list[Pending]:
+    volumes = [*note.volumes, *(old for old, _ in note.reassigned)] or [""]
+    return [
+        Pending(f"{note.purpose} of VM {note.vmid} was not completed", note.vmid, name) for name in volumes
+    ]

@@ -16,6 +16,7 @@ from kvorum.cluster.leave.removal import remove
 from kvorum.cluster.links.pending_change import FILE, PendingLinkChange
 from kvorum.cluster.links.readdress import Readdress, is_temporarily_removed, refusals
 from kvorum.core.errors import Conflict, KvorumError
+from kvorum.core.recovery import Recovery
 from kvorum.corosync import Configuration
 from kvorum.server.cluster_files import CLUSTER_FILES
 
@@ -62,7 +63,7 @@ def has_address(world: World, address: str, old: Configuration = OLD) -> bool:
 
 
 async def settle(world: World) -> None:
-    task = asyncio.create_task(world.relinker().run_recovery(world.log.append))
+    task = asyncio.create_task(Recovery(world.store, [world.relinker().finisher(world.log.append)]).run())
     async with asyncio.timeout(10):
         while world.store.read(FILE) is not None:
             world.form_memberships()
@@ -139,7 +140,7 @@ async def test_the_first_online_node_finishes_the_change_of_an_offline_node(worl
 
 async def test_the_change_of_another_online_node_is_left_to_it(world: World) -> None:
     await world.store.write(FILE, PendingLinkChange(moving(), "n2").text())
-    task = asyncio.create_task(world.relinker().run_recovery(world.log.append))
+    task = asyncio.create_task(Recovery(world.store, [world.relinker().finisher(world.log.append)]).run())
     for _ in range(20):
         world.form_memberships()
         await asyncio.sleep(0)

@@ -12,6 +12,7 @@ from relink_world import PowerCut, World, configuration
 from kvorum.cluster.links.change import Change, added, addresses_of, moved, removed
 from kvorum.cluster.links.pending_change import FILE, PendingLinkChange
 from kvorum.core.errors import Conflict, KvorumError
+from kvorum.core.recovery import Recovery
 from kvorum.store import Operation, Write
 
 OLD = configuration()
@@ -40,7 +41,7 @@ def holds(world: World) -> None:
 
 async def settle(world: World) -> None:
     """Starts a daemon and waits until it has finished the interrupted change."""
-    task = asyncio.create_task(world.relinker().run_recovery(world.log.append))
+    task = asyncio.create_task(Recovery(world.store, [world.relinker().finisher(world.log.append)]).run())
     async with asyncio.timeout(10):
         while world.store.read(FILE) is not None:
             await asyncio.sleep(0)

@@ -16,7 +16,7 @@ from kvorum.cluster.qdevice.recovery import recover
 from kvorum.cluster.qdevice.removal import REMOVE, remove
 from kvorum.cluster.qdevice.setup import HOST_KEY_FILE, SETUP, setup
 from kvorum.cluster.saga import Journal, SequenceFailed, Unfinished
-from kvorum.cluster.service import finish_device
+from kvorum.cluster.service import device_finisher
 from kvorum.core import recovery
 from kvorum.core.errors import Conflict, KvorumError
 from kvorum.core.recovery import Recovery
@@ -270,8 +270,7 @@ async def test_a_removal_that_fails_after_its_commit_is_finished_without_a_new_d
     monkeypatch.setattr(recovery, "RETRY_S", 0.01)
     await world.set_up()
     world.fail_at = "corosync"
-    loop = Recovery(world.store.watch_membership)
-    loop.register("QDevice", lambda: finish_device(world.changer), world.changer.change_ended)
+    loop = Recovery(world.store, [device_finisher(world.changer)])
     task = asyncio.create_task(loop.run())
     with pytest.raises(Unfinished, match="so the node repeats it until it succeeds"):
         await remove(world.changer, lambda line: None)
