@@ -42,6 +42,7 @@ PATCHED: Sequence[tuple[Any, str, str]] = (
     (disk_files, "remove", "an image is removed"),
     (clone, "convert", "a disk is copied"),
     (move, "convert", "a disk is copied"),
+    (move, "make_durable", "the copy is on disk"),
     (volumes, "make_durable", "the new volume is on disk"),
     (hibernation, "start_incoming_qemu", "QEMU waits for the memory"),
     (running, "mirror_disks", "the copies are in step"),

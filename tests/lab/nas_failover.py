@@ -39,7 +39,7 @@ from kvorum.guests.registry import config_path
 from kvorum.guests.status import statistics
 from kvorum.ha.daemons import takeover
 from kvorum.ha.round import Lock, Takeover
-from kvorum.storage import Storages, inspect, mounts
+from kvorum.storage import Storages, inspect, mounts, opened
 from kvorum.storage.host import programs
 from kvorum.storage.images import image_locks
 from kvorum.storage.kinds.network import directory
@@ -61,7 +61,7 @@ LOG = guests_world.Lines()
 
 SLOW_S = 300.0  # an emulated processor is slow
 directory.CHECK_DEADLINE_S = directory.UNRESPONSIVE_TIMEOUT_S = starter.READY_DEADLINE_S = SLOW_S
-starter.ATTACH_DEADLINE_S = SLOW_S
+starter.ATTACH_DEADLINE_S = opened.DEADLINE_S = SLOW_S
 mounts.ANSWER_DEADLINE_S = mounts.MOUNT_DEADLINE_S = SLOW_S
 
 
@@ -79,7 +79,8 @@ class Client(guests_world.Node):
         self._read = self.store.read
         self.store.read = self._with_own_path  # type: ignore[method-assign]
         own_mounts = mounts.Mounts(self.paths.run / "mounts", lambda storage: "secret", run=self._run)
-        Storages.__init__(self.storages, self.store, self.paths, own_mounts)
+        claimants = self.storages.volumes._claimants
+        Storages.__init__(self.storages, self.store, self.paths, claimants, own_mounts)
         self.manager.starter.resources = OwnUids()
         self.changes = Changes(self.manager, self.storages, self.unfinished)
 

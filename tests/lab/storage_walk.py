@@ -13,9 +13,9 @@ import sys
 import threading
 from pathlib import Path
 
-from kvorum.storage import StorageEntry, StorageError, StorageKind
+from kvorum.storage import StorageError, StorageKind
 from kvorum.storage.images.direct_io import supports_guest_direct_io
-from kvorum.storage.kinds.registry import KINDS
+from kvorum.storage.kinds.registry import KINDS, entry_of
 
 MIB = 1 << 20
 
@@ -143,7 +143,7 @@ async def checksums(kind: StorageKind) -> None:
 
 async def main() -> None:
     name, settings = sys.argv[1:]
-    kind = KINDS[name](StorageEntry(name, "s1", {"content": "images", **json.loads(settings)}))
+    kind = KINDS[name](entry_of(name, "s1", {"content": "images", **json.loads(settings)}))
     await kind.activate()
     usage = kind.status_blocking()
     assert usage.total >= usage.avail > 0

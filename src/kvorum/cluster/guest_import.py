@@ -92,7 +92,7 @@ def with_storages(cluster_text: str, imported: GuestImport, node: str) -> tuple[
     for entry in node_config.entries:
         existing = cluster_storages.get(entry.id)
         if existing is None:
-            entries.append(StorageEntry(entry.type, entry.id, {**entry.options, "nodes": node}))
+            entries.append(StorageEntry(entry.type, entry.id, {**entry.options, "nodes": node}, entry.kind))
         elif entry.id in used and _location(existing) != _location(entry):
             refusals.append(
                 f"storage '{entry.id}' is {_location(entry)} on node '{node}', but {_location(existing)} "

@@ -18,6 +18,7 @@ from kvorum.problems.listing import Placement, listing
 from kvorum.problems.runner import Runner
 from kvorum.storage import StorageEntry, read_records
 from kvorum.storage.config import FILE, StorageConfig
+from kvorum.storage.kinds.registry import entry_of
 from kvorum.store import Store
 from kvorum.store.node_versions import node_versions
 
@@ -110,6 +111,6 @@ def _storages(store: Store) -> tuple[StorageEntry, ...]:
     """Returns the configured storages. Without a storage.cfg, every node has the storage ``local``."""
     file = store.read(FILE)
     try:
-        return StorageConfig.parse(file.text).entries if file else (StorageEntry("dir", "local", {}),)
+        return StorageConfig.parse(file.text).entries if file else (entry_of("dir", "local", {}),)
     except KvorumError:
         return ()

@@ -121,7 +121,9 @@ def new_vmgenid_setting(store: Store, config: GuestConfig) -> dict[str, str]:
 
 def storage_entries(text: str) -> dict[str, StorageEntry]:
     """Returns the storages by id, from the text of storage.cfg."""
-    return {each.id: StorageEntry(each.type, each.id, each.options) for each in sections.parse(text)}
+    from kvorum.storage.kinds.registry import entry_of  # an idle HA manager does not need the kinds
+
+    return {each.id: entry_of(each.type, each.id, each.options) for each in sections.parse(text)}
 
 
 def shared_storages(text: str) -> frozenset[str]:

@@ -19,7 +19,7 @@ from kvorum.core.sections import Section, SectionFile
 from kvorum.storage import bandwidth
 from kvorum.storage.entry import StorageEntry, flag, words
 from kvorum.storage.errors import StorageConfigError, StorageError
-from kvorum.storage.kinds.registry import KINDS
+from kvorum.storage.kinds.registry import KINDS, entry_of
 
 FILE = "storage.cfg"
 CONTENT_TYPES = ("images", "rootdir", "vztmpl", "iso", "backup", "snippets", "import", "none")
@@ -178,7 +178,7 @@ def _parse(text: str) -> StorageConfig:
 
 def _entry(section: Section) -> StorageEntry:
     """Converts a section to a ``StorageEntry``. The section's first error, if any, is stored in ``error``."""
-    entry = StorageEntry(section.type, section.id, section.options, section)
+    entry = entry_of(section.type, section.id, section.options, section)
     if section.problems:
         return replace(entry, error=f"{FILE} {section.problems[0]}")
     if entry.type not in KINDS and entry.type.lower() in KINDS:

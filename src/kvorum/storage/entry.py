@@ -1,4 +1,4 @@
-"""One storage in storage.cfg."""
+"""One storage in storage.cfg, and what its kind declares about it."""
 
 from __future__ import annotations
 
@@ -6,13 +6,46 @@ import builtins
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
+from typing import ClassVar
 
 from kvorum.core import property_string
 from kvorum.core.sections import Section
+from kvorum.storage.model import Setting
 
-if TYPE_CHECKING:
-    from kvorum.storage.kind import StorageKind
+
+class KindDeclaration:
+    """The settings and defaults of a kind of storage. ``StorageKind`` adds the operations.
+
+    This class itself has the defaults for the types that Kvorum does not support.
+    """
+
+    settings: ClassVar[tuple[Setting, ...]] = ()
+    """The settings that this kind of storage has in storage.cfg, besides those common to all kinds."""
+    default_content: ClassVar[str] = "images,rootdir"
+    """The value of the setting ``content`` if storage.cfg has none."""
+    secrets: ClassVar[Mapping[str, tuple[str, ...]]] = {}
+    """The secrets that this kind of storage accepts (see ``passwords.SECRETS``).
+
+    Each secret maps to the settings that must be given with it. For example, ``{"password": ("username",)}``
+    allows a password only together with a user name.
+    """
+    encrypted: ClassVar[bool] = False
+    """Whether the storage encrypts its backups with its password. If so, a password is required."""
+
+    @classmethod
+    def needed_programs(cls, entry: StorageEntry) -> Mapping[str, str]:
+        """Returns the programs that a storage runs, each with its Debian package."""
+        return {}
+
+    @classmethod
+    def default_path(cls, entry: StorageEntry) -> str:
+        """Returns the default for the setting ``path``, or "" if this kind of storage has no default."""
+        return ""
+
+    @classmethod
+    def is_on_server(cls, entry: StorageEntry) -> bool:
+        """Returns whether the data is on a server. Such a storage is shared, even without ``shared 1``."""
+        return False
 
 
 @dataclass(frozen=True, slots=True)
@@ -22,6 +55,8 @@ class StorageEntry:
     type: str
     id: str
     options: Mapping[str, str]
+    kind: builtins.type[KindDeclaration] = field(compare=False, repr=False)
+    """The class that implements this type of storage. ``kinds.registry.entry_of`` looks it up."""
     section: Section | None = field(default=None, compare=False, repr=False)
     """The storage's section in storage.cfg, or ``None`` if the storage is not in the file yet."""
     error: str = field(default="", compare=False)
@@ -34,18 +69,6 @@ class StorageEntry:
 
     Examples are an ignored setting, or an invalid line near the storage's section.
     """
-
-    @property
-    def kind(self) -> builtins.type[StorageKind]:
-        """The class that implements this type of storage and defines its defaults, such as ``content``.
-
-        For an unsupported type, this is the abstract base class ``StorageKind``, with its general defaults.
-        """
-        # These modules import this one, so they can't be imported at the top.
-        from kvorum.storage.kind import StorageKind
-        from kvorum.storage.kinds.registry import KINDS
-
-        return KINDS.get(self.type, StorageKind)
 
     @property
     def line(self) -> int:

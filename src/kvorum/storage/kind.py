@@ -25,14 +25,13 @@ from pathlib import Path
 from typing import Any, ClassVar, Self, TypeAlias, TypeVar
 
 from kvorum.core.ids import VolumeId
-from kvorum.storage.entry import StorageEntry
+from kvorum.storage.entry import KindDeclaration, StorageEntry
 from kvorum.storage.errors import StorageError
 from kvorum.storage.images.operations import Progress
 from kvorum.storage.model import (
     Capabilities,
     InvalidSetting,
     Part,
-    Setting,
     Source,
     StorageStatus,
     Verification,
@@ -71,7 +70,7 @@ class NodeResources:
     """
 
 
-class StorageKind(ABC):
+class StorageKind(KindDeclaration, ABC):
     """The base class for each kind of storage, such as ``dir`` or ``nfs``.
 
     An instance is one storage on this node. Class attributes and class methods describe the kind itself.
@@ -80,35 +79,8 @@ class StorageKind(ABC):
 
     type: ClassVar[str]
     """The name of the kind in storage.cfg."""
-    settings: ClassVar[tuple[Setting, ...]] = ()
-    """The settings that this kind of storage has in storage.cfg, besides those common to all kinds."""
     supported_content: ClassVar[tuple[str, ...]]
     """The types of content that the kind supports."""
-    default_content: ClassVar[str] = "images,rootdir"
-    """The value of the setting ``content`` if storage.cfg has none."""
-    secrets: ClassVar[Mapping[str, tuple[str, ...]]] = {}
-    """The secrets that this kind of storage accepts (see ``passwords.SECRETS``).
-
-    Each secret maps to the settings that must be given with it. For example, ``{"password": ("username",)}``
-    allows a password only together with a user name.
-    """
-    encrypted: ClassVar[bool] = False
-    """Whether the storage encrypts its backups with its password. If so, a password is required."""
-
-    @classmethod
-    def needed_programs(cls, entry: StorageEntry) -> Mapping[str, str]:
-        """Returns the programs that a storage runs, each with its Debian package."""
-        return {}
-
-    @classmethod
-    def default_path(cls, entry: StorageEntry) -> str:
-        """Returns the default for the setting ``path``, or "" if this kind of storage has no default."""
-        return ""
-
-    @classmethod
-    def is_on_server(cls, entry: StorageEntry) -> bool:
-        """Returns whether the data is on a server. Such a storage is shared, even without ``shared 1``."""
-        return False
 
     @classmethod
     def find_invalid_setting(cls, entry: StorageEntry) -> InvalidSetting | None:
@@ -263,7 +235,7 @@ class StorageKind(ABC):
         Raises ``StorageError`` if linked clones depend on the volume, or if a local QEMU is using the volume.
         """
 
-    async def reclaim(self, log: Callable[[str], None]) -> None:  # noqa: B027  # most kinds need only free()
+    async def reclaim(self, log: Callable[[str], None]) -> None:  # most kinds need only free()
         """Free the space of removed backups. Raises ``StorageError``.
 
         This method may take a long time. When removing several backups, call it only once, at the end.

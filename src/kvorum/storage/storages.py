@@ -21,7 +21,7 @@ from kvorum.storage.errors import StorageConfigError, StorageError
 from kvorum.storage.host.probe import Probe, ProbeResult
 from kvorum.storage.imports import ova
 from kvorum.storage.kind import NodeResources, StorageKind
-from kvorum.storage.kinds.registry import KINDS
+from kvorum.storage.kinds.registry import KINDS, entry_of
 from kvorum.storage.model import Part, StorageStatus, Volume
 from kvorum.storage.mounts import Mounts
 from kvorum.storage.passwords import password_of
@@ -80,7 +80,7 @@ class Storages:
         installed = self._paths == Paths.system()
         path = Path("/var/lib/vz") if installed else self._paths.state / "vz"
         options = {"path": str(path), "content": "iso,vztmpl,backup,images,import,snippets"}
-        return StorageConfig((StorageEntry("dir", "local", options),))
+        return StorageConfig((entry_of("dir", "local", options),))
 
     def _is_shared(self, storage: str) -> bool:
         return any(entry.id == storage and entry.shared for entry in self.config().entries)
@@ -118,7 +118,8 @@ class Storages:
         Does nothing if this node does not use the storage. See ``StorageKind.try_secrets``.
         """
         if secrets and entry.available_on(self._store.node):
-            await entry.kind.try_secrets(entry, self._resources, secrets, is_new=is_new)
+            kind = KINDS.get(entry.type, StorageKind)
+            await kind.try_secrets(entry, self._resources, secrets, is_new=is_new)
 
     def kinds(self) -> tuple[str, ...]:
         """Returns the supported kinds of storage."""

@@ -9,13 +9,13 @@ import pytest
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.fit import Finding, Guest, Node, Offer, ReplicaDisk, Run, Verdict, Way, judge, offers
 from kvorum.guests.qemu.processor import Processor
-from kvorum.storage import StorageEntry
+from kvorum.storage.kinds.registry import entry_of
 from kvorum.store import VALUE_BYTES
 
 STORAGES = {
-    "local": StorageEntry("dir", "local", {}),
-    "nas": StorageEntry("dir", "nas", {"shared": "1"}),
-    "rack": StorageEntry("dir", "rack", {"shared": "1", "nodes": "n1"}),
+    "local": entry_of("dir", "local", {}),
+    "nas": entry_of("dir", "nas", {"shared": "1"}),
+    "rack": entry_of("dir", "rack", {"shared": "1", "nodes": "n1"}),
 }
 V2 = frozenset({"cx16", "lahf-lm", "popcnt", "pni", "sse4.1", "sse4.2", "ssse3", "aes"})
 FILES = frozenset({"iso/", "snippets/", "iso/there.iso", "snippets/there"})

@@ -16,7 +16,7 @@ from kvorum.guests.methods.disks import UnlinkParameters
 from kvorum.guests.migration.request import DiskRequest, Request, TargetFacts, problems
 from kvorum.guests.qemu.commandline import NodeFacts
 from kvorum.interface.decode import Decoder
-from kvorum.storage import StorageEntry
+from kvorum.storage.kinds.registry import entry_of
 
 FACTS = NodeFacts("qemu", "10.0.2", "tcg", {"pc": "pc-i440fx-10.0"})
 
@@ -44,7 +44,7 @@ def test_an_iso_that_the_target_lacks(unshared: list[str], reason: str) -> None:
     request = Request(
         vmid=100, source="n1", token="t", config=f"ide2: {volid},media=cdrom\n", online=False, disks=[disk]
     )
-    storages = {"local": StorageEntry("dir", "local", {} if unshared else {"shared": "1"})}
+    storages = {"local": entry_of("dir", "local", {} if unshared else {"shared": "1"})}
     facts = TargetFacts(node=Node("n2", volumes={volid: False}), storages=storages, free_bytes={}, owner="n1")
     (message,) = problems(request, facts)
     assert message.startswith("ide2: 'local:iso/x.iso' ") and reason in message

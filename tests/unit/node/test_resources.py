@@ -7,7 +7,8 @@ from dataclasses import replace
 from kvorum.guests import owners
 from kvorum.node.record import NodeRecord
 from kvorum.node.resources import Snapshot, next_id, node_rows, storage_rows
-from kvorum.storage import StorageEntry, StorageRecord
+from kvorum.storage import StorageRecord
+from kvorum.storage.kinds.registry import entry_of
 from kvorum.store import MakeDirectory, Member, Membership, Write
 from kvorum.store.memory import MemoryStore
 
@@ -63,9 +64,9 @@ def test_storages_are_listed_by_node_and_unreported_ones_are_unknown() -> None:
         snapshot(online=("n1",)),
         storages={"n1": [local], "n2": [local]},
         configured=[
-            StorageEntry("dir", "local", {"content": "images"}),
-            StorageEntry("dir", "there", {"nodes": "n1", "shared": "1"}),
-            StorageEntry("dir", "off", {"disable": "1"}),
+            entry_of("dir", "local", {"content": "images"}),
+            entry_of("dir", "there", {"nodes": "n1", "shared": "1"}),
+            entry_of("dir", "off", {"disable": "1"}),
         ],
     )
     rows = storage_rows(seen)

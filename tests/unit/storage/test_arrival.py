@@ -10,10 +10,11 @@ from aiohttp import web
 from kvorum.core.errors import ParameterError
 from kvorum.core.ids import VolumeId
 from kvorum.core.paths import Paths
-from kvorum.storage import IncompleteVolumes, StorageEntry, StorageError, Storages
+from kvorum.storage import IncompleteVolumes, StorageError, Storages
 from kvorum.storage.arrival import IncomingFile, destination_of, file_name
 from kvorum.storage.fetch import fetching, query_file_info, redact_url
 from kvorum.storage.kinds.directory.storage import DirectoryStorage
+from kvorum.storage.kinds.registry import entry_of
 from kvorum.storage.methods.transfer import is_external_address
 from kvorum.store.memory import MemoryStore
 
@@ -104,13 +105,13 @@ def test_an_invalid_name_is_refused(raw_name: str) -> None:
 
 
 def test_only_the_storages_content_types_are_accepted(tmp_path: Path) -> None:
-    storage = DirectoryStorage(StorageEntry("dir", "local", {"path": str(tmp_path), "content": "images"}))
+    storage = DirectoryStorage(entry_of("dir", "local", {"path": str(tmp_path), "content": "images"}))
     with pytest.raises(StorageError, match="does not allow content 'iso'"):
         destination_of(storage, "iso", "x.iso")
 
 
 async def test_an_incomplete_file_is_not_listed(tmp_path: Path) -> None:
-    storage = DirectoryStorage(StorageEntry("dir", "local", {"path": str(tmp_path), "content": "iso"}))
+    storage = DirectoryStorage(entry_of("dir", "local", {"path": str(tmp_path), "content": "iso"}))
     volume, path = destination_of(storage, "iso", "x.iso")
     assert volume == VolumeId("local", "iso/x.iso")
     arrival = incoming_file(path)

@@ -13,16 +13,17 @@ from pathlib import Path
 import pytest
 
 from kvorum.core.ids import VolumeId
-from kvorum.storage import NotADiskImage, StorageEntry, StorageError, Verification
+from kvorum.storage import NotADiskImage, StorageError, Verification
 from kvorum.storage.images import operations
 from kvorum.storage.kinds.directory.storage import DirectoryStorage
+from kvorum.storage.kinds.registry import entry_of
 
 pytestmark = pytest.mark.skipif(not shutil.which("qemu-img"), reason="no qemu-img here")
 
 
 @pytest.fixture
 def storage(tmp_path: Path) -> DirectoryStorage:
-    return DirectoryStorage(StorageEntry("dir", "local", {"path": str(tmp_path / "s"), "content": "images"}))
+    return DirectoryStorage(entry_of("dir", "local", {"path": str(tmp_path / "s"), "content": "images"}))
 
 
 def files(storage: DirectoryStorage) -> list[str]:
@@ -133,7 +134,7 @@ async def test_a_cancelled_import_leaves_nothing(
 
 
 async def test_a_new_directory_lets_guests_pass_whatever_our_umask(tmp_path: Path) -> None:
-    entry = StorageEntry("dir", "deep", {"path": str(tmp_path / "new" / "deep"), "content": "images"})
+    entry = entry_of("dir", "deep", {"path": str(tmp_path / "new" / "deep"), "content": "images"})
     before = os.umask(0o027)
     try:
         await DirectoryStorage(entry).activate()
@@ -143,7 +144,7 @@ async def test_a_new_directory_lets_guests_pass_whatever_our_umask(tmp_path: Pat
 
 
 async def test_a_backup_keeps_notes_and_a_protected_one_stays(tmp_path: Path) -> None:
-    storage = DirectoryStorage(StorageEntry("dir", "b", {"path": str(tmp_path), "content": "backup,iso"}))
+    storage = DirectoryStorage(entry_of("dir", "b", {"path": str(tmp_path), "content": "backup,iso"}))
     file = tmp_path / "dump" / "vzdump-qemu-100-2026_11_28-10_00_00.vma.zst"
     file.parent.mkdir()
     file.write_bytes(b"backup")
@@ -163,7 +164,7 @@ async def test_a_backup_keeps_notes_and_a_protected_one_stays(tmp_path: Path) ->
 
 
 async def test_only_an_existing_backup_takes_notes(tmp_path: Path) -> None:
-    storage = DirectoryStorage(StorageEntry("dir", "b", {"path": str(tmp_path), "content": "backup,iso"}))
+    storage = DirectoryStorage(entry_of("dir", "b", {"path": str(tmp_path), "content": "backup,iso"}))
     with pytest.raises(StorageError, match="not a backup"):
         await storage.annotate(VolumeId("b", "iso/x.iso"), "note", None)
     with pytest.raises(StorageError, match="does not exist"):
@@ -201,7 +202,7 @@ async def test_returned_names_are_synced_to_disk(
 
 
 async def test_a_backup_is_listed_with_the_guest_and_the_time_of_its_name(tmp_path: Path) -> None:
-    storage = DirectoryStorage(StorageEntry("dir", "b", {"path": str(tmp_path), "content": "backup,iso"}))
+    storage = DirectoryStorage(entry_of("dir", "b", {"path": str(tmp_path), "content": "backup,iso"}))
     (tmp_path / "dump").mkdir()
     for name in ("vzdump-qemu-100-2026_11_28-10_00_00.vma.zst", "vzdump-qemu-101-2026_11_28-10_00_00.vma"):
         (tmp_path / "dump" / name).write_bytes(b"backup")

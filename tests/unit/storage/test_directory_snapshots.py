@@ -9,9 +9,10 @@ from pathlib import Path
 import pytest
 
 from kvorum.core.ids import VolumeId
-from kvorum.storage import NotADiskImage, StorageEntry, StorageError
+from kvorum.storage import NotADiskImage, StorageError
 from kvorum.storage.images import operations
 from kvorum.storage.kinds.directory.storage import DirectoryStorage
+from kvorum.storage.kinds.registry import entry_of
 
 pytestmark = pytest.mark.skipif(not shutil.which("qemu-img"), reason="no qemu-img here")
 
@@ -21,7 +22,7 @@ SIZE = 4 << 20
 @pytest.fixture
 def storage(tmp_path: Path) -> DirectoryStorage:
     path = tmp_path / "with, a comma"  # the comma must not break qemu-img's options
-    return DirectoryStorage(StorageEntry("dir", "local", {"path": str(path), "content": "images"}))
+    return DirectoryStorage(entry_of("dir", "local", {"path": str(path), "content": "images"}))
 
 
 def write(storage: DirectoryStorage, volume: VolumeId, byte: int) -> None:
@@ -134,7 +135,7 @@ async def test_a_storage_that_is_moved_takes_its_clones_along(
     clone = await storage.clone(await base_of(storage), None, 101)
     storage.root.rename(tmp_path / "elsewhere")
     moved = DirectoryStorage(
-        StorageEntry("dir", "local", {"path": str(tmp_path / "elsewhere"), "content": "images"})
+        entry_of("dir", "local", {"path": str(tmp_path / "elsewhere"), "content": "images"})
     )
     assert holds(moved, clone, 7)
 

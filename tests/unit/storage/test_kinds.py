@@ -19,11 +19,11 @@ import pytest
 from file_server import FileServer
 
 from kvorum.core.ids import VolumeId
-from kvorum.storage import StorageConfig, StorageEntry, StorageError, StorageKind
+from kvorum.storage import StorageConfig, StorageError, StorageKind
 from kvorum.storage.images import inspection, operations
 from kvorum.storage.kinds.network import client, worker
 from kvorum.storage.kinds.network.nfs import NfsStorage
-from kvorum.storage.kinds.registry import KINDS
+from kvorum.storage.kinds.registry import KINDS, entry_of
 from kvorum.storage.kinds.zfspool import storage as zfspool
 from kvorum.storage.mounts import Mounts
 
@@ -63,7 +63,7 @@ def open_kind(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytes
     mounts = (mounted_here(tmp_path, monkeypatch),) if request.param in server else ()
 
     def opened(**settings: str) -> StorageKind:
-        entry = StorageEntry(request.param, "s1", {**location, "content": "images", **settings})
+        entry = entry_of(request.param, "s1", {**location, "content": "images", **settings})
         StorageConfig(()).add(entry)
         return KINDS[request.param](entry, *mounts)
 
@@ -455,5 +455,5 @@ async def test_two_exports_of_one_file_system_both_get_their_folders(
     mounts = mounted_here(tmp_path, monkeypatch)
     for name in ("s1", "s2"):
         options = {"server": "nas", "export": f"/{name}", "path": str(tmp_path / name), "content": "iso"}
-        await NfsStorage(StorageEntry("nfs", name, options), mounts).activate()
+        await NfsStorage(entry_of("nfs", name, options), mounts).activate()
         assert (tmp_path / name / "template/iso").is_dir()

@@ -17,7 +17,6 @@ from kvorum.core.paths import Paths
 from kvorum.storage import (
     IncompleteVolumes,
     StorageConfig,
-    StorageEntry,
     StorageError,
     StorageKind,
     Storages,
@@ -28,7 +27,7 @@ from kvorum.storage.host import programs
 from kvorum.storage.host.programs import ProgramFailed, ProgramMissing, ProgramTimedOut
 from kvorum.storage.kinds.network import directory as network
 from kvorum.storage.kinds.network import scan
-from kvorum.storage.kinds.registry import KINDS
+from kvorum.storage.kinds.registry import KINDS, entry_of
 from kvorum.storage.mounts import Mounts
 from kvorum.storage.problems import unsafe_mounts
 from kvorum.store.memory import MemoryStore
@@ -56,7 +55,7 @@ def opened(mount_manager: Mounts, tmp_path: Path) -> Open:
     def open_one(type: str = "nfs", **settings: str) -> StorageKind:
         defaults = NFS if type == "nfs" else CIFS
         options = {"path": str(tmp_path / "pve/nas"), "content": "images,backup,iso", **defaults, **settings}
-        entry = StorageEntry(type, "nas", options)
+        entry = entry_of(type, "nas", options)
         StorageConfig(()).add(entry)
         return KINDS[type](entry, mount_manager)  # type: ignore[call-arg]
 

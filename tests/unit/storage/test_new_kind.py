@@ -8,9 +8,9 @@ import pytest
 from storage_api import World
 
 from kvorum.core.errors import ParameterError
-from kvorum.storage import StorageEntry, StorageError
+from kvorum.storage import StorageError
 from kvorum.storage.kinds.directory.storage import DirectoryStorage
-from kvorum.storage.kinds.registry import KINDS
+from kvorum.storage.kinds.registry import KINDS, entry_of
 from kvorum.storage.model import Setting
 from kvorum.storage.passwords import SECRETS
 
@@ -84,5 +84,5 @@ def test_a_kind_declares_facts_only_about_its_own_settings(name: str) -> None:
 
 
 def test_an_unsupported_type_has_the_defaults() -> None:
-    entry = StorageEntry("lvm", "vg", {"vgname": "pve"})
+    entry = entry_of("lvm", "vg", {"vgname": "pve"})
     assert (entry.path, entry.content, entry.shared) == ("", ("images", "rootdir"), False)

@@ -6,7 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kvorum.storage import StorageConfig, StorageConfigError, StorageEntry, StorageError
+from kvorum.storage import StorageConfig, StorageConfigError, StorageError
+from kvorum.storage.kinds.registry import entry_of
 
 TEXT = """# the first
 dir: local
@@ -151,7 +152,7 @@ def test_a_file_that_describes_no_storage_is_refused_with_its_first_line(text: s
 )
 def test_blanks_and_invisible_characters_change_nothing(text: str) -> None:
     config = StorageConfig.parse(text)
-    assert config.entries == (StorageEntry("dir", "a1", {"path": "/x", "content": "iso"}),)
+    assert config.entries == (entry_of("dir", "a1", {"path": "/x", "content": "iso"}),)
     assert not config.problems
     assert config.render() == text
 
@@ -161,7 +162,7 @@ def test_comments_stay_with_the_storage_that_they_describe() -> None:
     config = StorageConfig.parse(old)
     assert config.remove("b1").render() == old[: old.index("\n# big")]
     assert config.remove("a1").render() == "# house\n\n# big\ndir: b1\n\tpath /b\n"
-    assert config.add(StorageEntry("dir", "c1", {"path": "/c"})).render() == f"{old}\ndir: c1\n\tpath /c\n"
+    assert config.add(entry_of("dir", "c1", {"path": "/c"})).render() == f"{old}\ndir: c1\n\tpath /c\n"
 
 
 def test_a_setting_without_effect_is_named_and_the_storage_works() -> None:
@@ -173,14 +174,14 @@ def test_a_setting_without_effect_is_named_and_the_storage_works() -> None:
 
 
 def test_nodes_restrict_where_it_is() -> None:
-    entry = StorageEntry("dir", "s1", {"path": "/x", "nodes": "n1,n2"})
+    entry = entry_of("dir", "s1", {"path": "/x", "nodes": "n1,n2"})
     assert entry.available_on("n1")
     assert not entry.available_on("n3")
 
 
 def test_a_second_storage_of_the_same_name_is_refused() -> None:
     with pytest.raises(StorageError, match="already defined"):
-        StorageConfig.parse(TEXT).add(StorageEntry("dir", "local", {"path": "/x"}))
+        StorageConfig.parse(TEXT).add(entry_of("dir", "local", {"path": "/x"}))
 
 
 words = st.from_regex(r"[a-z][a-z0-9]{1,8}", fullmatch=True)
@@ -188,6 +189,6 @@ words = st.from_regex(r"[a-z][a-z0-9]{1,8}", fullmatch=True)
 
 @given(st.dictionaries(words, st.dictionaries(words.map(lambda w: "x" + w), words, max_size=4), max_size=4))
 def test_any_configuration_survives_a_round_trip(sections: dict[str, dict[str, str]]) -> None:
-    entries = tuple(StorageEntry("dir", name, {"path": "/p", **more}) for name, more in sections.items())
+    entries = tuple(entry_of("dir", name, {"path": "/p", **more}) for name, more in sections.items())
     config = StorageConfig(entries)
     assert StorageConfig.parse(config.render()) == config

@@ -8,7 +8,8 @@ from pathlib import Path
 import pytest
 
 from kvorum.core.ids import VolumeId
-from kvorum.storage import NoSpace, StorageEntry, StorageError
+from kvorum.storage import NoSpace, StorageError
+from kvorum.storage.kinds.registry import entry_of
 from kvorum.storage.kinds.zfspool import datasets, zfs, zvols
 from kvorum.storage.kinds.zfspool import storage as zfspool
 from kvorum.storage.kinds.zfspool.storage import ZfsPoolStorage
@@ -58,7 +59,7 @@ def test_a_node_without_zfs_names_the_package_to_install(
 ) -> None:
     monkeypatch.setenv("PATH", str(tmp_path))
     with pytest.raises(StorageError, match="install the package zfsutils-linux"):
-        ZfsPoolStorage(StorageEntry("zfspool", "s1", OPTIONS)).status_blocking()
+        ZfsPoolStorage(entry_of("zfspool", "s1", OPTIONS)).status_blocking()
 
 
 def test_a_busy_dataset_is_retried_for_a_limited_time(
@@ -82,7 +83,7 @@ def test_where_the_kernel_has_zfs_a_disk_is_a_volume_of_whole_blocks(
 ) -> None:
     monkeypatch.setattr(zfspool, "CONTROL_DEVICE", answer_file)
     monkeypatch.setattr(zvols, "await_device", lambda path: None)
-    kind = ZfsPoolStorage(StorageEntry("zfspool", "s1", {**OPTIONS, "sparse": sparse}))
+    kind = ZfsPoolStorage(entry_of("zfspool", "s1", {**OPTIONS, "sparse": sparse}))
     volume = VolumeId("s1", "vm-100-disk-0")
     assert str(kind.path(volume)) == "/dev/zvol/tank/vms/vm-100-disk-0"
     kind._claim(volume, (5 << 20) + 1024)
@@ -99,7 +100,7 @@ async def test_a_volume_is_used_after_its_device_has_appeared(
     monkeypatch.setattr(zfspool, "CONTROL_DEVICE", answer_file)
     monkeypatch.setattr(zvols, "await_device", lambda path: waited.append(path.name))
     monkeypatch.setattr(zvols, "await_removal", lambda path: waited.append(f"no {path.name}"))
-    kind = ZfsPoolStorage(StorageEntry("zfspool", "s1", OPTIONS))
+    kind = ZfsPoolStorage(entry_of("zfspool", "s1", OPTIONS))
 
     async def skip_check(volume: VolumeId) -> None:
         return

@@ -8,6 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from kvorum.core.sections import Section
+from kvorum.storage.entry import KindDeclaration, StorageEntry
 from kvorum.storage.kind import StorageKind
 from kvorum.storage.kinds.btrfs import BtrfsStorage
 from kvorum.storage.kinds.directory.storage import DirectoryStorage
@@ -20,3 +22,8 @@ KINDS: Mapping[str, type[StorageKind]] = {
     kind.type: kind
     for kind in (BtrfsStorage, CifsStorage, DirectoryStorage, NfsStorage, ResticStorage, ZfsPoolStorage)
 }
+
+
+def entry_of(type: str, id: str, options: Mapping[str, str], section: Section | None = None) -> StorageEntry:
+    """Returns the entry for a storage of any type, even an unsupported one. Does not check the settings."""
+    return StorageEntry(type, id, options, KINDS.get(type, KindDeclaration), section)

@@ -9,10 +9,10 @@ from pydantic import Field
 
 from kvorum.core.errors import ParameterError
 from kvorum.interface import Command, Context, LoggedIn, NodeName, Parameters, Privilege, Where, method
-from kvorum.storage.entry import StorageEntry
 from kvorum.storage.kinds.network import scan
 from kvorum.storage.kinds.network.scan import Export, Share
 from kvorum.storage.kinds.network.settings import host, server_error
+from kvorum.storage.kinds.registry import entry_of
 from kvorum.storage.kinds.zfspool import zfs
 
 _ALLOCATE = Privilege("/storage", "Datastore.Allocate")
@@ -91,6 +91,6 @@ async def zfs_file_systems(ctx: Context, p: NodePath) -> list[Pool]:
 
 
 def _server(text: str) -> str:
-    if invalid := server_error(StorageEntry("nfs", "scan", {"server": text})):
+    if invalid := server_error(entry_of("nfs", "scan", {"server": text})):
         raise ParameterError({"server": f"{invalid.cause}; allowed: {invalid.allowed}"})
     return host(text)

@@ -29,7 +29,7 @@ from kvorum.interface import (
 from kvorum.storage.config import BOOLEANS, CONTENT_TYPES, FILE, NUMBERS, OTHER_BOOLEANS, StorageConfig
 from kvorum.storage.entry import StorageEntry, is_on
 from kvorum.storage.errors import StorageError
-from kvorum.storage.kinds.registry import KINDS
+from kvorum.storage.kinds.registry import KINDS, entry_of
 from kvorum.storage.methods.models import (
     AUDIT,
     ContentTypes,
@@ -176,10 +176,10 @@ async def create(ctx: Context, p: CreateParameters) -> Row:
     if p.type not in storages.kinds():
         raise ParameterError({"type": f"'{p.type}' is not supported; allowed: {', '.join(storages.kinds())}"})
     options = {key: value for key, value in p.options(frozenset({"type"})).items() if value}
-    options.setdefault("content", ",".join(StorageEntry(p.type, p.storage, options).content))
-    if path := StorageEntry(p.type, p.storage, options).path:
+    options.setdefault("content", ",".join(entry_of(p.type, p.storage, options).content))
+    if path := entry_of(p.type, p.storage, options).path:
         options.setdefault("path", path)
-    entry, old = StorageEntry(p.type, p.storage, options), storages.config()
+    entry, old = entry_of(p.type, p.storage, options), storages.config()
     old.add(entry)  # refuses invalid settings before the passwords are tried
     secret_operations = _secret_operations(entry, p.secrets())
     if entry.kind.encrypted and not p.password:

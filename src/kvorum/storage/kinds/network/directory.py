@@ -192,7 +192,7 @@ class NetworkStorage(DirectoryStorage):
     async def _run(
         self, device: int, method: str, *arguments: object, **callbacks: Callable[[Any], None]
     ) -> object:
-        options = {**self.entry.options, "path": self.entry.path}
+        options = {**self.entry.options, "path": self.entry.path, "shared": "1"}
         request = Call(self.type, self.id, options, device, method, arguments, frozenset(callbacks))
         return await self.run_with_watchdog(client.call(request, **callbacks))
 

@@ -202,7 +202,8 @@ class _DaemonConnection:
 
 async def execute_call(call: Call, **callbacks: Callable[[Any], None]) -> Any:
     """Runs a call in this process, after checking that the storage is still mounted. Returns the result."""
-    storage = MountedDirectory(StorageEntry(call.type, call.storage, call.options), call.device)
+    entry = StorageEntry(call.type, call.storage, call.options, MountedDirectory)
+    storage = MountedDirectory(entry, call.device)
     storage.check()
     requested = {name: callbacks[name] for name in call.callbacks}
     result = getattr(storage, call.method)(*call.arguments, **requested)
