@@ -113,7 +113,8 @@ class Volumes:
         by_place: dict[str, list[VolumeId]] = {}
         for volume in found:
             by_place.setdefault(places.of(volume), []).append(volume)
-        hints = {*map(names.file_name, found), *by_place} if len(found) <= _MAX_HINTS else ()
+        files = set(map(names.file_name, found))
+        hints = {*files, *by_place} if len(found) <= _MAX_HINTS else ()
         # An operation hands its disks over to a record, and a record to a configuration. Asking them in this
         # order, which is the reverse of the claimants' list, can't miss a disk that is being handed over.
         claims = [] if only else self._live_claims()
@@ -121,6 +122,8 @@ class Volumes:
             if only in ("", claimant.label):
                 claims = [*await claimant.claims(hints), *claims]
         for claim in claims:
+            if claim.name not in by_place and files.isdisjoint(claim.name.partition(":")[2].split("/")):
+                continue  # saves looking up the place of every disk in the cluster
             for place, storage in places.named(claim.name):
                 for volume in by_place.get(place, ()):
                     if not claim.elsewhere or self._is_shared(storage) or self._is_shared(volume.storage):
@@ -191,13 +194,16 @@ class _Places:
     def __init__(self, storage: Callable[[str], StorageKind]) -> None:
         self._storage = storage
         self._kinds: dict[str, StorageKind | None] = {}
+        self._known: dict[VolumeId, str] = {}
 
     def of(self, volume: VolumeId) -> str:
         """Returns a volume's location, or its id if this node can't use its storage."""
-        with contextlib.suppress(StorageError):
-            if (kind := self._kind(volume)) is not None:
-                return kind.location(volume)
-        return str(volume)
+        if volume not in self._known:
+            self._known[volume] = str(volume)
+            with contextlib.suppress(StorageError):
+                if (kind := self._kind(volume)) is not None:
+                    self._known[volume] = kind.location(volume)
+        return self._known[volume]
 
     def named(self, name: str) -> Iterator[tuple[str, str]]:
         """Yields each place that a claim's name refers to, and the storage that the name mentions, if any."""

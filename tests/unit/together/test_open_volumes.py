@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import os
+import signal
 from collections.abc import AsyncIterator
 from pathlib import Path
 from unittest.mock import AsyncMock
@@ -13,6 +15,7 @@ from vanishing_kind import VanishingStorage
 
 from kvorum.core.ids import VolumeId
 from kvorum.guests import GuestManager
+from kvorum.guests.disk_move.move import Mover
 from kvorum.guests.migration.source import Migration
 from kvorum.guests.snapshots import memory
 from kvorum.replication.target import Receiver
@@ -83,6 +86,41 @@ async def test_a_failed_start_closes_the_disks(cluster: ThreeNodes) -> None:
     await cluster.create(100, scsi0=f"thin:{SIZE}", args="-no-such-option")
     assert not (await cluster.wait(await cluster.call("POST", f"{cluster.vm(100)}/status/start"))).succeeded
     assert not active(cluster)
+
+
+async def test_a_crashed_guest_closes_its_disks(cluster: ThreeNodes) -> None:
+    await written(cluster)
+    os.kill(cluster["n1"].service(GuestManager).require_running(100).process.pid, signal.SIGKILL)
+    await until(lambda: not active(cluster))
+
+
+@pytest.mark.parametrize("running", [True, False])
+@pytest.mark.parametrize("error", [StorageError("no commit"), asyncio.CancelledError()], ids=repr)
+async def test_a_move_and_a_migration_that_fail_close_and_remove_their_copies(
+    cluster: ThreeNodes, monkeypatch: pytest.MonkeyPatch, error: BaseException, running: bool
+) -> None:
+    await cluster.create(100, scsi0=f"thin:{SIZE}", start=int(running))
+    monkeypatch.setattr(Mover, "_commit", AsyncMock(side_effect=error))
+    monkeypatch.setattr(Migration, "_commit", AsyncMock(side_effect=error))
+    for action, parameters in {
+        "move_disk": {"disk": "scsi0", "storage": "lun", "delete": 1},
+        "migrate": {"target": "n2", "online": int(running), "with-local-disks": 1},
+    }.items():
+        task = await cluster.wait(await cluster.call("POST", f"{cluster.vm(100)}/{action}", parameters))
+        assert not task.succeeded
+        await until(lambda: active(cluster) == ({"n1 thin:vm-100-disk-0"} if running else set()))
+    await until(lambda: not list(cluster["n2"].paths.state.glob("thin/*")))
+    assert not await cluster.call("GET", "/nodes/n1/storage/lun/content")
+    assert len(await cluster.call("GET", "/nodes/n1/storage/thin/content")) == 1
+
+
+async def test_a_live_restore_keeps_the_new_disk_open(cluster: ThreeNodes) -> None:
+    await written(cluster)
+    await power(cluster, 100, "stop")
+    await cluster.run("POST", "/nodes/n1/vzdump", {"vmid": 100, "storage": "local"})
+    [backup] = await cluster.call("GET", "/nodes/n1/storage/local/content", {"content": "backup"})
+    await cluster.run("POST", "/nodes/n1/qemu", {"vmid": 101, "archive": backup["volid"], "live-restore": 1})
+    assert await read(cluster, 101) == 7 and active(cluster) == {"n1 thin:vm-101-disk-0"}
 
 
 async def test_a_restarted_daemon_counts_the_disks_again_and_deactivates_the_rest(

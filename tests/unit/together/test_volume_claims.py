@@ -8,7 +8,7 @@ from __future__ import annotations
 import ast
 import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 import pytest
@@ -119,6 +119,31 @@ async def move(case: Case) -> None:
     await case.cluster.run("POST", f"{vm}/move_disk", {"disk": "scsi0", "storage": "shared", "delete": 1})
 
 
+async def restore_over(case: Case) -> None:
+    cluster, backups = case.cluster, "/nodes/n1/storage/shared/content"
+    if not await cluster.call("GET", backups, {"content": "backup"}):
+        await case.configure("")
+        await cluster.run("POST", "/nodes/n1/vzdump", {"vmid": case.vmid, "storage": "shared"})
+    [backup] = await cluster.call("GET", backups, {"content": "backup"})
+    await case.configure(f"scsi0: {case.volume}\n")
+    await cluster.run("POST", "/nodes/n1/qemu", {"vmid": case.vmid, "archive": backup["volid"], "force": 1})
+
+
+async def delete_snapshot(case: Case) -> None:
+    vm = await case.configure(f"\n[one]\nvmstate: {case.volume}\n")
+    await case.cluster.run("DELETE", f"{vm}/snapshot/one")
+
+
+async def discard_saved_memory(case: Case) -> None:
+    await case.configure(f"lock: suspended\nvmstate: {case.volume}\n")
+    await case.cluster.call("POST", f"/kvorum/nodes/n1/qemu/{case.vmid}/unlock")
+
+
+async def recover_operation(case: Case) -> None:
+    case.record("unfinished/died", Note(vmid=case.vmid, purpose="clone", volumes=(str(case.volume),)))
+    await case.cluster.run("POST", "/kvorum/nodes/n1/leftovers")
+
+
 async def start_with_pending_removal(case: Case) -> None:
     # The missing hook script ends the start once the pending changes are applied.
     text = f"hookscript: local:snippets/none\nscsi0: {case.volume}\n\n[PENDING]\ndelete: !scsi0\n"
@@ -163,7 +188,13 @@ Command = Callable[[Case], Awaitable[None]]
 COMMANDS: dict[str, list[Command]] = {
     "storage/methods/volumes.py": [Case.free],
     "storage/half_made.py": [remove_incomplete],
-    "guests/volumes/unfinished.py": [destroy, destroy_unreferenced, unlink, move],
+    "guests/volumes/unfinished.py": [recover_operation],
+    "guests/lifecycle/destroy.py": [destroy, destroy_unreferenced],
+    "guests/change.py": [unlink],
+    "guests/disk_move/move.py": [move],
+    "guests/snapshots/snapshots.py": [delete_snapshot],
+    "guests/hibernate/hibernation.py": [discard_saved_memory],
+    "backup/restore/restore.py": [restore_over],
     "guests/volumes/leftovers.py": [remove_orphans],
     "guests/lifecycle/next_start.py": [start_with_pending_removal],
     "guests/migration/source.py": [migrate],
@@ -171,7 +202,7 @@ COMMANDS: dict[str, list[Command]] = {
     "replication/storages.py": [remove_replica],
     "replication/last_state.py": [remove_last_state],
 }
-"""The commands, by the module that calls ``Volumes.remove`` for them."""
+"""The commands, by the module that passes existing disks to ``Volumes.remove`` or to an operation."""
 ONLY_BACKUPS = {"storage/methods/prune.py", "backup/vzdump/guest.py"}
 
 
@@ -339,11 +370,26 @@ async def test_a_guest_on_another_node_claims_only_shared_disks(cluster: ThreeNo
     assert not namesake.survived and cluster["n2"].images()
 
 
+async def test_rescan_tells_replicas_from_live_disks_by_their_claims(cluster: ThreeNodes) -> None:
+    case = await Case.new(cluster, 100)
+    kind = case.storages.get("local")
+    live, detached, replica = [
+        await kind.allocate(100, 1 << 20, "raw", f"vm-100-replica-0-scsi{number}-1f2e3d.raw")
+        for number in range(3)
+    ]
+    _replica(replace(case, volume=replica), 100)
+    await case.configure(f"scsi0: {live},size=5G\n")
+    await cluster.run("POST", "/kvorum/nodes/n1/rescan")
+    config = cluster.config(100)
+    assert config.disks["scsi0"].size_bytes == 1 << 20
+    assert {disk.volume for disk in config.unused.values()} == {case.volume, detached}
+
+
 def _calls() -> Iterator[tuple[str, str, ast.Call]]:
     """Yields the module, the called expression and the node of each call of a method in the source code."""
     for path in SOURCE.rglob("*.py"):
         text = path.read_text()
-        if any(word in text for word in (".free(", "volumes.remove(")):
+        if any(word in text for word in (".free(", "volumes.remove(", ".operation(")):
             for node in ast.walk(ast.parse(text)):
                 if isinstance(node, ast.Call) and isinstance(node.func, ast.Attribute):
                     yield str(path.relative_to(SOURCE)), ast.unparse(node.func), node
@@ -355,10 +401,13 @@ def test_disks_are_removed_in_one_place_and_the_table_has_all_its_callers() -> N
     own = {"self.free", "super().free", "self._volumes.free"}
     frees = {module for module, callee in calls if callee.endswith(".free") and callee not in own}
     assert frees == {"storage/volumes.py"}
-    assert {module for module, callee in calls if callee.endswith("volumes.remove")} == {
-        *COMMANDS,
-        *ONLY_BACKUPS,
+    removers = {
+        module
+        for module, callee, node in _calls()
+        if callee.endswith("volumes.remove")
+        or (callee.endswith(".operation") and any(keyword.arg == "volumes" for keyword in node.keywords))
     }
+    assert removers == {*COMMANDS, *ONLY_BACKUPS}
 
 
 async def test_the_table_has_all_types_of_claims(tmp_path: Path) -> None:
