@@ -271,9 +271,8 @@ async def test_a_template_with_linked_clones_does_not_migrate_but_one_without_do
     with pytest.raises(MigrationFailed, match=re.escape(message)):
         await world.migration().run()
     assert world.peers.calls == []
-    await node.storages.get("local").free(
-        VolumeId("local", "100/base-100-disk-0.qcow2/101/vm-101-disk-0.qcow2")
-    )
+    await node.manager.registry.remove(101, "root@pam")
+    await node.storages.volumes.remove(VolumeId("local", "100/base-100-disk-0.qcow2/101/vm-101-disk-0.qcow2"))
     await world.migration().run()
     file = world.shared.read("nodes/n2/qemu-server/100.conf")
     assert file is not None and "template: 1" in file.text and "lock" not in file.text

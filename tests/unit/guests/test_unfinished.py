@@ -23,6 +23,7 @@ from kvorum.core.recovery import Recovery
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.errors import GuestError
 from kvorum.guests.methods import configuration, disks
+from kvorum.guests.volumes.claims import guests_naming
 from kvorum.guests.volumes.unfinished import Note, VolumeOperation
 from kvorum.storage import StorageError
 from kvorum.storage.images import disk_files, operations
@@ -234,11 +235,10 @@ async def test_a_name_that_is_taken_meanwhile_is_removed_from_the_record(tmp_pat
 async def test_a_volume_is_owned_by_its_whole_name(tmp_path: Path) -> None:
     world, _, _ = await prepare_change(tmp_path, "import")
     await world.store.write(CONF, "scsi0: local:100/vm-100-disk-10.raw,size=1M\n")
-    owned = world.node.unfinished._is_referenced
-    assert owned(VolumeId.parse("local:100/vm-100-disk-10.raw"))
-    assert not owned(VolumeId.parse("local:100/vm-100-disk-1"))
-    assert not owned(VolumeId.parse("local:100/vm-100-disk-10"))
-    assert not owned(VolumeId.parse("cal:100/vm-100-disk-10.raw"))
+    storages = world.node.storages
+    assert await guests_naming(storages, VolumeId.parse("local:100/vm-100-disk-10.raw")) == {100}
+    for name in ("local:100/vm-100-disk-1", "local:100/vm-100-disk-10", "cal:100/vm-100-disk-10.raw"):
+        assert not await guests_naming(storages, VolumeId.parse(name))
 
 
 async def test_a_record_of_version_0_1_0_is_recovered(tmp_path: Path) -> None:

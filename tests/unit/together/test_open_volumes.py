@@ -95,13 +95,13 @@ async def test_a_crashed_guest_closes_its_disks(cluster: ThreeNodes) -> None:
 
 
 @pytest.mark.parametrize("running", [True, False])
-@pytest.mark.parametrize("error", [StorageError("no commit"), asyncio.CancelledError()], ids=repr)
+@pytest.mark.parametrize("error", [StorageError("a fault"), asyncio.CancelledError()], ids=repr)
 async def test_a_move_and_a_migration_that_fail_close_and_remove_their_copies(
     cluster: ThreeNodes, monkeypatch: pytest.MonkeyPatch, error: BaseException, running: bool
 ) -> None:
     await cluster.create(100, scsi0=f"thin:{SIZE}", start=int(running))
-    monkeypatch.setattr(Mover, "_commit", AsyncMock(side_effect=error))
-    monkeypatch.setattr(Migration, "_commit", AsyncMock(side_effect=error))
+    for owner, step in ((Mover, "_commit"), (Migration, "_send"), (Migration, "_copy")):
+        monkeypatch.setattr(owner, step, AsyncMock(side_effect=error))
     for action, parameters in {
         "move_disk": {"disk": "scsi0", "storage": "lun", "delete": 1},
         "migrate": {"target": "n2", "online": int(running), "with-local-disks": 1},

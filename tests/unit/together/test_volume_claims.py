@@ -121,11 +121,10 @@ async def move(case: Case) -> None:
 
 async def restore_over(case: Case) -> None:
     cluster, backups = case.cluster, "/nodes/n1/storage/shared/content"
+    await case.configure(f"scsi0: {case.volume}\n")
     if not await cluster.call("GET", backups, {"content": "backup"}):
-        await case.configure("")
         await cluster.run("POST", "/nodes/n1/vzdump", {"vmid": case.vmid, "storage": "shared"})
     [backup] = await cluster.call("GET", backups, {"content": "backup"})
-    await case.configure(f"scsi0: {case.volume}\n")
     await cluster.run("POST", "/nodes/n1/qemu", {"vmid": case.vmid, "archive": backup["volid"], "force": 1})
 
 
