@@ -35,6 +35,8 @@ SHAPES = (
     Shape(nodes=2, device=True, watchdogs=True),
     Shape(fast=True, watchdogs=True),
     Shape(agents=True, virtual=True),
+    Shape(obstacles=True),
+    Shape(nodes=5, guests=6, replicas=True, obstacles=True),
 )
 PART = 100
 

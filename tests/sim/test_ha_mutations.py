@@ -8,13 +8,13 @@ from typing import Any
 
 import pytest
 from depth import thorough
-from ha_shapes import AGENTS, DEVICE, FAST, MANY_REPLICAS, REPLICAS, THREE, VIRTUAL, WATCHDOGS
+from ha_shapes import AGENTS, DEVICE, FAST, MANY_REPLICAS, OBSTACLES, REPLICAS, THREE, VIRTUAL, WATCHDOGS
 
 from kvorum.ha import agent, crm, watchdogs
 from kvorum.ha.heartbeat import Beat, Echoes
 from kvorum.ha.lease import Lease
 from kvorum.ha.liveness import Liveness
-from kvorum.ha.model import NodeState, Status
+from kvorum.ha.model import Fit, NodeState, Status
 from kvorum.ha.placement import Board
 from kvorum.ha.power import Power
 from kvorum.ha.round import Round
@@ -152,6 +152,10 @@ def rely_on_the_watchdog_of_a_paused_vm(patch: Patch) -> None:
     _hide_from_the_manager(patch, needs_agent=frozenset())
 
 
+def ignore_what_a_node_lacks(patch: Patch) -> None:
+    patch.setattr(Board, "fit", lambda self, sid: Fit())
+
+
 @dataclass(frozen=True)
 class Mutation:
     mutate: Callable[[Patch], None]
@@ -180,6 +184,7 @@ MUTATIONS = [
     Mutation(rely_on_announced_times_alone, WATCHDOGS),
     Mutation(arm_before_the_longer_time_is_known, WATCHDOGS),
     Mutation(rely_on_the_watchdog_of_a_paused_vm, VIRTUAL),
+    Mutation(ignore_what_a_node_lacks, OBSTACLES),
 ]
 
 

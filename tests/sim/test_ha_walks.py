@@ -20,7 +20,9 @@ from ha_shapes import (
     FIVE,
     FOUR_AND_DEVICE,
     MANY_REPLICAS,
+    OBSTACLES,
     REPLICAS,
+    REPLICAS_AND_OBSTACLES,
     THREE,
     VIRTUAL,
     WATCHDOGS,
@@ -50,6 +52,8 @@ SECONDS = 600 if SOAK else 160
         (WATCHDOGS, 0.2),
         (WATCHDOGS_AND_DEVICE, 0.1),
         (VIRTUAL, 0.1),
+        (OBSTACLES, 0.1),
+        (REPLICAS_AND_OBSTACLES, 0.05),
     ],
 )
 def test_no_guest_runs_twice_and_none_stays_off_whatever_fails(shape: Shape, share: float) -> None:

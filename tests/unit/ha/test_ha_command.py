@@ -27,12 +27,17 @@ def test_a_scenario_or_faults_are_needed() -> None:
 def test_each_option_reaches_the_simulated_cluster(monkeypatch) -> None:
     shapes = []
     monkeypatch.setattr(command, "walk", lambda seed, seconds, shape: shapes.append(shape))
-    for option in ("--qdevice", "--fence-agents", "--replicas"):
+    for option in ("--qdevice", "--fence-agents", "--replicas", "--obstacles"):
         CliRunner().invoke(ha, ["simulate", "--faults", "random", option])
-    assert shapes == [Shape(3, 6, device=True), Shape(3, 6, agents=True), Shape(3, 6, replicas=True)]
+    assert shapes == [
+        Shape(3, 6, device=True),
+        Shape(3, 6, agents=True),
+        Shape(3, 6, replicas=True),
+        Shape(3, 6, obstacles=True),
+    ]
 
 
-@pytest.mark.parametrize("option", ["--qdevice", "--fence-agents", "--replicas"])
+@pytest.mark.parametrize("option", ["--qdevice", "--fence-agents", "--replicas", "--obstacles"])
 @pytest.mark.parametrize("nodes", ["1", "2"])
 def test_each_option_works_in_the_smallest_clusters(nodes: str, option: str) -> None:
     words = ["simulate", "--faults", "random", "--hours", "0.02", "--nodes", nodes, option]

@@ -60,6 +60,11 @@ def ha() -> None:
     is_flag=True,
     help="With --faults, give the nodes various watchdogs, some of which reset late.",
 )
+@click.option(
+    "--obstacles",
+    is_flag=True,
+    help="With --faults, let some nodes lack what a guest needs, such as a bridge.",
+)
 def simulate(
     file: Path | None,
     faults: str | None,
@@ -70,6 +75,7 @@ def simulate(
     fence_agents: bool,
     replicas: bool,
     watchdogs: bool,
+    obstacles: bool,
 ) -> None:
     """Simulate random failures or the scenario in FILE. Print each event as a line of JSON.
 
@@ -82,8 +88,9 @@ def simulate(
         return
     try:
         shape = Shape(
-            nodes, 2 * nodes, device=qdevice, agents=fence_agents, replicas=replicas, watchdogs=watchdogs
-        )
+            nodes, 2 * nodes, device=qdevice, agents=fence_agents, replicas=replicas, watchdogs=watchdogs,
+            obstacles=obstacles,
+        )  # fmt: skip
         world = walk(seed, hours * 3600, shape)
     except Violation as error:
         _print(error.events)

@@ -90,8 +90,8 @@ class Disks:
     ) -> None:
         """Raise ``Violation`` if HA restarts a guest from a replica although another node has newer data.
 
-        Only the nodes in the quorate partition count. A node in maintenance counts only if the guest and its
-        disks are currently on that node.
+        Only the nodes in the quorate partition that can run the guest count. A node in maintenance counts
+        only if the guest and its disks are currently on that node.
         """
         for takeover in takeovers:
             disk_node = self.volume_nodes[self.volumes[takeover.sid]]
@@ -99,6 +99,7 @@ class Disks:
             allowed = members - (
                 in_maintenance - {disk_node} if disk_node == takeover.source else in_maintenance
             )
+            allowed -= self._world.obstacles.nodes(takeover.sid, takeover.source)
             newest = max((at for node, at in times.items() if node in allowed), default=0.0)
             if takeover.point is not None and takeover.point != newest:
                 self._world.fail(

@@ -29,6 +29,7 @@ def walk(seed: int, seconds: float, shape: Shape, timing: Timing | None = None) 
     world.run(20)
     end = world.now + seconds
     faults = FAULTS + (WATCHDOG_FAULTS if shape.watchdogs else ()) + ((suspend,) * 3 if shape.virtual else ())
+    faults += (missing_bridge,) * 4 if shape.obstacles else ()
     pauses = (*PAUSES, 60.0) if shape.watchdogs else PAUSES  # slow watchdogs delay the recovery
     while world.now < end:
         fault = rng.choice(faults)
@@ -273,6 +274,14 @@ def maintenance(world: World, host: Host) -> None:
     if world.rng.random() < 0.5:
         _later(world, host.begin_reboot, 1, 20)
     _later(world, lambda: order(on=False), 5, 120)
+
+
+def missing_bridge(world: World, host: Host) -> None:
+    """The node loses the bridge of a guest that is on another node, and gets it back later."""
+    sid = world.rng.choice(list(world.resources))
+    if world.store.files.owners[sid].node != host.name:
+        world.obstacles.change(sid, host.name, present=True)
+        _later(world, partial(world.obstacles.change, sid, host.name, present=False), 5, 120)
 
 
 def changed_times(world: World, host: Host) -> None:

@@ -338,6 +338,8 @@ class Host:
             self.running.discard(job.sid)
         elif disks is not None and job.sid in disks.waiting:
             return lrm.finish(agent, job, False, resources)  # the guest is locked until it has its new disks
+        elif job.target in self.world.obstacles.nodes(job.sid, self.name):
+            return lrm.finish(agent, job, False, resources)  # the migration is refused
         else:
             self._migrate(job)
             return agent
@@ -395,7 +397,7 @@ class Host:
         reports = [self.world.hosts[name].reports for name in view.members]
         disks = self.world.disks
         coverage = disks.coverage() if disks is not None else None
-        inputs = (view, files.version, reports, len(self.world.orders), coverage)
+        inputs = (view, files.version, reports, len(self.world.orders), coverage, self.world.obstacles.pairs)
         if inputs == self._crm_inputs and len(view.members) == len(self.world.hosts) and not files.records:
             return
         nodes = {name: self._observe_node(liveness, name, view, files) for name in self.world.hosts}
@@ -414,6 +416,8 @@ class Host:
             in_maintenance = {name for name, node in nodes.items() if node.mode is Mode.MAINTENANCE}
             in_maintenance |= {name for name in states if states[name] is NodeState.MAINTENANCE}
             disks.check_choices(decisions.takeovers, view.members, in_maintenance)
+        if self.world.obstacles.pairs:
+            self.world.obstacles.check_choices(files.status, facts, decisions)
         self.world.orders.clear()
         self._crm_inputs, self._nodes = inputs, nodes
         change = write(decisions, nodes, files, liveness.judge)

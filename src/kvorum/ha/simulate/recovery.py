@@ -43,7 +43,8 @@ def check_recovery(world: World) -> None:
     targets = members - in_maintenance - leaving
     for sid in world.resources:
         status = world.store.files.status.resources.get(sid)
-        can_run = bool(targets) if world.disks is None else world.disks.has_data_on(sid, targets)
+        usable = targets - world.obstacles.nodes(sid, world.store.files.owners[sid].node)
+        can_run = bool(usable) if world.disks is None else world.disks.has_data_on(sid, usable)
         if status and status.node in in_maintenance and status.state is not State.RECOVERY:
             if can_run and not status.failed_moves:
                 world.fail(f"{sid} stays on {status.node}, which is in maintenance: {status}")

@@ -28,6 +28,7 @@ from kvorum.ha.rules import Constraints
 from kvorum.ha.simulate.corosync import Corosync
 from kvorum.ha.simulate.disks import Disks
 from kvorum.ha.simulate.host import Host
+from kvorum.ha.simulate.obstacles import Obstacles
 from kvorum.ha.simulate.recovery import check_recovery
 from kvorum.ha.simulate.store import Answer, Store
 from kvorum.ha.timing import FAST, Timing
@@ -69,6 +70,8 @@ class Shape:
     """Whether each boot gives a node other watchdogs (``watchdog.MIXED``). Otherwise it has softdog."""
     virtual: bool = False
     """Whether the nodes are VMs that the hypervisor may pause, and require their agents. Needs ``agents``."""
+    obstacles: bool = False
+    """Whether some nodes lack what a guest needs, such as a bridge."""
 
 
 class World:
@@ -110,6 +113,7 @@ class World:
         self.disks = Disks(self, list(owners.items())) if shape.replicas else None
         if self.disks is not None:
             self.store.on_commit = self.disks.committed
+        self.obstacles = Obstacles(self, owners)
         self._off_since: dict[str, float] = {}
         self._owners: Mapping[str, Owner] = {}
         self._located: dict[str, Resource] = {}
@@ -218,9 +222,12 @@ class World:
             self._located = {
                 sid: replace(resource, node=owners[sid].node) for sid, resource in self.resources.items()
             }
+        resources = self._located
         if self.disks is not None:
-            return {sid: replace(r, copies=self.disks.copies(sid)) for sid, r in self._located.items()}
-        return self._located
+            resources = {sid: replace(r, copies=self.disks.copies(sid)) for sid, r in resources.items()}
+        if self.obstacles.pairs:
+            resources = {sid: replace(r, fit=self.obstacles.fit(sid, r.node)) for sid, r in resources.items()}
+        return resources
 
     def start(self, host: Host, sid: str) -> None:
         """Start a guest on ``host``. Raises ``Violation`` if the guest is already running or migrating."""
