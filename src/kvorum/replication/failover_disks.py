@@ -25,7 +25,7 @@ from kvorum.replication.failover import Copy, Failover
 from kvorum.replication.jobs import FILE, changed, jobs
 from kvorum.replication.replica import Point, Replica
 from kvorum.replication.replicas import ReplicationError
-from kvorum.replication.takeover import from_point, raw_tpm_state
+from kvorum.replication.takeover import PointJudge, raw_tpm_state
 from kvorum.replication.target import Receiver
 from kvorum.storage import Storages
 from kvorum.store import Delete, Edit, Expect, File, Store, edit_files
@@ -190,14 +190,15 @@ class Failovers:
             )
         shared = failover.read_shared_storages(self._store)
         before = GuestConfig.parse(vmid, file.text, file.path)
-        verdict = from_point(self._store, before, record.source, replica, point)
+        judge = PointJudge(self._store, replica)
+        verdict = judge.verdict(before, record.source, point)
         after = verdict.config.edit(failover.new_vmgenid_setting(self._store, verdict.config))
         for loss in verdict.lost:
             task_log.warn(str(loss))
         # A guest with a TPM doesn't get the earlier restore points as snapshots, because the TPM's state
         # may be copied to a new volume that lacks them.
         if "tpmstate0" not in point.disks:
-            after = with_earlier_points(self._store, after, replica, point)
+            after = with_earlier_points(judge, after, replica, point)
         for volume in point.disks.values():
             await replicas.roll_back_volume(replica, volume, point)
         async with self._unfinished.operation(vmid, "start from replica", log=task_log) as operation:
@@ -250,7 +251,9 @@ async def commit(store: Store, record: Failover, at: float, file: File, after: G
     await edit_files(store, change, who="root@pam")
 
 
-def with_earlier_points(store: Store, config: GuestConfig, replica: Replica, newest: Point) -> GuestConfig:
+def with_earlier_points(
+    judge: PointJudge, config: GuestConfig, replica: Replica, newest: Point
+) -> GuestConfig:
     """Add each restore point older than ``newest`` to the guest's configuration, as a snapshot.
 
     Returns the new configuration. A restore point has no state of a shared disk, so its snapshot leaves that
@@ -260,7 +263,7 @@ def with_earlier_points(store: Store, config: GuestConfig, replica: Replica, new
         if point is newest:
             continue
         earlier = GuestConfig.parse(replica.vmid, point.config)
-        point_config = from_point(store, earlier, replica.source, replica, point).config
+        point_config = judge.verdict(earlier, replica.source, point).config
         point_config = point_config.edit({}, frozenset(tree.disks(point_config).keys() - point.disks.keys()))
         text = f"Restore point of replication job {replica.job}"
         with_snapshot = tree.begun(point_config, point.snapshot, int(point.at), text)

@@ -18,7 +18,7 @@ import msgspec
 from kvorum.core.ids import VolumeId
 from kvorum.guests import GuestConfig, GuestManager, config_path, owners
 from kvorum.guests.config import Disk
-from kvorum.guests.fit import Guest, Node, Offer, ReplicaDisk, Verdict, Way, judge, offers
+from kvorum.guests.fit import Guest, Node, ReplicaDisk, Verdict, Way, judge, offers
 from kvorum.guests.hibernate.state import awake
 from kvorum.guests.registry import missing_folders
 from kvorum.guests.volumes.references import replaced
@@ -71,7 +71,7 @@ async def take_over(
                 f"the replica of job {job} is of another VM that had the id {vmid}, or the VM's SMBIOS UUID "
                 f"has changed; to use it anyway, make a new VM from it: pvesr clone {job} NEWID"
             )
-        verdict = from_point(store, before, old_node, replica, point)
+        verdict = PointJudge(store, replica).verdict(before, old_node, point)
         after = verdict.config.edit(failover.new_vmgenid_setting(store, verdict.config))
         # The administrator accepts a missing disk, and can repair any other obstacle before the start.
         left_out = {finding.key for finding in verdict.lost}
@@ -122,14 +122,18 @@ async def raw_tpm_state(
     return new
 
 
-def from_point(store: Store, config: GuestConfig, lost_node: str, replica: Replica, point: Point) -> Verdict:
-    """Judges a guest of a lost node against a restore point on this node.
+class PointJudge:
+    """Judges guests of a lost node against the restore points of a replica on this node."""
 
-    The verdict's configuration uses the restore point's volumes, and has no lock.
-    """
-    sizes, file = dict(replica.volumes.values()), store.read("storage.cfg")
-    disks = {key: ReplicaDisk(volume, sizes.get(volume, 0)) for key, volume in point.disks.items()}
-    guest = Guest(config, lost_node, failover.storage_entries(file.text if file is not None else ""))
-    node = Node(store.node, offers.read(store).get(store.node, Offer()), disks)
-    verdict = judge(guest, node, Way.FAILOVER)
-    return replace(verdict, config=awake(verdict.config))
+    def __init__(self, store: Store, replica: Replica) -> None:
+        file = store.read("storage.cfg")
+        self._storages = failover.storage_entries(file.text if file is not None else "")
+        self._node = Node(store.node, offers.of_node(store, store.node))
+        self._sizes = dict(replica.volumes.values())
+
+    def verdict(self, config: GuestConfig, lost_node: str, point: Point) -> Verdict:
+        """Returns the verdict. Its configuration uses the restore point's volumes, and has no lock."""
+        disks = {key: ReplicaDisk(volume, self._sizes.get(volume, 0)) for key, volume in point.disks.items()}
+        guest = Guest(config, lost_node, self._storages)
+        verdict = judge(guest, replace(self._node, replica=disks), Way.FAILOVER)
+        return replace(verdict, config=awake(verdict.config))

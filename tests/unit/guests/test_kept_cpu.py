@@ -73,7 +73,8 @@ def hardware(guest: RunningGuest) -> tuple[str, str]:
 async def test_the_dialog_gets_typed_obstacles_from_the_offer_that_a_node_publishes(world: World) -> None:
     source, target = world.nodes["n1"], world.nodes["n2"]
     await world.shared.write("storage.cfg", f"dir: local\n\tpath {world.root}/local\n\tcontent iso\n")
-    await world.shared.write("nodes/n1/qemu-server/100.conf", "ide2: local:iso/a.iso,media=cdrom\n")
+    drives = "ide2: local:iso/a.iso,media=cdrom\nscsi0: local:100/vm-100-disk-0.raw\n"
+    await world.shared.write("nodes/n1/qemu-server/100.conf", drives)
     services = Services()
     services.add(GuestManager, source.manager)
     services.add(Storages, source.storages)

@@ -42,7 +42,7 @@ def test_an_iso_that_the_target_lacks(unshared: list[str], reason: str) -> None:
     volid = "local:iso/x.iso"
     disk = DiskRequest(key="ide2", volid=volid, storage="local", format="raw", size=0, shared=True)
     request = Request(
-        vmid=100, source="n1", token="t", config=f"ide2: {volid},media=cdrom\n", online=False, disks=[disk]
+        vmid=100, source="n1", token="t", config=f"ide2: {volid},media=cdrom\n", online=True, disks=[disk]
     )
     storages = {"local": entry_of("dir", "local", {} if unshared else {"shared": "1"})}
     facts = TargetFacts(node=Node("n2", volumes={volid: False}), storages=storages, free_bytes={}, owner="n1")

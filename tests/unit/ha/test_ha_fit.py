@@ -11,15 +11,17 @@ import msgspec
 import pytest
 
 from kvorum.guests import GuestConfig, config_path
+from kvorum.guests.fit import Demands, Guest, Offer, Verdict, Way, judge, offers
 from kvorum.guests.fit import Node as Target
-from kvorum.guests.fit import Offer, offers
 from kvorum.guests.migration.request import Request, TargetFacts, problems
 from kvorum.guests.qemu.processor import Processor
 from kvorum.ha import changes
 from kvorum.ha.crm import Transaction
+from kvorum.ha.daemons import fit
 from kvorum.ha.daemons.crm import Crm
+from kvorum.ha.daemons.facts import GuestFacts
 from kvorum.ha.manager import decide
-from kvorum.ha.methods.checks import refusals
+from kvorum.ha.methods.checks import assess
 from kvorum.ha.model import ManagerStatus, Mode, Node, NodeState, State, Status
 from kvorum.ha.placement import Board, Prefer, Scheduler
 from kvorum.ha.prospects import Prospects
@@ -58,7 +60,7 @@ class Cluster(MemoryStore):
         members = tuple(Member(name, id, f"192.0.2.{id}", True, 1) for id, name in enumerate(NODES, 1))
         super().__init__("n2", Membership("home", members, True, 1))
         self.values: dict[str, dict[str, bytes]] = {}
-        self.crm, self.log = Crm(self, Path("unused")), ""
+        self.crm, self.log = Crm(self, Path("unused"), on_event=lambda event: None), ""
 
     def published(self, key: str) -> Mapping[str, bytes]:
         return self.values.get(key, {})
@@ -114,14 +116,15 @@ async def test_all_callers_agree(seed: int) -> None:
     able = {node for node in with_disks if not set(lacks.get(node, ())) & set(needs) - {CD}}
     keeps_cd = {node for node in lacks if CD not in lacks[node]}
 
-    refused = refusals(cluster, changes.read(cluster), SID, "n1")
+    refused = assess(cluster, changes.read(cluster), SID, "n1").refusals
     assert bool(refused) == (not able or (CD in needs and len(keeps_cd) < 2)), refused
     for node, each in offered.items():
         facts = TargetFacts(
             node=Target(node, each), storages=failover.storage_entries(STORAGES), free_bytes={}, owner="n1"
         )
         reasons = problems(Request(vmid=100, source="n1", token="", config=text, online=False), facts)
-        assert bool(reasons) == bool(set(lacks[node]) & set(needs) & ({CD, NIC} - ({NIC} & set(pending))))
+        needed_now = {CD, NIC} - ({NIC} & set(pending)) if disk == LOCAL or NEW_DISK in pending else set()
+        assert bool(reasons) == bool(set(lacks[node]) & set(needs) & needed_now)
     promised = cluster.outlook()
     decisions = await cluster.lose_n1()
     assert [takeover.target for takeover in decisions.takeovers] == ([promised] if promised else [])
@@ -185,3 +188,91 @@ async def test_a_lesser_processor_is_the_second_choice(n2: Offer, prefer: Prefer
     board = Board([Node("n2"), Node("n3")], resources, Constraints(), Scheduler())
     assert board.choose(SID, status, prefer) == chosen
     assert board.without("n3").choose(SID, status, prefer) == "n2"
+
+
+@pytest.fixture
+def judged(monkeypatch: pytest.MonkeyPatch) -> list[tuple[int, str, Way]]:
+    """Records the guest, the node and the way of each verdict that HA asks for."""
+    calls = []
+
+    def recording(guest: Guest, node: Target, way: Way) -> Verdict:
+        calls.append((guest.config.vmid, node.name, way))
+        return judge(guest, node, way)
+
+    monkeypatch.setattr(fit, "judge", recording)
+    return calls
+
+
+async def test_a_guest_is_judged_again_only_if_something_changes_that_it_needs(
+    judged: list[tuple[int, str, Way]],
+) -> None:
+    cluster = Cluster()
+    await cluster.set_up(SHARED + NIC, dict.fromkeys(NODES, offer(CD)))
+    await cluster.write(config_path("n1", 101), CD)
+    await cluster.write("ha/resources.cfg", "vm: 100\n\nvm: 101\n")
+    facts, published = GuestFacts(cluster), cluster.values[offers.KEY]
+
+    def judged_in_a_round() -> set[tuple[int, str]]:
+        judged.clear()
+        facts.resources()
+        return {(vmid, node) for vmid, node, _ in judged}
+
+    assert judged_in_a_round() == {(100, "n2"), (101, "n2")}, "n3 is like n2"
+    published["n3"] = offers.encode(offer())
+    assert judged_in_a_round() == {(101, "n3")}, "only VM 101 uses the new ISO image"
+    await cluster.write("storage.cfg", f"{STORAGES}\ndir: new\n\tpath /c\n")
+    assert not judged_in_a_round()
+    del published["n2"]
+    members = [msgspec.structs.replace(m, online=m.name != "n2") for m in cluster.membership.members]
+    cluster.set_membership(msgspec.structs.replace(cluster.membership, members=tuple(members)))
+    assert not judged_in_a_round(), "a failover waits for this round"
+
+
+async def test_adding_a_guest_judges_its_failover_once_for_each_node(
+    judged: list[tuple[int, str, Way]],
+) -> None:
+    cluster = Cluster()
+    await cluster.set_up(LOCAL, dict.fromkeys(NODES, offer()))
+    await cluster.write("replication.cfg", "local: 100-0\n\ttarget n2\n")
+    assert not assess(cluster, changes.read(cluster), SID, "n1").refusals
+    assert [node for _, node, way in judged if way is Way.FAILOVER] == ["n2", "n3"]
+
+
+@pytest.mark.parametrize("seed", range(20))
+async def test_the_kept_answers_are_those_of_a_fresh_look_at_each_node(
+    seed: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    chance, cluster = random.Random(seed), Cluster()
+    disk = chance.choice([SHARED, LOCAL])
+
+    def some(*items: str, share: float = 0.5) -> list[str]:
+        return [item for item in items if chance.random() < share]
+
+    def configuration() -> str:
+        needs = some(NIC, CD, HOOK, chance.choice([NEW_CPU, "cpu: host\n"]), "usb0: host=1-2\n")
+        pending = some(*needs, NEW_DISK, share=0.2)
+        return "".join([disk, *(need for need in needs if need not in pending), "[PENDING]\n", *pending])
+
+    await cluster.set_up(configuration(), dict.fromkeys(NODES, offer()), ("n2", "n3"))
+    facts, copy = GuestFacts(cluster), cluster.values[failover.KEY]["n2"]
+    for _ in range(25):
+        node = chance.choice(NODES)
+        match chance.randrange(7):
+            case 0:
+                await cluster.write(config_path("n1", 100), configuration())
+            case 1:
+                options = some("\tnodes n1,n2\n", "\tnodes n1,n3\n", "\tdisable 1\n", share=0.3)[:1]
+                line = chance.choice(["\tpath /a\n", "\tpath /b\n"])
+                await cluster.write("storage.cfg", STORAGES.replace(line, "".join([line, *options])))
+            case 2:
+                cluster.values[failover.KEY] = dict.fromkeys(some("n2", "n3", share=0.7), copy)
+            case 3:
+                cluster.values[offers.KEY].pop(node, None)
+            case _:
+                new = offer(*some(NIC, CD, HOOK, NEW_CPU, share=0.25))
+                new = msgspec.structs.replace(new, accelerator=chance.choice(["kvm", "kvm", "tcg"]))
+                cluster.values[offers.KEY][node] = offers.encode(new)
+        with monkeypatch.context() as patch:
+            patch.setattr(Demands, "profile", lambda self, name, offer, storages: name)
+            fresh = GuestFacts(cluster).resources()[SID].fit
+        assert facts.resources()[SID].fit == fresh

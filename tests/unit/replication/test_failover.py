@@ -7,6 +7,7 @@ import subprocess
 import time
 from collections.abc import AsyncIterator, Mapping
 from pathlib import Path
+from unittest.mock import Mock
 
 import guests_world
 import pytest
@@ -24,6 +25,7 @@ from kvorum.core.features import (
 from kvorum.core.ids import VolumeId
 from kvorum.guests import GuestConfig, config_path
 from kvorum.guests.disk_move.rescan import Rescan
+from kvorum.guests.fit import offers
 from kvorum.guests.lifecycle.destroy import Removal
 from kvorum.guests.snapshots import tree
 from kvorum.guests.volumes.leftovers import Leftovers
@@ -202,7 +204,9 @@ async def test_the_guest_gets_the_replicas_disks_before_it_starts(lost: LostNode
     await lost.node.manager.start(100)
 
 
-async def test_earlier_restore_points_become_snapshots_of_the_guest(lost: LostNode) -> None:
+async def test_earlier_restore_points_become_snapshots_of_the_guest(
+    lost: LostNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
     text = "local: 100-0\n\ttarget n2\n\tpoints 3\n"
     await lost.node.store.write("replication.cfg", text)
     manager = lost.replication.source.manager
@@ -214,7 +218,9 @@ async def test_earlier_restore_points_become_snapshots_of_the_guest(lost: LostNo
     await lost.copies()
     points = lost.replication.replica().points
     await lost.take_over()
+    monkeypatch.setattr(offers, "decode", decode := Mock(wraps=offers.decode))
     await lost.settle()
+    assert decode.call_count == 1, "the node's facts are read once for all restore points"
     config = lost.node.manager.registry.config(100)
     assert list(tree.snapshots(config)) == [point.snapshot for point in points[:-1]]
     for snapshot in list(tree.snapshots(config)):

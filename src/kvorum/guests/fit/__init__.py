@@ -9,7 +9,19 @@ Migration, its dialog, ``ha-manager add``, HA's outlook and placement, and the f
 They differ only in how much they know about the node. ``offers`` publishes a node's facts to the cluster.
 """
 
-from kvorum.guests.fit.model import Code, Finding, Guest, Node, Offer, ReplicaDisk, Run, Verdict, Way
+from kvorum.guests.fit.model import Code, Demands, Finding, Guest, Node, Offer, ReplicaDisk, Run, Verdict, Way
 from kvorum.guests.fit.rules import judge
 
-__all__ = ["Code", "Finding", "Guest", "Node", "Offer", "ReplicaDisk", "Run", "Verdict", "Way", "judge"]
+__all__ = [
+    "Code",
+    "Demands",
+    "Finding",
+    "Guest",
+    "Node",
+    "Offer",
+    "ReplicaDisk",
+    "Run",
+    "Verdict",
+    "Way",
+    "judge",
+]

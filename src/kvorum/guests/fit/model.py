@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Hashable, Mapping
 from dataclasses import dataclass, field
 from enum import Enum, StrEnum, auto
 from functools import cached_property
@@ -235,6 +235,40 @@ class Needs:
             frozenset(disk.file for disk in disks.values()),
             config.cpu,
             config.flag("kvm", True),
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class Demands:
+    """The storages, bridges and files that ``judge`` may look up for a guest. It ignores all others."""
+
+    storages: frozenset[str]
+    bridges: frozenset[str]
+    files: frozenset[VolumeId]
+
+    @classmethod
+    def of(cls, guest: Guest) -> Demands:
+        """Collects the names from the guest's settings, pending changes and snapshots."""
+        both = (guest.now, guest.at_boot)
+        snippets = {volume for needs in both for _, volume in needs.snippets}
+        return cls(
+            frozenset(volume.storage for volume in (*snippets, *(ref.volume for ref in guest.references))),
+            frozenset(bridge for needs in both for bridge in needs.bridges.values()),
+            frozenset(snippets | {ref.volume for ref in guest.references if not ref.is_owned}),
+        )
+
+    def profile(self, name: str, offer: Offer, storages: Mapping[str, StorageEntry]) -> Hashable:
+        """Returns what the node ``name`` has of these demands.
+
+        Nodes with equal profiles and replicas get the same verdict, apart from the wording of its messages.
+        """
+        node = Node(name, offer)
+        return (
+            offer.accelerator,
+            offer.processor,
+            None if offer.bridges is None else offer.bridges & self.bridges,
+            frozenset((volume, node.has(volume)) for volume in self.files),
+            frozenset(id for id in self.storages if id in storages and storages[id].available_on(name)),
         )
 
 

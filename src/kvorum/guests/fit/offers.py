@@ -49,6 +49,12 @@ def read(store: Store) -> dict[str, Offer]:
     return decode(store.published(KEY))
 
 
+def of_node(store: Store, node: str) -> Offer:
+    """Returns one node's offer. If it has published none, all of its facts are unknown."""
+    data = store.published(KEY).get(node)
+    return decode({node: data} if data else {}).get(node, Offer())
+
+
 def own(starter: QemuStarter) -> Offer:
     """Returns this node's accelerator, processor and bridges."""
     facts = starter.facts

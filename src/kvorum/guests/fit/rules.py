@@ -18,7 +18,7 @@ from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import is_cloudinit
 from kvorum.guests.fit.model import Code, Finding, Guest, Needs, Node, Run, Verdict, Way, target_storage
 from kvorum.guests.hibernate.state import awake
-from kvorum.guests.qemu import cpu, spice
+from kvorum.guests.qemu import cpu, memory, spice
 from kvorum.guests.qemu.processor import Processor
 from kvorum.guests.snapshots import tree
 from kvorum.guests.volumes.references import VolumeReference, foreign_message, volume_references
@@ -37,8 +37,11 @@ def judge(guest: Guest, node: Node, way: Way) -> Verdict:
         config = case.without_lost_node()
         case.check_boot(case.obstacles)
     else:
-        case.check_copy()
-        case.check_bridges(guest.now, case.obstacles)
+        # If only the configuration moves, the node starts no QEMU. It needs CDs and bridges only later.
+        starts_qemu = way is Way.LIVE or case.copies_a_drive()
+        case.check_copy(case.obstacles if starts_qemu else case.warnings)
+        if starts_qemu:
+            case.check_bridges(guest.now, case.obstacles)
         case.check_cloudinit_snippets()
         if way is Way.LIVE:
             case.check_live(guest.run or Run(""))
@@ -64,11 +67,19 @@ class _Case:
 
     # Volumes in a migration
 
-    def check_copy(self) -> None:
+    def copies_a_drive(self) -> bool:
+        """Returns whether a migration creates a volume for one of the guest's drives on the node."""
+        references = self._guest.references
+        return any(not (ref.snapshot or ref.key == "vmstate" or self._stays(ref)) for ref in references)
+
+    def _stays(self, ref: VolumeReference) -> bool:
+        volume = ref.volume
+        return ref.is_cd or (self._is_shared(volume) and self._target_storage(volume) == volume.storage)
+
+    def check_copy(self, missing_cds: list[Finding]) -> None:
         """Check that a migration can copy each volume to the node, or finds it there."""
         for ref in sorted(self._guest.references, key=lambda ref: not ref.is_foreign):
-            storage = self._target_storage(ref.volume)
-            stays = ref.is_cd or (self._is_shared(ref.volume) and storage == ref.volume.storage)
+            storage, stays = self._target_storage(ref.volume), self._stays(ref)
             if not stays and not is_cloudinit(ref.disk):
                 self._check_copied(ref)
             if ref.snapshot or ref.key == "vmstate":
@@ -76,7 +87,7 @@ class _Case:
             if finding := self._storage_obstacle(ref.volume.storage if ref.is_cd else storage):
                 self.obstacles.append(finding)
             elif stays:
-                self._check_present(ref)
+                self._check_present(ref, missing_cds if ref.is_cd else self.obstacles)
 
     def _check_copied(self, ref: VolumeReference) -> None:
         volume = ref.volume
@@ -91,7 +102,7 @@ class _Case:
                 remedy = f"delete them, or remove storage '{volume.storage}' from --targetstorage"
             self.obstacles.append(Finding(Code.SNAPSHOT, message, remedy, ref.key, str(volume)))
 
-    def _check_present(self, ref: VolumeReference) -> None:
+    def _check_present(self, ref: VolumeReference, failures: list[Finding]) -> None:
         """Check a volume that the node must already have: a CD, or a disk on a shared storage."""
         volume, key, name = ref.volume, ref.key, self._node.name
         code, found = Code.CD if ref.is_cd else Code.VOLUME, self._has(volume)
@@ -106,7 +117,7 @@ class _Case:
                     f"'{volume.storage}' is shared"
                 )
                 remedy = "run 'pvesm status' there to see whether it is mounted"
-            self.obstacles.append(Finding(code, message, remedy, key, str(volume)))
+            failures.append(Finding(code, message, remedy, key, str(volume)))
 
     def check_cloudinit_snippets(self) -> None:
         """Check the snippets from which a migration's target generates a copied cloud-init drive."""
@@ -277,6 +288,12 @@ class _Case:
                 "that it runs with"
             )
             self.obstacles.append(Finding(Code.VERSION, message, f"upgrade that node, or {_SHUT_DOWN}"))
+        if not node.keeps_cpu and "memory" in config.hotplug and memory.slots(run.cpu) < memory.SLOTS:
+            message = (
+                f"node '{node.name}' has a version of Kvorum before 0.3, which has no memory hotplug for a "
+                f"CPU with {cpu.address_bits(run.cpu)} address bits"
+            )
+            self.obstacles.append(Finding(Code.VERSION, message, "upgrade that node", "hotplug"))
         if run.accelerator == "kvm":
             self._check_processor(run.processor)
         if node.machine_types is None:

@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from kvorum.core.errors import KvorumError
 from kvorum.core.features import KEPT_CPU
 from kvorum.guests.config import GuestConfig
-from kvorum.guests.fit import Guest, Node, Offer, Run, Verdict, Way, judge, offers
+from kvorum.guests.fit import Code, Finding, Guest, Node, Offer, Run, Verdict, Way, judge, offers
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.migration import processors
 from kvorum.guests.qemu.cpu import model_of
@@ -37,6 +37,20 @@ def verdict_at_source(
     guest = _guest(manager, storages, config, None)
     node = Node(target, storages=mapping, keeps_cpu=node_versions(manager.store).has(target, KEPT_CPU))
     return judge(guest, node, Way.LIVE if guest.run else Way.OFFLINE)
+
+
+def warnings_at_source(
+    manager: GuestManager, storages: Storages, config: GuestConfig, target: str, mapping: Mapping[str, str]
+) -> list[Finding]:
+    """Returns what would trouble a later start on the target, by the facts that it has published.
+
+    A target without KVM is no news if this node has none either.
+    """
+    guest = _guest(manager, storages, config, None)
+    node = Node(target, offers.of_node(manager.store, target), storages=mapping)
+    warnings = judge(guest, node, Way.LIVE if guest.run else Way.OFFLINE).warnings
+    has_kvm = manager.starter.facts.accelerator == "kvm"
+    return [found for found in warnings if has_kvm or found.code is not Code.ACCELERATOR]
 
 
 async def verdicts(

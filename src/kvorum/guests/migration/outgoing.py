@@ -14,7 +14,7 @@ from kvorum.guests.config.drives import is_cloudinit, is_disk_key
 from kvorum.guests.errors import GuestError
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.migration import secret
-from kvorum.guests.migration.fit import needed_processor, verdict_at_source
+from kvorum.guests.migration.fit import needed_processor, verdict_at_source, warnings_at_source
 from kvorum.guests.migration.options import MigrationOptions
 from kvorum.guests.migration.request import DiskRequest, Request, copied_attached, with_pending_volumes
 from kvorum.guests.qemu import block_nodes, locks
@@ -22,6 +22,7 @@ from kvorum.guests.qemu.firmware import guest_visible_bytes
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.qemu.peripherals import TPM_BYTES
 from kvorum.guests.volumes.references import volume_references
+from kvorum.interface import TaskLog
 from kvorum.storage import Storages
 from kvorum.storage.names import owner
 from kvorum.store.node_versions import node_versions
@@ -61,6 +62,16 @@ class Outgoing:
         if config.template:
             await self._check_no_linked_clones(request)
         await self.check_qemu_allows()
+
+    def log_notes(self, log: TaskLog) -> None:
+        """Log each thing that a later start would lack on the target."""
+        options = self._options
+        config = self._manager.registry.config(options.vmid)
+        found = warnings_at_source(
+            self._manager, self._storages, config, options.target, options.storages or {}
+        )
+        for warning in found:  # ``log.warn`` would end a faultless migration with the status WARNINGS
+            log.line(f"note for the next start: {warning}")
 
     async def check_qemu_allows(self) -> None:
         """Raise ``GuestError`` if the guest runs and its QEMU would refuse to migrate it.

@@ -1,30 +1,51 @@
-"""Asks ``guests.fit`` on which nodes a guest under HA could run, with the facts that the store has."""
+"""Asks ``guests.fit`` on which nodes a guest under HA could run, with the facts that the store has.
+
+The HA manager needs the answer for every guest and node in each round, and a failover waits for that round.
+So a guest is judged once for all nodes with the same profile (``Demands.profile``), and the answer is kept
+until the guest or that profile changes.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Hashable, Iterable, Mapping
 from typing import NamedTuple
 
 from kvorum.core.memo import Memo, MemoEach
 from kvorum.guests.config import GuestConfig
-from kvorum.guests.fit import Code, Guest, Node, Offer, ReplicaDisk, Run, Verdict, Way, judge, offers
+from kvorum.guests.fit import Code, Demands, Guest, Node, Offer, ReplicaDisk, Run, Verdict, Way, judge, offers
 from kvorum.guests.qemu.cpu import follows_host
 from kvorum.ha.daemons.replicas import STORAGES, ReplicaFacts
 from kvorum.ha.model import Fit
 from kvorum.replication import failover
-from kvorum.storage import StorageEntry
 from kvorum.store import File, Store
 
 _ON_EVERY_NODE = frozenset({Code.SNAPSHOT, Code.DEVICE, Code.FOREIGN})
 """The obstacles to a migration that no choice of the target avoids."""
+_NO_OFFER = Offer()
 
 
-class Cluster(NamedTuple):
-    """The facts that are the same for all guests."""
+class Cluster:
+    """The facts that are the same for all guests. ``FitFacts`` returns the same object until they change."""
 
-    nodes: tuple[str, ...]
-    storages: Mapping[str, StorageEntry]
-    offers: Mapping[str, Offer]
+    def __init__(self, online: Iterable[str], storages: str, offered: Mapping[str, Offer]) -> None:
+        self.targets = tuple(sorted({*online, *offered}))
+        """The nodes that are judged. Nothing is known about the others, and they can't take a guest."""
+        self.storages = failover.storage_entries(storages)
+        self.has_kvm = any(offer.accelerator == "kvm" for offer in offered.values())
+        self._offers = offered
+        self._profiles: dict[Demands, dict[str, Hashable]] = {}
+
+    def offer(self, node: str) -> Offer:
+        """Returns what a node has published."""
+        return self._offers.get(node, _NO_OFFER)
+
+    def profiles(self, demands: Demands) -> Mapping[str, Hashable]:
+        """Returns the profile of each target."""
+        if demands not in self._profiles:
+            self._profiles[demands] = {
+                name: demands.profile(name, self.offer(name), self.storages) for name in self.targets
+            }
+        return self._profiles[demands]
 
 
 class _Inputs(NamedTuple):
@@ -35,19 +56,35 @@ class _Inputs(NamedTuple):
     """During an unfinished failover, the node that still has everything that the configuration names."""
 
 
+class _Answer(NamedTuple):
+    """The part of a ``Fit`` that is about one node. Only ``obstacle`` may contain the node's name."""
+
+    node: str
+    obstacle: str
+    emulated: bool
+    live: bool
+    pinned: str
+
+
 class FitFacts:
     """Judges guests against the cluster's nodes. Caches the answers for HA's rounds."""
 
     def __init__(self, store: Store, replicas: ReplicaFacts) -> None:
         self._store, self._replicas = store, replicas
-        self._cluster = Memo(_cluster)
-        self._fits: MemoEach[int, _Inputs, Fit] = MemoEach(_fit)
+        self._offers: MemoEach[str, bytes, Offer | None] = MemoEach(
+            lambda node, data: offers.decode({node: data}).get(node)
+        )
+        self._cluster = Memo(self._new_cluster)
+        self._guest = Memo(_guest)  # only the last one, because parsed configurations are large
+        self._demands: dict[int, tuple[File, Demands]] = {}
+        self._answers: MemoEach[int, object, dict[Hashable, _Answer]] = MemoEach(lambda vmid, basis: {})
+        self._fits: MemoEach[int, _Inputs, Fit] = MemoEach(self._new_fit)
 
     def cluster(self) -> Cluster:
         """Returns the nodes, the storages and the nodes' offers."""
         store, file = self._store, self._store.read(STORAGES)
         published = tuple(sorted(store.published(offers.KEY).items()))
-        return self._cluster.of((tuple(store.membership.nodes), file.text if file else "", published))
+        return self._cluster.of((tuple(store.membership.online), file.text if file else "", published))
 
     def fit(self, vmid: int, file: File, cluster: Cluster) -> Fit:
         """Returns the value for ``Resource.fit``. ``file`` is the guest's configuration."""
@@ -62,12 +99,38 @@ class FitFacts:
         or with none.
         """
         cluster = self.cluster()
-        guest = _guest(vmid, file, cluster)
+        guest = self._guest.of((vmid, file, cluster))
         replica = self._replicas.disks(vmid, file).get(node, {})
         if replicated is not None:
             disks = guest.local_disks.items() if replicated else ()
             replica = {key: ReplicaDisk(disk.file) for key, disk in disks if disk.flag("replicate", True)}
-        return judge(guest, Node(node, cluster.offers.get(node, Offer()), replica), Way.FAILOVER)
+        return judge(guest, Node(node, cluster.offer(node), replica), Way.FAILOVER)
+
+    def _new_cluster(self, inputs: tuple[tuple[str, ...], str, Iterable[tuple[str, bytes]]]) -> Cluster:
+        online, storages, published = inputs
+        decoded = {node: self._offers.of(node, data) for node, data in published}
+        return Cluster(
+            online, storages, {node: offer for node, offer in decoded.items() if offer is not None}
+        )
+
+    def _new_fit(self, vmid: int, inputs: _Inputs) -> Fit:
+        cluster, file = inputs.cluster, inputs.file
+
+        def guest() -> Guest:
+            return self._guest.of((vmid, file, cluster))
+
+        if vmid not in self._demands or self._demands[vmid][0] != file:
+            self._demands[vmid] = file, Demands.of(guest())
+        demands, own = self._demands[vmid][1], cluster.offer(_owner(file))
+        storages = [cluster.storages.get(id) for id in sorted(demands.storages)]
+        known = self._answers.of(vmid, (file, storages, own.accelerator, own.processor))
+        answers = _answers(inputs, demands, guest, known)
+        return Fit(
+            {name: answer.obstacle for name, answer in answers.items() if answer.obstacle},
+            frozenset(name for name, answer in answers.items() if answer.emulated and cluster.has_kvm),
+            frozenset(name for name, answer in answers.items() if not answer.live),
+            next((answer.pinned for answer in answers.values() if answer.pinned), ""),
+        )
 
 
 def remarks(verdict: Verdict, *, emulation: bool) -> list[str]:
@@ -76,41 +139,51 @@ def remarks(verdict: Verdict, *, emulation: bool) -> list[str]:
     return [finding.sentence for finding in findings if emulation or finding.code is not Code.ACCELERATOR]
 
 
-def _cluster(inputs: tuple[tuple[str, ...], str, Iterable[tuple[str, bytes]]]) -> Cluster:
-    nodes, storages, published = inputs
-    return Cluster(nodes, failover.storage_entries(storages), offers.decode(dict(published)))
+def _owner(file: File) -> str:
+    return file.path.split("/")[1]
 
 
-def _guest(vmid: int, file: File, cluster: Cluster) -> Guest:
+def _guest(inputs: tuple[int, File, Cluster]) -> Guest:
     """Returns the guest, as it would run after a boot on its own node.
 
     Only its QEMU knows what a running guest needs of a processor. With the CPU type ``host``, that is at most
     what its node offers.
     """
-    config, owner = GuestConfig.parse(vmid, file.text, file.path), file.path.split("/")[1]
-    offer = cluster.offers.get(owner, Offer())
+    vmid, file, cluster = inputs
+    config, offer = GuestConfig.parse(vmid, file.text, file.path), cluster.offer(_owner(file))
     accelerator = offer.accelerator if config.flag("kvm", True) else "tcg"
     run = Run(accelerator, processor=offer.processor if follows_host(config.cpu.type) else None)
-    return Guest(config, owner, cluster.storages, run)
+    return Guest(config, _owner(file), cluster.storages, run)
 
 
-def _fit(vmid: int, inputs: _Inputs) -> Fit:
-    cluster, guest = inputs.cluster, _guest(vmid, inputs.file, inputs.cluster)
-    any_kvm = any(offer.accelerator == "kvm" for offer in cluster.offers.values())
-    obstacles, emulated, not_live, pinned = {}, set(), set(), ""
-    for name in cluster.nodes:
-        if name in (guest.node, inputs.origin):
-            continue
-        node = Node(name, cluster.offers.get(name, Offer()), inputs.replicas.get(name, {}))
-        live = judge(guest, node, Way.LIVE).obstacles
-        pinned = pinned or next((found.sentence for found in live if found.code in _ON_EVERY_NODE), "")
-        if any(found.code not in _ON_EVERY_NODE for found in live):
-            not_live.add(name)
-        if guest.local_disks and not node.replica:
-            continue  # ``Resource.copies`` rules this node out
-        verdict = judge(guest, node, Way.FAILOVER)
-        if verdict.obstacles:
-            obstacles[name] = verdict.obstacles[0].sentence
-        if any_kvm and any(found.code is Code.ACCELERATOR for found in verdict.warnings):
-            emulated.add(name)
-    return Fit(obstacles, frozenset(emulated), frozenset(not_live), pinned)
+def _answers(
+    inputs: _Inputs, demands: Demands, guest: Callable[[], Guest], known: dict[Hashable, _Answer]
+) -> dict[str, _Answer]:
+    """Returns the answer for each target. Reuses the answers in ``known``, and drops the unused ones."""
+    earlier, answers, home = dict(known), {}, (_owner(inputs.file), inputs.origin)
+    known.clear()
+
+    def answer(key: Hashable, name: str) -> _Answer:
+        if (found := known.get(key)) is None:
+            node = Node(name, inputs.cluster.offer(name), inputs.replicas.get(name, {}))
+            found = known[key] = earlier.get(key) or _judge(guest(), node)
+        return found
+
+    for name, profile in inputs.cluster.profiles(demands).items():
+        if name not in home:
+            key = profile, *inputs.replicas.get(name, {}).items()
+            found = answer(key, name)
+            answers[name] = answer((name, key), name) if found.obstacle and found.node != name else found
+    return answers
+
+
+def _judge(guest: Guest, node: Node) -> _Answer:
+    refusals = judge(guest, node, Way.LIVE).obstacles
+    pinned = next((found.sentence for found in refusals if found.code in _ON_EVERY_NODE), "")
+    live = all(found.code in _ON_EVERY_NODE for found in refusals)
+    if guest.local_disks and not node.replica:
+        return _Answer(node.name, "", False, live, pinned)  # ``Resource.copies`` rules this node out
+    verdict = judge(guest, node, Way.FAILOVER)
+    obstacle = verdict.obstacles[0].sentence if verdict.obstacles else ""
+    emulated = any(found.code is Code.ACCELERATOR for found in verdict.warnings)
+    return _Answer(node.name, obstacle, emulated, live, pinned)

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+from typing import NamedTuple
+
 from kvorum.cluster.quorum import Device, Shape, Voter, cautions
 from kvorum.core.errors import KvorumError
 from kvorum.corosync import Configuration
 from kvorum.guests import GuestConfig, config_path
-from kvorum.guests.fit import Verdict
 from kvorum.ha import preconditions
 from kvorum.ha.ballots import Ballots
 from kvorum.ha.changes import Draft
@@ -19,27 +20,67 @@ from kvorum.ha.model import vmid_of
 from kvorum.ha.overview import late_reset_message, no_watchdog_message
 from kvorum.ha.preconditions import contradictions, obstacles, targets
 from kvorum.ha.reports import ENABLE, daemons_run, lrm_reports
+from kvorum.ha.rules import Constraints
 from kvorum.ha.timing import Timing
 from kvorum.replication.jobs import jobs
-from kvorum.store import Store
+from kvorum.store import File, Store
 from kvorum.store.group.qdevice_settling import failure_detection_seconds, of_configuration
 
 
-def refusals(store: Store, files: Draft, sid: str, owner: str) -> list[str]:
-    """Returns a message for each problem that would keep HA from starting a guest on another node."""
-    nodes, vmid = store.membership.nodes, int(sid.partition(":")[2])
-    rules = files.constraints(nodes)
+class Assessment(NamedTuple):
+    """The sentences about a guest that is being put under HA."""
+
+    refusals: list[str]
+    """The problems that would keep HA from starting the guest on another node."""
+    warnings: list[str]
+    """The problems that could keep HA from recovering the guest. Empty if the guest is refused."""
+
+
+def assess(store: Store, files: Draft, sid: str, owner: str) -> Assessment:
+    """Checks a guest on the node ``owner`` against the rules in ``files`` and against the other nodes."""
+    nodes, vmid = store.membership.nodes, vmid_of(sid)
+    rules, file = files.constraints(nodes), store.read(config_path(owner, vmid))
+    if file is None:
+        return Assessment([f"VM {vmid} has just left node '{owner}'. Try again."], [])
+    if refusals := _refusals_on_any_node(store, files, rules, sid, file, owner):
+        return Assessment(refusals, [])
+    replicas = ReplicaFacts(store)
+    fits = FitFacts(store, replicas)
+    replicated = {
+        job.target for job in jobs(store).values() if job.vmid == vmid and not (job.disabled or job.removing)
+    }
+    verdicts = {  # as they will be once the replication jobs have run
+        node: fits.failover(vmid, file, node, replicated=node in replicated)
+        for node in targets(sid, owner, rules, nodes)
+    }
+    if refusals := obstacles(sid, verdicts, owner):
+        return Assessment(refusals, [])
+    warnings = _quorum_warnings(store)
+    if not verdicts:
+        warnings.append(f"No other node may run {sid}, so HA only restarts it on {owner}.")
+    if replicas.copies(vmid, file) == {}:
+        warnings.append(
+            f"HA can't start {sid} on another node until a replica is complete. "
+            f"See 'pvesr status' on {owner}."
+        )
+    warnings += preconditions.cautions(verdicts)
+    if pinned := fits.fit(vmid, file, fits.cluster()).pinned:
+        warnings.append(f"HA can't migrate {sid} while it runs. {pinned}")
+    return Assessment([], warnings + _daemon_warnings(store))
+
+
+def _refusals_on_any_node(
+    store: Store, files: Draft, rules: Constraints, sid: str, file: File, owner: str
+) -> list[str]:
     if conflicts := contradictions(
         sid, rules, {section.id: members(section) for section in files.rules.file.sections}
     ):
         return conflicts
-    file = store.read(config_path(owner, vmid))
-    config = GuestConfig.parse(vmid, file.text if file else "")
-    if config.template:
-        return [f"VM {vmid} is a template and can't be started."]
+    if GuestConfig.parse(vmid_of(sid), file.text).template:
+        return [f"VM {vmid_of(sid)} is a template and can't be started."]
     if (report := lrm_reports(store).get(owner)) is not None and report.watchdog.problem:
         return [no_watchdog_message(owner, report), "See 'ha-manager watchdog-list' there."]
-    return obstacles(sid, _verdicts(store, files, sid, owner), owner)
+    return []
 
 
 def check_rules(store: Store, before: Draft, after: Draft) -> None:
@@ -51,45 +92,16 @@ def check_rules(store: Store, before: Draft, after: Draft) -> None:
         raise KvorumError(f"HA can't follow {names}: {' '.join(dict.fromkeys(reason for _, reason in new))}")
 
 
-def warnings(store: Store, files: Draft, sid: str, owner: str) -> list[str]:
-    """Returns a warning for each problem that could keep HA from recovering a resource."""
-    nodes = store.membership.nodes
-    messages = _quorum_warnings(store)
-    if not targets(sid, owner, files.constraints(nodes), nodes):
-        messages.append(f"No other node may run {sid}, so HA only restarts it on {owner}.")
-    file = store.read(config_path(owner, vmid_of(sid)))
-    if file is not None and ReplicaFacts(store).copies(vmid_of(sid), file) == {}:
-        messages.append(
-            f"HA can't start {sid} on another node until a replica is complete. "
-            f"See 'pvesr status' on {owner}."
-        )
-    messages += preconditions.cautions(_verdicts(store, files, sid, owner))
-    fits = FitFacts(store, ReplicaFacts(store))
-    if file is not None and (pinned := fits.fit(vmid_of(sid), file, fits.cluster()).pinned):
-        messages.append(f"HA can't migrate {sid} while it runs. {pinned}")
-    by_node = sorted(lrm_reports(store).items())
-    messages += [no_watchdog_message(node, report) for node, report in by_node if report.watchdog.problem]
+def _daemon_warnings(store: Store) -> list[str]:
+    """Returns warnings about the nodes' watchdogs, and about HA daemons that don't run."""
+    by_node, nodes = sorted(lrm_reports(store).items()), store.membership.nodes
+    messages = [no_watchdog_message(node, report) for node, report in by_node if report.watchdog.problem]
     messages += [late_reset_message(node, late) for node, late in late_resets.read(store, nodes).items()]
     if not daemons_run(store):
         messages.append(
             f"No HA daemon runs in the cluster, so HA does nothing yet. Run on every node: {ENABLE}"
         )
     return messages
-
-
-def _verdicts(store: Store, files: Draft, sid: str, owner: str) -> dict[str, Verdict]:
-    """Judges a failover to each node that may run a guest, once its replication jobs have run."""
-    nodes, vmid = store.membership.nodes, vmid_of(sid)
-    file, fits = store.read(config_path(owner, vmid)), FitFacts(store, ReplicaFacts(store))
-    if file is None:
-        return {}
-    replicated = {
-        job.target for job in jobs(store).values() if job.vmid == vmid and not (job.disabled or job.removing)
-    }
-    return {
-        node: fits.failover(vmid, file, node, replicated=node in replicated)
-        for node in targets(sid, owner, files.constraints(nodes), nodes)
-    }
 
 
 def _quorum_warnings(store: Store) -> list[str]:

@@ -11,9 +11,9 @@ from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.features import HIGH_AVAILABILITY
 from kvorum.core.sections import Section
 from kvorum.guests import owners
-from kvorum.ha.changes import Draft, change, forget, read, read_file
+from kvorum.ha.changes import Draft, change, forget, read_file
 from kvorum.ha.config import RESOURCES
-from kvorum.ha.methods.checks import check_rules, refusals, warnings
+from kvorum.ha.methods.checks import assess, check_rules
 from kvorum.ha.methods.models import (
     AUDIT,
     CHANGE,
@@ -135,14 +135,15 @@ async def create(ctx: Context, p: Create) -> Added | None:
     options = {"state": p.state, **settings(p, *_SETTINGS)}
     owner = owners(store.guests())[int(id)]
 
-    def edit(files: Draft) -> None:
+    def edit(files: Draft) -> list[str]:
         _check_group(files, p.group)
         files.resources = files.resources.added(type, id, options)
-        if messages := refusals(store, files, p.sid, owner):
-            raise KvorumError(f"HA can't manage {p.sid}: {' '.join(messages)}")
+        refusals, warnings = assess(store, files, p.sid, owner)
+        if refusals:
+            raise KvorumError(f"HA can't manage {p.sid}: {' '.join(refusals)}")
+        return warnings
 
-    await change(store, edit, who=ctx.identity.name)
-    messages = warnings(store, read(store), p.sid, owner)
+    messages = await change(store, edit, who=ctx.identity.name)
     return Added(warnings=messages) if messages else None
 
 
