@@ -30,7 +30,7 @@ class World:
 
     def __init__(self, root: Path) -> None:
         self.store, services, self.server = MemoryStore("n1"), Services(), FileServer(root)
-        mounts = Mounts(root / "notes", table=self.server.table, run=self.server.run)
+        mounts = Mounts(root / "notes", lambda storage: "", table=self.server.table, run=self.server.run)
         self.storages = Storages(self.store, Paths.under(root), (), mounts)
         services.add(Storages, self.storages)
         self.caller = Caller(self.store, services, AllowAll(), None)  # type: ignore[arg-type]

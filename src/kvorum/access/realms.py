@@ -234,9 +234,7 @@ class Realms:
     other realm by name, such as an LDAP realm that an administrator has added.
     """
 
-    def __init__(
-        self, realms: Sequence[Realm], find: Callable[[str], Realm | None] = lambda name: None
-    ) -> None:
+    def __init__(self, realms: Sequence[Realm], find: Callable[[str], Realm | None]) -> None:
         self._realms = {realm.name: realm for realm in realms}
         self._find = find
 

@@ -24,7 +24,7 @@ _SECURE_BOOT = _EFI / "efivars" / "SecureBoot-8be4df61-93ca-11d2-aa0d-00e098032b
 class Sampler:
     """Measures this node repeatedly. The CPU usage is the average since the previous sample."""
 
-    def __init__(self, accelerator: Callable[[], str] = str) -> None:
+    def __init__(self, accelerator: Callable[[], str]) -> None:
         self._accelerator = accelerator
         self._times = psutil.cpu_times()
         self.record = self.sample()

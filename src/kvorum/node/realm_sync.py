@@ -7,11 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from kvorum.access.methods.domains import Sync, sync
 from kvorum.core.sections import Section
-from kvorum.interface import Authority, Context, Identity, Services
+from kvorum.interface import Caller, Identity, Router
 from kvorum.store import Store
-from kvorum.tasks import TaskRunner
 from kvorum.tasks.scheduler import Scheduler, SharedJobStateStore
 
 TYPE = "realm-sync"
@@ -19,18 +17,17 @@ OPTIONS = ("realm", "scope", "remove-vanished", "enable-new")
 """The options of a job that are passed to the sync."""
 
 
-def scheduler(services: Services, store: Store) -> Scheduler:
+def scheduler(store: Store, router: Router, caller: Caller) -> Scheduler:
     """Returns the scheduler for realm-sync jobs. It catches up on missed runs."""
 
     async def start(job: Section) -> None:
-        await start_job(services, store, job.options)
+        await start_job(router, caller, job.options)
 
     return Scheduler(store, TYPE, SharedJobStateStore(store), start, repeat_missed=True)
 
 
-async def start_job(services: Services, store: Store, options: Mapping[str, str]) -> None:
+async def start_job(router: Router, caller: Caller, options: Mapping[str, str]) -> None:
     """Start a job's sync as a task on this node. Raises ``KvorumError`` if the realm can't be synced."""
-    ctx = Context(store, services, Identity("root@pam"), services.get(Authority))
-    sync_options = {name: options[name] for name in OPTIONS if name in options}
-    work = await sync(ctx, Sync.model_validate(sync_options))
-    services.get(TaskRunner).start(work, "root@pam")
+    pairs = [(name, options[name]) for name in OPTIONS if name in options and name != "realm"]
+    match = router.match("POST", f"/access/domains/{options.get('realm', '')}/sync")
+    await caller.call(match, Identity("root@pam"), pairs)

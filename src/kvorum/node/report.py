@@ -27,7 +27,7 @@ async def gather(store: Store, files: ClusterFiles) -> str:
         for member in membership.members
     )
     published = record.decode(store.published(record.KEY).get(store.node, b""))
-    status = facts.status(published or facts.Sampler().record)
+    status = facts.status(published or facts.Sampler(lambda: "").record)
     parts = [
         ("time", time.strftime("%Y-%m-%d %H:%M:%S %z\n")),
         ("versions", f"kvorum {kvorum.__version__}, Python {platform.python_version()}\n{_kernel()}\n"),

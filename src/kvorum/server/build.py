@@ -35,7 +35,6 @@ from kvorum.access import (
 from kvorum.backup import service as backup_service
 from kvorum.backup.jobs import watch as backup_watch
 from kvorum.backup.methods.restore import RestoreWork
-from kvorum.backup.methods.vzdump import start_job
 from kvorum.backup.restore.restore import Restores
 from kvorum.backup.restore_test.runner import RestoreTests
 from kvorum.backup.vzdump.defaults import DefaultsFile
@@ -254,7 +253,9 @@ def build(
     device = services.add(LocalDevice, LocalDevice(paths))
 
     manager = guests.manager
-    cluster, node = _cluster(base, authentication, device), _node(base, machine, manager)
+    cluster = _cluster(base, authentication, device)
+    job_caller = Caller(store, services, authority, tasks, auditor=None)  # the audit log is for users' calls
+    node = _node(base, machine, manager, router, job_caller)
     finishers = [*guests.finishers, *backup.finishers, *replication.finishers]
     recovery = services.add(Recovery, Recovery(store, [*finishers, *cluster.finishers, *node.finishers]))
     services.add(Leftovers, Leftovers(manager, storages, recovery, [replication.last_states]))
@@ -412,8 +413,7 @@ def _backup(base: _Base, guests: _Guests, ha: HighAvailability, notifications: _
     backups = add(GuestBackups, GuestBackups(manager, storages, guests.points, holds))
     add(BackupJobs, BackupJobs(manager, backups, reporter))
     backup_watch.register(notifications.conditions, store)
-    start = partial(start_job, base.services, store)
-    part = backup_service.running(store, state / "backup-jobs.json", start, reporter)
+    part = backup_service.running(store, state / "backup-jobs.json", base.services, reporter)
     return _Backup(holds, [holds.finisher, tests.finisher], part)
 
 
@@ -466,7 +466,9 @@ def _ha(
     return ha_service.running(agent)
 
 
-def _node(base: _Base, machine: Machine, manager: GuestManager) -> _Package:
+def _node(
+    base: _Base, machine: Machine, manager: GuestManager, router: Router, job_caller: Caller
+) -> _Package:
     add, store, paths = base.services.add, base.store, base.paths
     sampler = add(Sampler, Sampler(lambda: manager.starter.facts.accelerator))
     recorder = add(Recorder, Recorder(store, sampler, Databases(paths.run / "rrd", paths.state / "rrd")))
@@ -478,7 +480,10 @@ def _node(base: _Base, machine: Machine, manager: GuestManager) -> _Package:
     base.services.checks.add(
         network_problems.CHECK, lambda: network_problems.find(store, files, network, change)
     )
-    control, realm_jobs = add(ServiceControl, ServiceControl()), realm_sync.scheduler(base.services, store)
+    control, realm_jobs = (
+        add(ServiceControl, ServiceControl()),
+        realm_sync.scheduler(store, router, job_caller),
+    )
     part = node_service.running(store, CLUSTER_FILES, sampler, recorder, control, realm_jobs, base.warn)
     return _Package([change.finisher], part)
 

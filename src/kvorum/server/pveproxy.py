@@ -76,7 +76,7 @@ def proxy_services(store: Store, authentication: Authentication, realms: Sequenc
     """Returns the services of the methods that are not ``protected``. pveproxy runs these methods itself."""
     services = Services()
     services.add(Authentication, authentication)
-    services.add(Realms, Realms([*realms, PveRealm(store)]))
+    services.add(Realms, Realms([*realms, PveRealm(store)], lambda name: None))  # pvedaemon asks the others
     services.add(ResourceRows, ResourceRows(store))
     services.add(Prospects, Prospects(store))
     services.add(DefaultsFile, DefaultsFile())

@@ -101,7 +101,7 @@ class Mounts:
     def __init__(
         self,
         records_dir: Path,
-        password: Callable[[str], str] = lambda storage: "",
+        password: Callable[[str], str],
         table: Path = mount_table.TABLE,
         run: Run = programs.run,
     ) -> None:

@@ -53,7 +53,7 @@ class Follower:
         self,
         file: Path,
         state: Callable[[], tuple[TaskRecord, asyncio.Event | None]],
-        unsaved: Callable[[], Sequence[str]] = tuple,
+        unsaved: Callable[[], Sequence[str]],
     ) -> None:
         """Start at the beginning of ``file``.
 

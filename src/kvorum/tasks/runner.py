@@ -54,17 +54,17 @@ class _Running:
 class TaskRunner:
     """Starts, stops and records the tasks of this daemon.
 
-    ``node`` is a function that returns the node's name, because the name can change. ``changed`` is called
-    whenever a task starts or ends. ``note(user, message, ok)`` writes an entry to the cluster log, where
-    ``ok`` is false for a failure.
+    ``node`` is a function that returns the node's name, because the name can change. ``on_change`` is called
+    whenever a task starts or ends. ``cluster_log(user, message, ok)`` writes an entry to the cluster log,
+    where ``ok`` is false for a failure.
     """
 
     def __init__(
         self,
         node: Callable[[], str],
         archive: Archive,
-        on_change: Callable[[], None] = lambda: None,
-        cluster_log: Callable[[str, str, bool], None] = lambda user, text, ok: None,
+        on_change: Callable[[], None],
+        cluster_log: Callable[[str, str, bool], None],
     ) -> None:
         self._node = node
         self._archive = archive

@@ -22,7 +22,7 @@ def test_a_password_is_made_once_and_kept_for_its_owner_alone(tmp_path: Path) ->
 
 
 async def test_only_the_right_user_and_password_get_in() -> None:
-    realms = Realms([GeneratedPassword("secret")])
+    realms = Realms([GeneratedPassword("secret")], lambda name: None)
     await realms.check("root@pam", "secret")
     for user, password in (
         ("root@pam", "Secret"),

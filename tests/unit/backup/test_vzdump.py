@@ -243,7 +243,7 @@ async def test_a_target_that_stops_answering_ends_the_backup_and_is_used_again(
 ) -> None:
     node, server = saved.node, FileServer(saved.world.root)
     monkeypatch.setattr(directory, "CHECK_EVERY_S", 0.01)
-    mounts = Mounts(saved.world.root / "notes", table=server.table, run=server.run)
+    mounts = Mounts(saved.world.root / "notes", lambda storage: "", table=server.table, run=server.run)
     monkeypatch.setattr(node.storages, "_resources", replace(node.storages._resources, mounts=mounts))
     config = (saved.world.shared.read("storage.cfg") or pytest.fail("gone")).text
     nas = f"nfs: nas\n\tserver 192.0.2.10\n\texport /x\n\tpath {saved.dump.parent}\n\tcontent backup\n"

@@ -169,7 +169,7 @@ class World:
         agent = GuestAgent(
             self.store,
             self.guests,
-            TaskRunner(lambda: "n1", archive),
+            TaskRunner(lambda: "n1", archive, lambda: None, lambda *entry: None),
             self.paths.run / SOCKET,
             cluster_log=lambda text, severity: self.log.append(text),
         )

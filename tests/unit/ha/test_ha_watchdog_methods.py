@@ -13,7 +13,7 @@ from unittest.mock import Mock
 import pytest
 from stand_ins import Everything
 
-from kvorum.cluster.methods import information
+from kvorum.cluster import current
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.ha.daemons import measurements
@@ -76,7 +76,7 @@ class Node:
 
 @pytest.fixture(autouse=True)
 def no_corosync(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(information, "read_cluster_view", Mock(side_effect=TimeoutError))
+    monkeypatch.setattr(current, "read_cluster_view", Mock(side_effect=TimeoutError))
 
 
 @pytest.fixture

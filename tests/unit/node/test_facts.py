@@ -26,7 +26,7 @@ def test_counts_that_go_back_stay_within_bounds() -> None:
 
 
 def test_a_sample_of_this_machine_is_plausible_and_survives_publishing() -> None:
-    sample = facts.Sampler().sample()
+    sample = facts.Sampler(lambda: "").sample()
     assert sample.maxcpu >= 1
     assert 0 < sample.mem < sample.maxmem
     assert 0 < sample.disk < sample.maxdisk
@@ -38,7 +38,7 @@ def test_a_record_of_another_version_is_ignored() -> None:
 
 
 def test_the_status_adds_up() -> None:
-    status = facts.status(facts.Sampler().record)
+    status = facts.status(facts.Sampler(lambda: "").record)
     rootfs = status["rootfs"]
     assert isinstance(rootfs, dict)
     assert rootfs["used"] + rootfs["free"] == rootfs["total"]

@@ -150,7 +150,7 @@ async def test_the_recorder_stores_and_returns_node_guests_and_storages(tmp_path
     await store.publish(GUESTS, msgspec.msgpack.encode([guest]))
     local = StorageRecord(storage="local", plugintype="dir", available=True, disk=3, maxdisk=4)
     await store.publish(STORAGES, msgspec.msgpack.encode([local]))
-    recorder = Recorder(store, Sampler(), Databases(tmp_path / "run", tmp_path / "kept"))
+    recorder = Recorder(store, Sampler(lambda: ""), Databases(tmp_path / "run", tmp_path / "kept"))
     await recorder.record()
     lines = store.published("rrd")["n1"].decode().splitlines()
     assert [text.split(":")[0] for text in lines] == [
@@ -169,7 +169,9 @@ async def test_the_recorder_stores_and_returns_node_guests_and_storages(tmp_path
 
 async def test_a_full_disk_stops_neither_the_recorder_nor_its_end(tmp_path: Path) -> None:
     (tmp_path / "kept").write_text("in the way")
-    recorder = Recorder(MemoryStore("n1"), Sampler(), Databases(tmp_path / "run", tmp_path / "kept"))
+    recorder = Recorder(
+        MemoryStore("n1"), Sampler(lambda: ""), Databases(tmp_path / "run", tmp_path / "kept")
+    )
     await recorder.record()
     await asyncio.wait_for(recorder.close(), 10)
 

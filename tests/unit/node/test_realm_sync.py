@@ -8,10 +8,9 @@ import pytest
 from access_world import World
 
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
-from kvorum.interface import Authority, Identity, Services, Work
+from kvorum.interface import Caller, Identity, Services, Work
 from kvorum.node import realm_sync
 from kvorum.store.memory import MemoryStore
-from kvorum.tasks import TaskRunner
 
 JOBS = "/cluster/jobs/realm-sync"
 CORP = "ldap: corp\n\tserver1 ldap.example.com\n\tbase_dn dc=example\n\tuser_attr uid\n"
@@ -103,9 +102,8 @@ class Runner:
 
 
 async def test_a_job_starts_the_sync_of_its_realm_as_a_task(world: World) -> None:
-    services, runner = Services(), Runner()
-    services.add(Authority, world.authority)
-    services.add(TaskRunner, runner)  # type: ignore[arg-type]
+    runner = Runner()
+    caller = Caller(world.store, Services(), world.authority, runner)
     options = {
         "realm": "corp",
         "scope": "users",
@@ -113,7 +111,8 @@ async def test_a_job_starts_the_sync_of_its_realm_as_a_task(world: World) -> Non
         "schedule": "daily",
         "enabled": "1",
     }
-    await realm_sync.start_job(services, world.store, options)
+    await realm_sync.start_job(world.router, caller, options)
     assert [(work.type, work.id) for work in runner.works] == [("auth-realm-sync", "corp")]
-    with pytest.raises(KvorumError):
-        await realm_sync.start_job(services, world.store, {"realm": "gone", "scope": "users"})
+    for bad in ({"realm": "gone", "scope": "users"}, {"scope": "users"}, {"realm": "corp", "scope": "x"}):
+        with pytest.raises(KvorumError):
+            await realm_sync.start_job(world.router, caller, bad)

@@ -41,7 +41,7 @@ def mounted_here(folder: Path, monkeypatch: pytest.MonkeyPatch) -> Mounts:
 
     monkeypatch.setattr(client, "call", call)
     server = FileServer(folder)
-    return Mounts(folder / "notes", table=server.table, run=server.run)
+    return Mounts(folder / "notes", lambda storage: "", table=server.table, run=server.run)
 
 
 @pytest.fixture(params=sorted(name for name, kind in KINDS.items() if "images" in kind.supported_content))

@@ -84,7 +84,9 @@ async def test_mount_options_that_endanger_disks_are_a_problem(
     kind, store = opened(type, content=content), MemoryStore("n1")
     text = "".join(f"\t{key} {value}\n" for key, value in kind.entry.options.items())
     await store.write("storage.cfg", f"{type}: nas\n{text}")
-    storages = Storages(store, Paths.under(tmp_path), (), Mounts(tmp_path / "notes", table=server.table))
+    storages = Storages(
+        store, Paths.under(tmp_path), (), Mounts(tmp_path / "notes", lambda storage: "", table=server.table)
+    )
     assert await unsafe_mounts(storages, "n1") == []
     kind.status_blocking()
     server.table.write_text(f"{server.table.read_text().rstrip()},{in_use}\n")
@@ -142,7 +144,7 @@ def test_an_administrators_mount_after_a_failed_one_is_never_unmounted(
             raise failure("no")
         return server.run(command, deadline_s)
 
-    mount_manager = Mounts(tmp_path / "notes", table=server.table, run=run)
+    mount_manager = Mounts(tmp_path / "notes", lambda storage: "", table=server.table, run=run)
     mount = mounts.Mount("nas", "nas", "nas:/x", tmp_path / "nas", ("nfs4",), program="mount.nfs")
     with pytest.raises(StorageError):
         mount_manager.probe(mount)
@@ -160,7 +162,7 @@ def test_a_mount_that_is_made_just_before_its_deadline_is_unmounted(
             raise ProgramTimedOut("late")
         return output
 
-    mount_manager = Mounts(tmp_path / "notes", table=server.table, run=run)
+    mount_manager = Mounts(tmp_path / "notes", lambda storage: "", table=server.table, run=run)
     with pytest.raises(StorageError):
         mount_manager.probe(
             mounts.Mount("nas", "nas", "nas:/x", tmp_path / "nas", ("nfs4",), program="mount.nfs")

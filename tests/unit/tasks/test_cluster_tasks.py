@@ -19,7 +19,7 @@ def both(*, online: bool) -> Membership:
 async def test_tasks_of_a_node_are_listed_also_after_it_is_gone_and_none_as_running(tmp_path: Path) -> None:
     store = MemoryStore("n1", both(online=True))
     changed = asyncio.Event()
-    runner = TaskRunner(lambda: "n1", Archive(tmp_path), changed.set)
+    runner = TaskRunner(lambda: "n1", Archive(tmp_path), changed.set, lambda *entry: None)
     runner.recover()
 
     async def succeed(log: TaskLog) -> None:

@@ -39,7 +39,7 @@ def cluster_log() -> RecordingClusterLog:
 
 @pytest.fixture
 def runner(folder: Path, cluster_log: RecordingClusterLog) -> TaskRunner:
-    runner = TaskRunner(lambda: "n1", Archive(folder), cluster_log=cluster_log)
+    runner = TaskRunner(lambda: "n1", Archive(folder), lambda: None, cluster_log=cluster_log)
     runner.recover()
     return runner
 
@@ -129,7 +129,7 @@ async def test_a_daemon_starts_though_its_lists_of_tasks_can_not_be_written(
 ) -> None:
     await runner.wait(runner.start(Work("qmstart", "100", work), "root@pam"), 5)
     refuse(folder)
-    restarted = TaskRunner(lambda: "n1", Archive(folder), cluster_log=cluster_log)
+    restarted = TaskRunner(lambda: "n1", Archive(folder), lambda: None, cluster_log=cluster_log)
     restarted.recover()
     upid = restarted.start(Work("qmstop", "100", work), "root@pam")
     assert (await restarted.wait(upid, 5)).status == "OK"

@@ -30,7 +30,7 @@ async def test_a_user_owns_the_tasks_of_its_tokens_and_a_token_only_its_own(
     tmp_path: Path, caller: Identity, owners: set[str]
 ) -> None:
     store, services = MemoryStore("n1"), Services()
-    runner = TaskRunner(lambda: "n1", Archive(tmp_path))
+    runner = TaskRunner(lambda: "n1", Archive(tmp_path), lambda: None, lambda *entry: None)
     runner.recover()
     services.add(TaskRunner, runner)
     ctx = Context(store, services, caller, AccessAuthority(store))

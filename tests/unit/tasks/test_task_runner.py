@@ -20,7 +20,7 @@ def archive(tmp_path: Path) -> Archive:
 
 @pytest.fixture
 def runner(archive: Archive) -> TaskRunner:
-    runner = TaskRunner(lambda: "n1", archive)
+    runner = TaskRunner(lambda: "n1", archive, lambda: None, lambda *entry: None)
     runner.recover()
     return runner
 
@@ -49,7 +49,7 @@ async def test_a_task_has_the_name_that_its_node_has_at_that_moment(archive: Arc
     """
     archive.prepare()
     node = "n3"
-    runner = TaskRunner(lambda: node, archive)
+    runner = TaskRunner(lambda: node, archive, lambda: None, lambda *entry: None)
     before = runner.start(Work("x", "", succeed), "root@pam")
     node = "server3"
     after = runner.start(Work("x", "", succeed), "root@pam")
@@ -178,7 +178,7 @@ async def test_tasks_of_a_killed_daemon_are_marked_at_the_next_start(
     other = Archive(archive.log_file(Upid.parse(upid)).parents[1].with_name("other"))
     other.prepare()
     other.write_active(active)  # as a daemon leaves it after SIGKILL
-    restarted = TaskRunner(lambda: "n1", other)
+    restarted = TaskRunner(lambda: "n1", other, lambda: None, lambda *entry: None)
     restarted.recover()
     assert restarted.find(upid).status == "interrupted: pvedaemon restarted"
     assert other.log_lines(Upid.parse(upid)) == ["TASK ERROR: interrupted: pvedaemon restarted"]
@@ -246,7 +246,7 @@ def test_only_whole_lines_of_a_log_are_read(tmp_path: Path) -> None:
 
 async def test_a_tasks_start_and_end_are_noted_for_the_clusters_log(archive: Archive) -> None:
     entries: list[tuple[str, str, bool]] = []
-    runner = TaskRunner(lambda: "n1", archive, cluster_log=lambda *entry: entries.append(entry))
+    runner = TaskRunner(lambda: "n1", archive, lambda: None, cluster_log=lambda *entry: entries.append(entry))
     runner.recover()
 
     async def bad(log: TaskLog) -> None:
@@ -285,7 +285,7 @@ async def test_a_log_gets_one_end_whenever_the_daemon_was_killed(
     archive.prepare()
     archive.log_file(upid).write_text(before)
     archive.write_active([TaskRecord(upid)])
-    restarted = TaskRunner(lambda: "n1", archive)
+    restarted = TaskRunner(lambda: "n1", archive, lambda: None, lambda *entry: None)
     restarted.recover()
     assert restarted.find(str(upid)).status == status
     assert archive.log_lines(upid) == lines
@@ -307,7 +307,7 @@ async def test_a_task_whose_index_line_is_cut_before_the_status_gets_its_end_fro
     ended = await runner.wait(upid, 5)
     (archive.directory / "index").write_text(ended.line()[: len(upid) + keep_count])
     archive.write_active([TaskRecord(ended.upid)])
-    restarted = TaskRunner(lambda: "n1", archive)
+    restarted = TaskRunner(lambda: "n1", archive, lambda: None, lambda *entry: None)
     restarted.recover()
     assert restarted.find(upid).status == "OK"
     assert [record.status for record in restarted.ended()] == ["OK"]

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import asyncio
 from dataclasses import replace
 
 from kvorum.cluster.admission import (
     JOIN_API_VERSION,
 )
 from kvorum.cluster.create_join import CONFIGURATION
+from kvorum.cluster.current import configuration_of, present_shape
 from kvorum.cluster.methods.models import (
     CautionRow,
     Child,
@@ -17,15 +17,14 @@ from kvorum.cluster.methods.models import (
     NoCluster,
     QuorumRow,
     StatusRow,
-    configuration_of,
     listed_node,
 )
 from kvorum.cluster.node_files import node_fingerprint
 from kvorum.cluster.qdevice.guests import guest_at
-from kvorum.cluster.quorum import Caution, Explanation, Sets, Shape, StoreAccess, Voter, explain
-from kvorum.cluster.status import read_cluster_view, refused_edits
+from kvorum.cluster.quorum import Caution, Explanation, Sets, StoreAccess, explain
+from kvorum.cluster.status import refused_edits
 from kvorum.cluster.watch import report
-from kvorum.corosync import Configuration, ConfiguredNode, CorosyncError
+from kvorum.corosync import Configuration, ConfiguredNode
 from kvorum.interface import (
     Command,
     Context,
@@ -38,7 +37,6 @@ from kvorum.store.fuse.corosync_conf import REFUSED
 from kvorum.store.node_versions import node_versions
 
 _AUDIT = Privilege("/", "Sys.Audit")
-_COROSYNC_TIMEOUT_S = 2.0
 
 
 @method("GET", "/cluster/config", permission=_AUDIT)
@@ -145,23 +143,6 @@ async def quorum(ctx: Context, p: NoParameters) -> QuorumRow:
     if membership.reason:
         row["reason"] = membership.reason
     return row
-
-
-async def present_shape(store: Store) -> tuple[Shape, bool]:
-    """Returns the cluster's voters, and whether the cluster has quorum.
-
-    Both come from Corosync. If Corosync does not answer, they come from the store's list of members.
-    """
-    membership = store.membership
-    if membership.cluster is not None:
-        try:
-            async with asyncio.timeout(_COROSYNC_TIMEOUT_S):
-                view = await asyncio.to_thread(read_cluster_view)
-                return view.shape, view.local.quorate
-        except (CorosyncError, TimeoutError):
-            pass  # Corosync does not answer, so the store's state is used
-    voters = tuple(Voter(member.name, member.votes, member.online) for member in membership.members)
-    return Shape(voters), membership.quorate
 
 
 def quorum_row(explanation: Explanation) -> QuorumRow:

@@ -282,12 +282,6 @@ class QuorumRow(TypedDict):
     """The nodes that have refused an edit of corosync.conf, each with the reason."""
 
 
-def configuration_of(store: Store) -> Configuration | None:
-    """Returns the cluster's configuration from the store, or ``None`` if the node is not in a cluster."""
-    file = store.read(CONFIGURATION)
-    return Configuration.read(file.text) if file is not None else None
-
-
 def configured(store: Store) -> tuple[File, Configuration]:
     """Returns corosync.conf as a store file and in parsed form. Raises ``NoCluster`` outside a cluster."""
     file = store.read(CONFIGURATION)

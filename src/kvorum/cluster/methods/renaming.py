@@ -5,7 +5,7 @@ from __future__ import annotations
 from pydantic import Field
 
 from kvorum.cluster.create_join import Cluster, check_no_cluster_change
-from kvorum.cluster.methods.models import configuration_of
+from kvorum.cluster.current import configuration_of
 from kvorum.cluster.rename.refusals import Facts, rename_refusals
 from kvorum.cluster.rename.restart_daemon import restart_daemon
 from kvorum.cluster.rename.steps import Renaming, rename_node

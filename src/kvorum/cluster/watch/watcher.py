@@ -48,7 +48,7 @@ class Watcher:
     def __init__(
         self,
         store: Store,
-        log: Callable[[str], None] = lambda _: None,
+        log: Callable[[str], None],
         *,
         read_stats: Callable[[list[links.Key]], dict[links.Key, links.LinkStats]] | None = None,
         port: int = PORT,

@@ -9,7 +9,7 @@ from typing import Any, NotRequired, TypedDict
 import msgspec
 from pydantic import Field
 
-from kvorum.cluster.methods.information import present_shape
+from kvorum.cluster.current import present_shape
 from kvorum.cluster.quorum import Rules, Shape, has_quorum
 from kvorum.core import property_string
 from kvorum.guests import owners

@@ -7,7 +7,7 @@ from typing import NotRequired, TypedDict
 
 from pydantic import Field
 
-from kvorum.cluster.methods.information import present_shape
+from kvorum.cluster.current import present_shape
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.ha.daemons.measurements import Measurements

@@ -92,7 +92,7 @@ class Config(NodePath):
 async def node_status(ctx: Context, p: NodePath) -> Row:
     """Get a node's uptime, kernel, CPU model, and usage of CPU, memory, swap and root disk."""
     published = record.decode(ctx.store.published(record.KEY).get(ctx.store.node, b""))
-    return facts.status(published or facts.Sampler().record)
+    return facts.status(published or facts.Sampler(lambda: "").record)
 
 
 @method("POST", "/nodes/{node}/status", permission=_POWER, where=Where.NODE, protected=True)

@@ -13,7 +13,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from kvorum.cluster import local_addresses
-from kvorum.cluster.methods.models import configuration_of
+from kvorum.cluster.current import configuration_of
 from kvorum.core.problems import Object, Problem, Severity
 from kvorum.storage.host.probe import Probe
 from kvorum.store import Store

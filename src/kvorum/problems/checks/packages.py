@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from kvorum.access import read_users
 from kvorum.backup.jobs import backup_jobs
 from kvorum.backup.vzdump.defaults import DefaultsFile
-from kvorum.cluster.methods.models import configuration_of
+from kvorum.cluster.current import configuration_of
 from kvorum.cluster.qdevice.local import LocalDevice
 from kvorum.core.errors import KvorumError
 from kvorum.core.problems import Object, Problem, Severity

@@ -86,7 +86,7 @@ async def published_row(ctx: Context) -> LinksRow:
 async def test_links_and_clocks_are_published_to_all_nodes(two: tuple[Context, Clock]) -> None:
     ctx, clock = two
     counters = Counters()
-    watcher = Watcher(ctx.store, read_stats=counters, port=clock.port)
+    watcher = Watcher(ctx.store, lambda text: None, read_stats=counters, port=clock.port)
     assert (await published_row(ctx))["silent"] == ["n1", "n2"]
     await watcher.check_once(0)
     counters.pings = 40
@@ -127,14 +127,14 @@ async def test_an_unlisted_peer_is_not_trusted(
     listed = ctx.store.read("nodes/n1/pve-ssl.pem")
     assert listed is not None
     await ctx.store.write("nodes/n2/pve-ssl.pem", listed.text)  # n2's certificate is signed but not listed
-    report = await Watcher(ctx.store, read_stats=Counters(), port=clock.port).check_once(0)
+    report = await Watcher(ctx.store, lambda text: None, read_stats=Counters(), port=clock.port).check_once(0)
     assert report.clocks == () and clock.requests == 0
 
 
 async def test_without_corosync_no_links_are_reported(two: tuple[Context, Clock]) -> None:
     ctx, clock = two
     counters = Counters()
-    watcher = Watcher(ctx.store, read_stats=counters, port=clock.port)
+    watcher = Watcher(ctx.store, lambda text: None, read_stats=counters, port=clock.port)
     await watcher.check_once(0)
     counters.gone = True
     assert (await watcher.check_once(10)).links == ()
@@ -146,7 +146,7 @@ async def test_both_ends_of_a_link_make_one_warning(two: tuple[Context, Clock]) 
     ctx, clock = two
     counters = Counters()
     counters.connected = False
-    report = await Watcher(ctx.store, read_stats=counters, port=clock.port).check_once(0)
+    report = await Watcher(ctx.store, lambda text: None, read_stats=counters, port=clock.port).check_once(0)
     both = decode({"n1": encode(report), "n2": encode(report), "n3": b"of another version"})
     assert set(both) == {"n1", "n2"}
     assert len(warnings(both)) == 1

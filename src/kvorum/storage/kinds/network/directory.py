@@ -59,9 +59,9 @@ class NetworkStorage(DirectoryStorage):
     def open(cls, entry: StorageEntry, resources: NodeResources) -> Self:
         return cls(entry, resources.mounts)
 
-    def __init__(self, entry: StorageEntry, mounts: Mounts | None = None) -> None:
+    def __init__(self, entry: StorageEntry, mounts: Mounts) -> None:
         super().__init__(entry)
-        self._mounts = mounts or Mounts(Path("/run/kvorum/mounts"))
+        self._mounts = mounts
 
     @property
     @abstractmethod
