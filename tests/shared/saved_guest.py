@@ -29,10 +29,14 @@ class News:
 
     def __init__(self) -> None:
         self.good: list[int] = []
+        self.failed: list[int] = []
         self.jobs: list[tuple[list[Result], str]] = []
 
     async def record_success(self, vmid: int, began: float) -> None:
         self.good.append(vmid)
+
+    async def record_failure(self, vmids: list[int]) -> None:
+        self.failed += vmids
 
     async def notify_ended(
         self, recipients: object, results: list[Result], command: str, reason: str

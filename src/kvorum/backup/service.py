@@ -30,8 +30,9 @@ async def running(
         try:
             await start_job(services, store, job)
         except (KvorumError, ValueError) as error:
-            if watch.covers_local_guests(store, job):
+            if vmids := watch.local_guests(store, [job]):
                 await reporter.notify_not_started(job, str(error))
+                await reporter.record_failure(vmids)
             raise
 
     scheduler = Scheduler(store, JOB_TYPE, LocalJobStateStore(state_file), start)

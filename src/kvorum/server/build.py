@@ -113,6 +113,7 @@ from kvorum.notifications import service as notifications_service
 from kvorum.notifications.conditions import Conditions
 from kvorum.notifications.delivery import Deliveries
 from kvorum.notifications.notifier import Notifier
+from kvorum.notifications.problems import undelivered
 from kvorum.notifications.senders import Senders
 from kvorum.problems import service as problems_service
 from kvorum.problems.runner import Runner as CheckRunner
@@ -121,6 +122,7 @@ from kvorum.replication.boot_tests import BootTests
 from kvorum.replication.copies import ReplicaCopies, clean_up_arrived
 from kvorum.replication.failover_disks import Failovers
 from kvorum.replication.last_state import LastStateClaims, LastStates
+from kvorum.replication.problems import failed_jobs
 from kvorum.replication.replicas import Replicas
 from kvorum.replication.requirements import Requirements
 from kvorum.replication.rollback import Rollback
@@ -367,6 +369,7 @@ def _notifications(base: _Base, machine: Machine) -> _Notifications:
     senders = Senders(store, machine.full_name, machine.sendmail)
     notifier: Notifier = add(Notifier, Notifier(store, senders, deliveries))
     conditions = add(Conditions, Conditions(store, notifier.notify))
+    base.services.checks.add("notifications", lambda: undelivered(store, deliveries.waiting))
     part = notifications_service.running(store, notifier, deliveries, conditions)
     return _Notifications(notifier, conditions, part)
 
@@ -396,6 +399,7 @@ def _replication(base: _Base, guests: _Guests, notifications: _Notifications) ->
     add(BootTests, tests)
     rollback = add(Rollback, Rollback(manager, storages, sender, state / "unsaved-rollbacks"))
     add(GuestReplication, Requirements(store, storages))
+    base.services.checks.add("replication", lambda: failed_jobs(store, runner.status))
     part = replication_service.running(runner, failovers, tests, sender, receiver)
     finishers = [failovers.finisher, rollback.finisher, tests.finisher]
     return _Replication(runner, copies, failovers, last_states, finishers, part)
@@ -413,6 +417,7 @@ def _backup(base: _Base, guests: _Guests, ha: HighAvailability, notifications: _
     backups = add(GuestBackups, GuestBackups(manager, storages, guests.points, holds))
     add(BackupJobs, BackupJobs(manager, backups, reporter))
     backup_watch.register(notifications.conditions, store)
+    base.services.checks.add("backups", lambda: backup_watch.find_problems(store))
     part = backup_service.running(store, state / "backup-jobs.json", base.services, reporter)
     return _Backup(holds, [holds.finisher, tests.finisher], part)
 

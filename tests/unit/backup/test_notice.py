@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
+import time
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from kvorum.backup.jobs import overdue
-from kvorum.backup.jobs.watch import covers_local_guests
+from kvorum.backup.jobs import overdue, watch
 from kvorum.backup.vzdump.defaults import DefaultsFile
 from kvorum.backup.vzdump.notice import MAX_LINES, Recipients, Result, event
 from kvorum.backup.vzdump.reporter import BackupReporter
@@ -77,11 +77,11 @@ async def test_a_job_that_cannot_start_sends_a_notification(tmp_path: Path) -> N
         "vzdump: nightly\n\tall 1\n\tstorage gone\n\tmailto a@x.org\n\tmailnotification failure\n"
     )
     await reporter.notify_not_started(job, "storage 'gone' does not exist")
-    assert not covers_local_guests(store, job)
+    assert not watch.local_guests(store, [job])
     await store.write("nodes/n2/qemu-server/101.conf", "")
-    assert not covers_local_guests(store, job), "another node tells it"
+    assert not watch.local_guests(store, [job]), "another node tells it"
     await store.write("nodes/n1/qemu-server/100.conf", "")
-    assert covers_local_guests(store, job)
+    assert watch.local_guests(store, [job])
     [waiting] = deliveries.waiting
     assert waiting.mailto == ("a@x.org",)
     assert waiting.notification.title.endswith(": backup failed: storage 'gone' does not exist")
@@ -142,3 +142,24 @@ async def test_a_job_that_cannot_start_has_the_nodes_default_recipients(
     [job] = sections.parse(f"vzdump: nightly\n\tall 1\n{job_settings}")
     await reporter.notify_not_started(job, "storage 'gone' does not exist")
     assert [delivery.mailto for delivery in deliveries.waiting] == mailto
+
+
+async def test_a_failed_backup_is_a_problem_until_a_backup_succeeds(tmp_path: Path) -> None:
+    store = MemoryStore("n1")
+    reporter, _ = make_reporter(tmp_path, store)
+    for node, vmid in (("n1", 104), ("n1", 105), ("n1", 106), ("n2", 107)):
+        await store.write(f"nodes/{node}/qemu-server/{vmid}.conf", "")
+    await store.write("jobs.cfg", "vzdump: nightly\n\tschedule 21:00\n\tvmid 104,105,107\n")
+
+    async def listed() -> list[tuple[str, str]]:
+        return [(problem.code, problem.object.id) for problem in await watch.find_problems(store)]
+
+    assert await listed() == []
+    await reporter.record_success(105, 200.0)
+    await reporter.record_failure([104, 106, 107])  # 106 has no job, and n2 reports 107
+    assert await listed() == [("backup-failed", "104"), ("backup-overdue", "105")]
+    states = watch.last_backups(store)
+    assert overdue.updated_states(states, [104], [104], 1.0)[104].last_failure == states[104].last_failure
+    for vmid in (104, 105):
+        await reporter.record_success(vmid, time.time())
+    assert await listed() == []

@@ -177,6 +177,7 @@ async def test_a_guest_that_fails_does_not_keep_the_others_from_being_saved(save
     assert saved.log.lines[-1] == "INFO: Backup job finished with errors" and len(saved.backups) == 1
     [(results, reason)] = saved.news.jobs
     assert ([bool(result.file) for result in results], saved.news.good, reason) == ([False, True], [100], "")
+    assert saved.news.failed == [results[0].vmid]
 
 
 @pytest.mark.parametrize("error", [BackupError("no room"), asyncio.CancelledError()])

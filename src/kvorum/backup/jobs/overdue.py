@@ -19,6 +19,7 @@ import itertools
 from collections.abc import Collection, Iterable, Mapping
 
 import msgspec
+from msgspec.structs import replace
 
 from kvorum.backup.jobs.coverage import covered
 from kvorum.core.calendar_event import CalendarEvent
@@ -37,6 +38,8 @@ class BackupState(msgspec.Struct, frozen=True):
     """The time at which a job began to cover the guest, in Unix seconds, or 0 if no job covers it."""
     last_success: float = msgspec.field(default=0.0, name="good")
     """The start of the guest's last good backup, in Unix seconds, or 0 if there is none."""
+    last_failure: float = msgspec.field(default=0.0, name="failed")
+    """The time at which the guest's last backup failed, in Unix seconds, or 0 if that backup succeeded."""
 
 
 def decode(data: bytes) -> dict[int, BackupState]:
@@ -64,7 +67,7 @@ def updated_states(
     updated = {}
     for vmid in existing:
         before = states.get(vmid, BackupState())
-        state = BackupState((before.covered_since or now) if vmid in covered else 0.0, before.last_success)
+        state = replace(before, covered_since=(before.covered_since or now) if vmid in covered else 0.0)
         if state != BackupState():
             updated[vmid] = state
     return updated

@@ -1,12 +1,13 @@
-"""Finds guests whose backup is overdue, and sends a notification about each of them once."""
+"""Finds guests whose backup has failed or is overdue, and sends one notification about each overdue one."""
 
 from __future__ import annotations
 
 import time
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable, Sequence
 
 from kvorum.backup.jobs import backup_jobs, coverage
 from kvorum.backup.jobs.overdue import FILE, BackupState, decode, encode, overdue, updated_states
+from kvorum.core.problems import Object, Problem, Severity
 from kvorum.core.sections import Section
 from kvorum.guests import owners, read_records
 from kvorum.notifications import Event
@@ -27,11 +28,45 @@ def overdue_now(store: Store, now: float) -> set[int]:
     return overdue(jobs, owners(store.guests()), text, last_backups(store), now)
 
 
-def covers_local_guests(store: Store, job: Section) -> bool:
-    """Returns whether a job covers guests of this node."""
+def local_guests(store: Store, jobs: Iterable[Section]) -> list[int]:
+    """Returns the guests of this node that the enabled ones of these jobs cover."""
     owner_of, users = owners(store.guests()), store.read("user.cfg")
-    covered = coverage.covered([job], owner_of, users.text if users else "")
-    return any(owner_of.get(vmid) == store.node for vmid in covered)
+    covered = coverage.covered(jobs, owner_of, users.text if users else "")
+    return sorted(vmid for vmid in covered if owner_of.get(vmid) == store.node)
+
+
+async def find_problems(store: Store) -> list[Problem]:
+    """Returns a problem for each guest of this node that has a job, and a failed or overdue backup."""
+    vmids = local_guests(store, backup_jobs(store).values())
+    if not vmids:
+        return []
+    states, late = last_backups(store), overdue_now(store, time.time())
+    failed = {vmid for vmid, state in states.items() if state.last_failure}
+    return [
+        _failed(vmid) if vmid in failed else _overdue(vmid) for vmid in sorted((failed | late) & set(vmids))
+    ]
+
+
+def _failed(vmid: int) -> Problem:
+    return Problem(
+        code="backup-failed",
+        severity=Severity.ERROR,
+        object=Object.guest(vmid),
+        message=f"The last backup of VM {vmid} failed.",
+        remedy="Read the log of the backup's task, and check the job's storage. Then back the VM up again.",
+        values={"vmid": vmid},
+    )
+
+
+def _overdue(vmid: int) -> Problem:
+    return Problem(
+        code="backup-overdue",
+        severity=Severity.WARNING,
+        object=Object.guest(vmid),
+        message=f"VM {vmid} has no recent backup, although it has a backup job.",
+        remedy="Back the VM up now, and check that its node is on at the job's time.",
+        values={"vmid": vmid},
+    )
 
 
 def register(conditions: Conditions, store: Store) -> None:

@@ -14,7 +14,10 @@ Row = dict[str, object]
 
 @method("GET", "/kvorum/cluster/backups", permission=LoggedIn())
 async def backups(ctx: Context, p: NoParameters) -> list[Row]:
-    """List each guest with the start time of its last good backup, and whether a new backup is overdue."""
+    """List each guest with the start time of its last good backup, and whether a new backup is overdue.
+
+    If the guest's last backup has failed, 'failed' is the time of that failure.
+    """
     states, overdue = last_backups(ctx.store), overdue_now(ctx.store, time.time())
     names = {guest.vmid: guest.name for guests in read_records(ctx.store).values() for guest in guests}
     rows = []
@@ -25,5 +28,7 @@ async def backups(ctx: Context, p: NoParameters) -> list[Row]:
         row |= {"name": names[vmid]} if names.get(vmid) else {}
         if vmid in states and states[vmid].last_success:
             row["last"] = int(states[vmid].last_success)
+        if vmid in states and states[vmid].last_failure:
+            row["failed"] = int(states[vmid].last_failure)
         rows.append(row)
     return rows

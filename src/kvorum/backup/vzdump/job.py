@@ -73,6 +73,8 @@ class BackupJobs:
     ) -> None:
         try:
             await self._reporter.notify_ended(job.recipients, results, command, error)
+            saved = {result.vmid for result in results if result.file}
+            await self._reporter.record_failure([vmid for vmid in job.vmids if vmid not in saved])
         except Exception:
             logging.getLogger(__name__).exception("the backup's notification")
 

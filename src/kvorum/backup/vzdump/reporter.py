@@ -1,9 +1,10 @@
-"""Sends notifications about backups, and records each guest's last good backup in backup-state.json."""
+"""Sends notifications about backups, and records each guest's last result in backup-state.json."""
 
 from __future__ import annotations
 
 import asyncio
 import logging
+import time
 from collections.abc import Sequence
 
 from msgspec.structs import replace
@@ -35,17 +36,26 @@ class BackupReporter:
 
         ``start_time`` is the time at which the backup started, in Unix seconds.
         """
+        await self._record([vmid], last_success=start_time, last_failure=0.0)
 
+    async def record_failure(self, vmids: Sequence[int]) -> None:
+        """Record in backup-state.json that the backups of these guests have just failed."""
+        if vmids:
+            await self._record(vmids, last_failure=time.time())
+
+    async def _record(self, vmids: Sequence[int], **times: float) -> None:
         def change(edit: Edit) -> None:
             file = edit.original(FILE)
             states = decode(file.data) if file is not None else {}
-            states[vmid] = replace(states.get(vmid, BackupState()), last_success=start_time)
+            states |= {vmid: replace(states.get(vmid, BackupState()), **times) for vmid in vmids}
             edit.write(FILE, encode(states))
 
         try:
             await edit_files(self._store, change, who="root@pam")
         except KvorumError as error:
-            log.warning("can't record the backup of VM %d in '%s': %s", vmid, FILE, error)
+            log.warning(
+                "can't record the backup of VM %s in '%s': %s", ", ".join(map(str, vmids)), FILE, error
+            )
 
     async def notify_not_started(self, job: Section, reason: str) -> None:
         """Notify the recipients of a backup job that the job could not start.
