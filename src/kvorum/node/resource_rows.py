@@ -10,6 +10,7 @@ takes about 1 MB for 2,000 guests.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Mapping
 
 import msgspec
@@ -18,7 +19,7 @@ from msgspec import UNSET, UnsetType
 from kvorum.access import Pool, UserConfig
 from kvorum.access.files import user_cfg
 from kvorum.core.memo import Memo
-from kvorum.guests import GuestRecord, owners
+from kvorum.guests import GuestRecord, config_path, owners
 from kvorum.guests.lifecycle.stray_qemus import KEY as STRAYS
 from kvorum.guests.status.statistics import KEY as GUESTS
 from kvorum.guests.status.statistics import decode_records
@@ -38,6 +39,7 @@ Published = Mapping[str, bytes]
 
 _encoder = msgspec.json.Encoder()
 _storage_records = msgspec.msgpack.Decoder(list[StorageRecord])
+_NAME = re.compile(r"^name:[ \t]*(\S+)", re.MULTILINE)
 _Notes = Mapping[int, Note]
 
 
@@ -90,6 +92,12 @@ class ResourceRows:
         yield from ((f"qemu/{vmid}", row) for vmid, row in self.guests().items())
         yield from ((f"storage/{node}/{name}", row) for (node, name), row in self.storages().items())
 
+    def _configured_name(self, node: str, vmid: int) -> str | UnsetType:
+        """Returns the name in a guest's file, so that the guests of a dead node keep their names."""
+        file = self._store.read(config_path(node, vmid))
+        current_section = f"\n{file.data.decode(errors='replace')}".partition("\n[")[0] if file else ""
+        return match[1] if (match := _NAME.search(current_section)) else UNSET
+
     def _make_guests(
         self, inputs: tuple[Published, Published, Mapping[str, str], _Notes]
     ) -> dict[int, bytes]:
@@ -113,7 +121,7 @@ class ResourceRows:
                     for node_rows in rows_by_node.values()
                     for other_vmid, (name, _) in node_rows.items()
                 }
-            name: str | UnsetType = names.get(vmid, UNSET)
+            name: str | UnsetType = names.get(vmid) or self._configured_name(node, vmid)
             rows[vmid] = _encoder.encode(
                 resources.silent_guest_row(vmid, node, name, notes.get(vmid, NO_NOTE))
             )

@@ -47,6 +47,15 @@ async def test_a_guest_of_a_silent_node_stays_in_the_list(store: MemoryStore) ->
     }  # fmt: skip
 
 
+@pytest.mark.parametrize(
+    ("text", "name"),
+    [("cores: 1\nname: web\n\n[old]\nname: former\n", "web"), ("#name: a\n[old]\nname: former\n", None)],
+)
+async def test_a_guest_of_a_silent_node_keeps_its_name(store: MemoryStore, text: str, name: object) -> None:
+    await store.write("nodes/n2/qemu-server/100.conf", text)
+    assert guest(ResourceRows(store)).get("name") == name
+
+
 async def test_a_moved_guest_is_shown_on_the_node_of_its_file_and_keeps_its_name(store: MemoryStore) -> None:
     rows = ResourceRows(store)
     await store.write("nodes/n1/qemu-server/100.conf", "")
