@@ -33,6 +33,8 @@ UNITS = {
 """Maps the API's service names to Debian's units. The API lists only installed services."""
 ESSENTIAL = frozenset({"pve-cluster", "pvedaemon", "pveproxy"})
 """The API needs these services. It refuses to stop them, because it could not start them again."""
+HA = ("pve-ha-lrm", "pve-ha-crm")
+"""The services of high availability. They are disabled after the installation."""
 STATE_DEADLINE_S = 5.0
 
 
@@ -88,6 +90,13 @@ class ServiceControl:
                 await systemd.restart(unit)
             case "reload":
                 await self._reload(systemd, unit, log)
+
+    async def enable(self, names: Iterable[str]) -> None:
+        """Start services now and at every boot. Raises ``SystemdError``."""
+        systemd, units = await self._connected(), [_unit(name) for name in names]
+        await systemd.enable(units)
+        for unit in units:
+            await systemd.start(unit)
 
     async def power(self, target: str) -> None:
         """Start a clean reboot or shutdown. ``target`` is ``reboot.target`` or ``poweroff.target``."""

@@ -35,6 +35,9 @@ class FakeSystemd:
     async def start(self, unit: str) -> None:
         self.requests.append(f"start {unit}")
 
+    async def enable(self, units: list[str]) -> None:
+        self.requests.append(f"enable {' '.join(units)}")
+
     async def stop(self, unit: str) -> None:
         self.requests.append(f"stop {unit}")
 
@@ -94,6 +97,12 @@ async def test_a_task_starts_and_stops_a_service(ctx: Context, systemd: FakeSyst
         await work.run(Lines())
     assert systemd.requests == ["start ssh.service", "stop ssh.service", "restart ssh.service"]
     assert (work.type, work.id) == ("srvrestart", "sshd")
+
+
+async def test_ha_is_enabled_for_every_boot_and_started(ctx: Context, systemd: FakeSystemd) -> None:
+    await methods.enable_ha(ctx, NodePath(node="n1"))
+    lrm, crm = "pve-ha-lrm.service", "pve-ha-crm.service"
+    assert systemd.requests == [f"enable {lrm} {crm}", f"start {lrm}", f"start {crm}"]
 
 
 async def test_a_service_that_cannot_reload_is_restarted(ctx: Context, systemd: FakeSystemd) -> None:

@@ -1,4 +1,4 @@
-"""The API methods for a node's systemd services: list, start, stop, restart and reload."""
+"""The API methods for a node's systemd services: list, start, stop, restart, reload and enable."""
 
 from __future__ import annotations
 
@@ -117,6 +117,12 @@ async def reload(ctx: Context, p: ServicePath) -> Work:
     If the reload fails or is not supported, the service is restarted. pvedaemon is always restarted.
     """
     return await _work(ctx, p, "reload")
+
+
+@method("POST", "/kvorum/nodes/{node}/ha/enable", permission=MODIFY, where=Where.NODE, protected=True)
+async def enable_ha(ctx: Context, p: NodePath) -> None:
+    """Start the HA services pve-ha-lrm and pve-ha-crm on a node, now and at every boot."""
+    await ctx.service(ServiceControl).enable(services.HA)
 
 
 async def _work(ctx: Context, p: ServicePath, verb: services.Verb) -> Work:

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
+
 from kvorum.interface import Command, Context, NoParameters, method
 from kvorum.notifications.methods.models import USE, Named, Row
 from kvorum.notifications.notifier import Notifier, configuration
+from kvorum.notifications.senders import SENDMAIL
 
 
 @method(
@@ -19,6 +22,12 @@ async def targets(ctx: Context, p: NoParameters) -> list[Row]:
         row |= {"comment": target.get("comment")} if target.get("comment") else {}
         rows.append(row | ({"disable": True} if target.disabled else {}))
     return rows
+
+
+@method("GET", "/kvorum/cluster/notifications/sendmail", permission=USE)
+async def has_sendmail(ctx: Context, p: NoParameters) -> bool:
+    """Check whether the node that answers has /usr/sbin/sendmail, which targets of type sendmail need."""
+    return await asyncio.to_thread(SENDMAIL.exists)
 
 
 @method(
