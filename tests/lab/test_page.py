@@ -157,7 +157,10 @@ def test_a_change_on_another_node_is_pushed_to_the_page(
     expect(page.locator(".kv-head .kv-state")).to_have_text("running", timeout=UPDATE_MS)
     latest = page.locator(".kv-latest")
     expect(latest).to_contain_text(f"Start VM {vmid}", timeout=UPDATE_MS)
-    assert [url for url in urls if "/cluster/" in url] == [], "events must update the lists"
+    polled = "/cluster/(problems|ha/status)"  # these have no events
+    assert [url for url in urls if "/cluster/" in url and not re.search(polled, url)] == [], (
+        "events must update the lists"
+    )
     print(f"the page showed it {took * 1000:.0f} ms after the command had ended")
 
 

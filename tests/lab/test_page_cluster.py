@@ -125,6 +125,7 @@ def test_two_nodes_form_a_cluster_through_the_page(
     n1 = open_page("n1")
     press(n1, "Create Cluster")
     n1.get_by_label("Cluster Name").fill("walk")
+    expect(n1.get_by_label("Address of link 0")).to_have_value(re.compile(r"^(?!127\.)."))
     choose_link(n1, 0, address(lab, "n1", 0))
     in_dialog(n1, "Add link")
     choose_link(n1, 1, address(lab, "n1", 1))

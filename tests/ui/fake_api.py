@@ -17,6 +17,7 @@ import fake_events
 import fake_ha
 import fake_node
 import fake_notifications
+import fake_problems
 import fake_replication
 import fake_rights
 import fake_storage
@@ -175,6 +176,11 @@ def application(world: World) -> web.Application:
     app.router.add_post(f"{guest}/migrate", fake_vms.migrate)
     fake_notifications.add_routes(app, api)
     fake_backup_jobs.add_routes(app, api)
+    fake_problems.add_routes(app, api)
+    app.router.add_post(f"{api}/kvorum/nodes/{{node}}/ha/enable", fake_ha.enable)
+    app.router.add_get(f"{api}/storage/{{storage}}", fake_storage.entry)
+    app.router.add_put(f"{api}/storage/{{storage}}", fake_storage.change)
+    app.router.add_get(f"{api}/cluster/replication/{{id}}", fake_replication.job)
     app.router.add_post(f"{api}/nodes/{{node}}/network", fake_node.change_network)
     app.router.add_put(f"{api}/nodes/{{node}}/network", fake_node.apply_network)
     app.router.add_delete(f"{api}/nodes/{{node}}/network", fake_node.change_network)

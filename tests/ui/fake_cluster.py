@@ -13,7 +13,7 @@ async def cluster_status(request: web.Request) -> web.Response:
     world = request.app[WORLD]
     if not world.clustered:
         standalone: Json = {"type": "node", "id": "node/pve", "name": "pve", "nodeid": 0, "level": ""}
-        return data([standalone | {"ip": "10.0.0.1", "online": 1, "local": 1}])
+        return data([standalone | {"ip": "127.0.0.1", "online": 1, "local": 1}])
     rows: list[Json] = [
         {"type": "cluster", "id": "cluster", "name": "home", "version": 3, "nodes": len(world.votes)}
         | {"quorate": int(world.quorate)}

@@ -22,7 +22,9 @@ async def status(request: web.Request) -> web.Response:
         )
     for node in world.votes if ha.agents or ha.resources else ():
         row: Json = {"id": f"lrm:{node}", "type": "lrm", "node": node}
-        agent_status = {"status": f"{node} (idle, watchdog standby, {_TIME})", "timestamp": 9}
+        is_active = any(world.guests[int(sid[3:])]["node"] == node for sid in ha.resources)
+        state = "active, watchdog active" if is_active else "idle, watchdog standby"
+        agent_status = {"status": f"{node} ({state}, {_TIME})", "timestamp": 9}
         rows.append(
             row | (agent_status if node in ha.agents else {"status": f"{node} (unable to read lrm status)"})
         )
@@ -33,10 +35,16 @@ async def status(request: web.Request) -> web.Response:
     return data(rows)
 
 
+async def enable(request: web.Request) -> web.Response:
+    request.app[WORLD].ha.agents.add(request.match_info["node"])
+    return data(None)
+
+
 async def confirm_off(request: web.Request) -> web.Response:
     """Start the guests of lost nodes elsewhere."""
     for settings in request.app[WORLD].ha.resources.values():
         if settings.pop("kvorum-fencing", None):
+            settings.pop("kvorum-waits", None)
             settings["state"] = "started"
     return data(None)
 
@@ -55,7 +63,9 @@ async def outlook(request: web.Request) -> web.Response:
         for vmid in running:
             managed = f"vm:{vmid}" in world.ha.resources
             fates.append({"vmid": vmid} | ({"target": "pve3"} if managed else {"cause": "unmanaged"}))
-        rows.append({"node": node, "quorate": 1, "guests": fates, "shutdown": "recover", "reboot": "wait"})
+        quorate = sum(world.votes.get(other, 0) for other in world.online - {node}) >= world.needed
+        row = {"node": node, "quorate": int(quorate), "guests": fates}
+        rows.append(row | {"shutdown": "recover", "reboot": "wait"})
     return data(rows)
 
 

@@ -65,10 +65,15 @@ async def last_backups(request: web.Request) -> web.Response:
     return data(request.app[WORLD].notifications.last)
 
 
+async def sendmail(request: web.Request) -> web.Response:
+    return data(int(request.app[WORLD].notifications.has_sendmail))
+
+
 def add_routes(app: web.Application, api: str) -> None:
     """Add all paths of notifications."""
     path = f"{api}/cluster/notifications"
     app.router.add_get(f"{api}/kvorum/cluster/backups", last_backups)
+    app.router.add_get(f"{api}/kvorum/cluster/notifications/sendmail", sendmail)
     app.router.add_get(f"{path}/targets", targets)
     app.router.add_get(f"{path}/matchers", matchers)
     app.router.add_get(f"{path}/matchers/{{name}}", read)

@@ -5,7 +5,8 @@ from __future__ import annotations
 import time
 
 from aiohttp import web
-from fake_world import WORLD, data
+from fake_digest import digest_of, expect_digest
+from fake_world import WORLD, Json, data
 
 
 async def jobs(request: web.Request) -> web.Response:
@@ -20,11 +21,21 @@ async def add(request: web.Request) -> web.Response:
     return data(None)
 
 
+def _stored(request: web.Request) -> Json:
+    return next(row for row in request.app[WORLD].replication if row["id"] == request.match_info["id"])
+
+
+async def job(request: web.Request) -> web.Response:
+    return data({"digest": digest_of(_stored(request))} | _stored(request))
+
+
 async def change(request: web.Request) -> web.Response:
-    values = await request.post()
-    for row in request.app[WORLD].replication:
-        if row["id"] == request.match_info["id"]:
-            row["disable"] = values["disable"] == "1"
+    stored, form = _stored(request), dict(await request.post())
+    expect_digest(stored, form)
+    form.pop("digest", None)
+    for key in str(form.pop("delete", "")).split(","):
+        stored.pop(key, None)
+    stored |= {key: value == "1" if key == "disable" else value for key, value in form.items()}
     return data(None)
 
 

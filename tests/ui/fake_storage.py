@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from aiohttp import web
+from fake_digest import digest_of, expect_digest
 from fake_world import GIB, WORLD, Json, data, refuse
 
 
@@ -29,6 +30,24 @@ async def add(request: web.Request) -> web.Response:
     return data({"storage": form["storage"], "type": form["type"]})
 
 
+def _stored(request: web.Request) -> Json:
+    entries = request.app[WORLD].storage_entries
+    return next(row for row in entries if row["storage"] == request.match_info["storage"])
+
+
+async def entry(request: web.Request) -> web.Response:
+    return data({"digest": digest_of(_stored(request))} | _stored(request))
+
+
+async def change(request: web.Request) -> web.Response:
+    stored, form = _stored(request), dict(await request.post())
+    expect_digest(stored, form)
+    form.pop("digest", None)
+    stored.pop(str(form.pop("delete", "")), None)
+    stored |= {key: int(str(text)) if key in ("disable", "shared") else text for key, text in form.items()}
+    return data({"storage": stored["storage"], "type": stored["type"]})
+
+
 async def remove(request: web.Request) -> web.Response:
     world, storage = request.app[WORLD], request.match_info["storage"]
     world.storage_entries = [row for row in world.storage_entries if row["storage"] != storage]
@@ -36,6 +55,8 @@ async def remove(request: web.Request) -> web.Response:
 
 
 async def scan(request: web.Request) -> web.Response:
+    if reason := request.app[WORLD].refuse_scans:
+        return refuse(500, reason)
     if request.match_info["kind"] == "nfs":
         return data([{"path": "/volume1/vms", "options": "*"}, {"path": "/volume1/home", "options": "*"}])
     return data([{"share": "Data", "description": ""}])

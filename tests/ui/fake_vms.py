@@ -91,7 +91,7 @@ async def create_guest(request: web.Request) -> web.Response:
         return refuse(400, "Parameter verification failed.", **world.refuse_settings)
     form, node = dict(await request.post()), request.match_info["node"]
     vmid, start = int(str(form.pop("vmid"))), form.pop("start", "0") == "1"
-    if vmid in world.guests:
+    if vmid in world.guests and form.get("force") != "1":
         return refuse(500, f"unable to create VM {vmid} - VM {vmid} already exists on node '{node}'")
 
     def on_done() -> None:
@@ -223,7 +223,13 @@ async def screenshot(request: web.Request) -> web.Response:
 async def migrate_check(request: web.Request) -> web.Response:
     _, guest = guest_of(request)
     running = int(guest["status"] == "running")
-    return data({"running": running, "local_disks": [], "local_resources": []})
+    values = [str(value) for value in details_of(request).settings.values()]
+    local = [
+        {"volid": text.partition(",")[0], "cdrom": int("media=cdrom" in text), "is_unused": 0, "size": 0}
+        for text in values
+        if text.startswith("local:")
+    ]
+    return data({"running": running, "local_disks": local, "local_resources": []})
 
 
 async def power(request: web.Request) -> web.Response:

@@ -101,6 +101,8 @@ class Ha:
     rules: list[Json] = field(default_factory=list)
     refuse: str = ""
     """When set, changes are refused with this message."""
+    log: list[str] = field(default_factory=list)
+    """The messages in the cluster's log."""
 
     def state(self, sid: str) -> str | None:
         """Returns a guest's HA state, or ``None`` if HA does not manage it."""
@@ -134,6 +136,7 @@ class Notifications:
     tested: list[str] = field(default_factory=list)
     failure: str = ""
     """When set, tests of targets fail with this message."""
+    has_sendmail: bool = True
     last: list[Json] = field(default_factory=list)
     """Each guest's last good backup."""
 
@@ -221,6 +224,10 @@ class World:
     consoles: Consoles = field(default_factory=Consoles)
     volumes: list[Json] = field(default_factory=_volumes)
     """Files and disks on storages."""
+    problems: list[Json] = field(default_factory=list)
+    """The list of problems, without the entries for offline nodes."""
+    refuse_scans: str = ""
+    """When set, questions to file servers fail with this message."""
     refuse_settings: dict[str, str] = field(default_factory=dict)
     """When set, changes and new guests are refused with these errors, by parameter."""
 

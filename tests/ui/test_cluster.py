@@ -79,6 +79,22 @@ class TestCreate:
         assert changes(server) == [("POST", "/cluster/config", form)]
         expect(standalone.get_by_role("region", name="Cluster Information")).to_contain_text("home")
 
+    def test_the_preselected_address_is_one_of_the_nodes_own(self, standalone: Page, server: Any) -> None:
+        dialog = press(standalone, "Create Cluster")
+        dialog.get_by_label("Cluster Name").fill("home")
+        submit(dialog, "Create")
+        expect(standalone.get_by_role("log")).to_contain_text("TASK OK")
+        assert changes(server) == [("POST", "/cluster/config", {"clustername": "home", "link0": "10.0.0.9"})]
+
+    def test_an_error_is_in_sight_in_a_dialog_that_scrolls(self, standalone: Page) -> None:
+        dialog = press(standalone, "Create Cluster")
+        for _ in range(7):
+            dialog.get_by_role("button", name="Add link").click()
+        dialog.get_by_label("Cluster Name").fill("taken")
+        submit(dialog, "Create")
+        expect(dialog.get_by_role("alert")).to_be_in_viewport(ratio=0.95)
+        expect(dialog.locator("#clustername-help")).to_be_in_viewport()
+
     def test_at_most_eight_links_are_added_and_each_can_be_removed(self, standalone: Page) -> None:
         dialog = press(standalone, "Create Cluster")
         add = dialog.get_by_role("button", name="Add link")

@@ -55,6 +55,13 @@ class TestWizard:
         assert form["efidisk0"] == "shared:1,efitype=4m,pre-enrolled-keys=1,format=qcow2"
         assert form["tpmstate0"] == "shared:1,version=v2.0"
 
+    def test_it_begins_in_a_field_and_escape_keeps_the_input(self, page: Page) -> None:
+        page.get_by_role("button", name="Create VM").click()
+        expect(page.locator("#name")).to_be_focused()
+        page.keyboard.type("new")
+        page.keyboard.press("Escape")
+        expect(page.locator("#name")).to_have_value("new")
+
     def test_a_server_error_is_shown_in_its_wizard_step(self, page: Page, server: Any) -> None:
         server.world.refuse_settings = {"cores": "'0' is not a whole number from 1 to 4096"}
         page.get_by_role("button", name="Create VM").click()

@@ -50,16 +50,21 @@ def test_a_guest_is_added_changed_and_removed(page: Page, server: Any) -> None:
     expect(row).to_have_count(0)
 
 
-def test_where_ha_does_not_run_the_page_says_how_to_switch_it_on(page: Page, server: Any) -> None:
+def test_where_ha_does_not_run_the_page_switches_it_on(page: Page, server: Any) -> None:
     server.world.ha.agents = {"pve", "pve3"}
     open_tab(page)
     panel = page.get_by_role("region", name="High availability")
     expect(panel).to_contain_text("HA does not run on pve2")
-    expect(panel.get_by_role("textbox")).to_have_value(COMMAND)
+    press(panel, "Enable HA on pve2")
+    expect(panel).not_to_contain_text("HA does not run")
     server.world.ha.agents = set()
     page.reload()
     expect(panel).to_contain_text("HA does not run: no VM is restarted")
-    expect(panel.get_by_role("textbox")).to_have_value(COMMAND)
+    page.route("**/pve3/ha/enable", lambda route: route.fulfill(status=501, json={"message": "too old"}))
+    press(panel, "Enable HA on pve, pve2, pve3")
+    expect(panel.get_by_role("alert")).to_contain_text("pve3: too old")
+    expect(panel.get_by_role("alert")).to_contain_text(COMMAND)
+    assert server.world.ha.agents == {"pve", "pve2"}
 
 
 def test_overview_and_node_say_what_happens_if_a_node_fails(page: Page, server: Any) -> None:

@@ -63,7 +63,7 @@ class SteppedPage:
 
     def _on_request(self, request: Request) -> None:
         if match := re.search(r"/api2(?:/json)?(/[^?]*)", request.url):
-            self.asked.append(match[1])
+            self.asked += [match[1]] * (match[1] != "/version")  # only a probe of whether the node lives
         if "/api2/events" not in request.url:
             self._unanswered.add(request)
 

@@ -64,17 +64,17 @@ def test_a_matcher_selects_the_notifications_for_a_target(page: Page, server: An
     assert server.world.notifications.matchers["errors"]["target"] == ["mail-to-root"]
 
 
-def test_the_overview_names_vms_without_a_recent_backup(page: Page, server: Any) -> None:
-    expect(page.get_by_role("region", name="Nodes")).to_be_visible()
-    expect(page.get_by_text("no recent backup")).to_have_count(0)
-    server.world.notifications.last = [
-        {"vmid": 100, "name": "web", "last": 1_773_435_604, "overdue": 1},
-        {"vmid": 101, "name": "database", "overdue": 1},
-        {"vmid": 102, "last": 1_773_435_604, "overdue": 0},
-    ]
-    page.reload()
-    expect(page.get_by_text("2 VMs have no recent backup")).to_be_visible()
-    expect(page.get_by_text("101 database: no backup yet")).to_be_visible()
+def test_a_target_that_gets_nothing_does_not_look_finished(page: Page, server: Any) -> None:
+    server.world.notifications.has_sendmail = False
+    server.world.notifications.targets["chat"] = {"type": "webhook", "origin": "user-created"}
+    open_tab(page)
+    targets = page.get_by_role("region", name="Targets")
+    expect(targets.get_by_role("row", name="mail-to-root")).to_contain_text("has no mail server")
+    row = targets.get_by_role("row", name="chat")
+    expect(row).to_contain_text("gets nothing")
+    row.get_by_role("button", name="Send all here").click()
+    expect(row).not_to_contain_text("gets nothing")
+    assert server.world.notifications.matchers["all-to-chat"]["target"] == ["chat"]
 
 
 def test_german_on_a_phone(logged_in: Any, open_page: Any) -> None:

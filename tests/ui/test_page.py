@@ -128,6 +128,20 @@ class TestTree:
         page.keyboard.press("Enter")
         expect(page.locator("#main h1")).to_contain_text("web")
 
+    def test_it_scrolls_to_the_guest_that_the_windows_title_names(self, page: Page, server: Any) -> None:
+        server.world.guests |= {vmid: server.world.guests[120] | {"name": "many"} for vmid in range(200, 240)}
+        page.evaluate("location.hash = '#/guest/239'")
+        expect(page.get_by_role("treeitem", selected=True)).to_be_in_viewport()
+        expect(page).to_have_title("239 many · home · Kvorum")
+        expect(page.locator(".kv-tabs [role=tab][aria-controls]")).to_have_count(0)
+
+    def test_escape_in_its_menu_returns_the_focus(self, page: Page) -> None:
+        row = page.get_by_role("treeitem").filter(has_text="web")
+        row.click(button="right")
+        expect(page.get_by_role("menuitem", name="Shutdown")).to_be_focused()
+        page.keyboard.press("Escape")
+        expect(row).to_be_focused()
+
     def test_a_new_state_is_seen_without_a_click(self, page: Page, server: Any) -> None:
         server.world.guests[102]["status"] = "running"
         row = page.get_by_role("treeitem").filter(has_text="mail")

@@ -88,9 +88,11 @@ export interface LastBackup {
   name?: string;
   /** When the last good backup began, in Unix seconds. */
   last?: number;
+  /** When the last backup failed, in Unix seconds. Missing if the last backup succeeded. */
+  failed?: number;
   overdue: Flag | boolean;
 }
 
 /** Returns each VM's last good backup. The list is empty if the server is too old to have this method. */
 export const useLastBackups = () =>
-  useLive<LastBackup[]>(["last backups"], "/kvorum/cluster/backups", { missing: [], polled: true });
+  useLive<LastBackup[]>(["last backups"], "/kvorum/cluster/backups", { missing: [] });

@@ -68,7 +68,7 @@ test("a membership event updates the quorum and which nodes are online", () => {
   expect(updated).toMatchObject([{ quorate: 0 }, { online: 1 }, { online: 0 }]);
 });
 
-const CLUSTER = [["status"], ["quorum"], ["votes"], ["migrate"], ["join"], ["device"], ["forecast"]];
+const CLUSTER = [["status"], ["quorum"], ["votes"], ["migrate"], ["join"], ["device"], ["forecast"], ["problems"], ["ha"]];
 
 describe("the data that a change makes stale", () => {
   test.each<[string, Change, unknown]>([
@@ -140,7 +140,7 @@ describe("the data that a change makes stale", () => {
   });
   test("is listed once, even if several changes make it stale", () => {
     const change: Change = { name: "store", data: { path: "corosync.conf" } };
-    expect(staleKeys(rows, [change, change])).toHaveLength(7);
+    expect(staleKeys(rows, [change, change])).toHaveLength(CLUSTER.length);
   });
 });
 

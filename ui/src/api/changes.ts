@@ -90,9 +90,18 @@ const CLUSTER_KEYS: KeyPrefix[] = [
   ["join"],
   ["device"],
   ["forecast"],
+  ["problems"],
+  ["ha"],
 ];
 /** The data that may be outdated when a task ends. */
-const TASK_KEYS: KeyPrefix[] = [["volumes"], ["storages"], ["history"], ["backups"], ["replication"]];
+const TASK_KEYS: KeyPrefix[] = [
+  ["volumes"],
+  ["storages"],
+  ["history"],
+  ["backups"],
+  ["replication"],
+  ["last backups"],
+];
 const CERTIFICATE_FILE = /^nodes\/([^/]+)\/[^/]+-ssl\.pem$/;
 const GUEST_FILE = /^nodes\/[^/]+\/qemu-server\/(\d+)\.conf$/;
 
@@ -103,6 +112,7 @@ const KEYS_BY_FILE = new Map<string, KeyPrefix[]>([
   ["corosync.conf", CLUSTER_KEYS],
   ["user.cfg", [["account"], ["rights"], ["pools"]]],
   ["storage.cfg", [["storage entries"], ["storages"]]],
+  ["backup-state.json", [["last backups"]]],
   ["jobs.cfg", [["backup jobs"], ["realm-sync"]]],
   ["replication.cfg", [["replication"]]],
   ["notifications.cfg", [["notifications"]]],

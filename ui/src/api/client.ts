@@ -86,6 +86,18 @@ export async function readFile(format: string, path: string, parameters: Paramet
   return response.ok ? response.blob() : throwApiError(response, path, await readBody(response));
 }
 
+/** Returns whether the node that serves this page answers at all within `deadlineMs`. */
+export async function answersWithin(deadlineMs: number): Promise<boolean> {
+  try {
+    const signal = AbortSignal.timeout(deadlineMs);
+    return !UNREACHABLE_STATUSES.has(
+      (await fetch("/api2/json/version", { cache: "no-store", signal })).status,
+    );
+  } catch {
+    return false;
+  }
+}
+
 /** Returns the CSRF header for a change that is sent without `call`, such as an upload. */
 export function csrfHeaders(): Readonly<Record<string, string>> {
   return { CSRFPreventionToken: csrfToken };

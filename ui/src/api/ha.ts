@@ -2,7 +2,8 @@
 
 import { useQuery } from "@tanstack/react-query";
 import { call, type Parameters } from "./client";
-import { callAndRefresh, POLL_MS, useLive } from "./live";
+import { callAndRefresh, liveData, POLL_MS, useLive } from "./live";
+import { nodePath } from "./paths";
 import type { Flag } from "./types";
 
 /**
@@ -121,12 +122,15 @@ const NO_OUTLOOK: NodeOutlook[] = [];
  */
 const FENCING_POLL_MS = 2_000;
 
-export const useHaStatus = () =>
+export const useHaStatus = (enabled = true) =>
   useQuery({
+    enabled,
     queryKey: ["ha", "status"],
     queryFn: () => call<HaRow[]>("GET", "/cluster/ha/status/current"),
     refetchInterval: ({ state }) =>
-      state.data?.some((row) => row["kvorum-fencing"]) ? FENCING_POLL_MS : POLL_MS,
+      state.data?.some((row) => row["kvorum-fencing"] ?? row["kvorum-waits"]?.cause === "away")
+        ? FENCING_POLL_MS
+        : POLL_MS,
   });
 
 /**
@@ -140,7 +144,36 @@ export const useHaResources = () =>
     gcTime: 0,
   });
 
-export const useHaRules = () => useLive<HaRule[]>(["ha", "rules"], "/cluster/ha/rules");
+export const useHaRules = () =>
+  useLive<HaRule[]>(["ha", "rules"], "/cluster/ha/rules", { missing: NO_RULES });
+const NO_RULES: HaRule[] = [];
+
+/** A row of GET /cluster/log. `time` is in Unix seconds. */
+export interface LogEntry {
+  id: string;
+  time: number;
+  msg: string;
+}
+
+/** Returns the newest entries of the cluster's log, where HA records failures. */
+export const useClusterLog = (enabled: boolean) =>
+  useQuery({
+    queryKey: ["ha", "log"],
+    queryFn: () => call<LogEntry[]>("GET", "/cluster/log", { max: 1000 }),
+    enabled,
+    refetchInterval: LOG_POLL_MS,
+  });
+const LOG_POLL_MS = 60_000;
+
+/** Starts the HA services on a node, now and at every boot. */
+export async function enableHa(node: string): Promise<void> {
+  await callAndRefresh("POST", `/kvorum${nodePath(node)}/ha/enable`);
+  setTimeout(() => void liveData.invalidateQueries({ queryKey: ["ha"] }), FIRST_REPORT_MS);
+}
+/** Roughly how long the HA services need for their first report, which no event announces. */
+const FIRST_REPORT_MS = 3_000;
+export const setMaintenance = (node: string, enable: boolean): Promise<null> =>
+  callAndRefresh("POST", "/kvorum/cluster/ha/maintenance", { node, enable: enable ? 1 : 0 });
 
 /** Adds a guest to HA. Returns the server's warnings about what limits HA for this guest. */
 export async function addResource(sid: string, settings: Parameters): Promise<readonly string[]> {

@@ -106,11 +106,11 @@ export const useLinks = () =>
 export const useNodeStatus = (node: string) =>
   useLive<NodeStatus>(["node", node], `${nodePath(node)}/status`);
 
-export const useGuestStatus = (node: string, vmid: number) =>
-  useGuest<GuestStatus>("guest", node, vmid, "status/current");
+export const useGuestStatus = (node: string, vmid: number, enabled: boolean) =>
+  useGuest<GuestStatus>("guest", node, vmid, "status/current", undefined, enabled);
 
-export const useGuestConfig = (node: string, vmid: number) =>
-  useGuest<GuestConfig>("config", node, vmid, "config");
+export const useGuestConfig = (node: string, vmid: number, enabled = true) =>
+  useGuest<GuestConfig>("config", node, vmid, "config", undefined, enabled);
 
 /**
  * Returns the digest of a guest's configuration file. Sends a request only if the cache has no fresh copy.
@@ -148,11 +148,12 @@ export const useVersion = () =>
 export function useLive<T>(
   key: readonly unknown[],
   path: string,
-  options?: { missing: T; polled?: boolean },
+  options?: { missing: T; polled?: boolean; enabled?: boolean },
 ): Live<T> {
   const interval = useFeed(pollMs);
   return useQuery({
     queryKey: key,
+    enabled: options?.enabled ?? true,
     queryFn: async () => {
       try {
         return await call<T>("GET", path);
@@ -246,12 +247,14 @@ export function useGuest<T>(
   vmid: number,
   path: string,
   request = call<T>,
+  enabled = true,
 ): Live<T> {
   const interval = useFeed(pollMs);
   return useQuery({
     queryKey: [key, vmid, node],
     queryFn: () => request("GET", `${guestPath(node, vmid)}/${path}`),
     refetchInterval: interval,
+    enabled,
     placeholderData: keepPreviousData,
     retryDelay: GUEST_RETRY_MS,
     retry: (tries) => {

@@ -58,6 +58,10 @@ export interface MatcherRow {
 export const useTargets = () => useLive<TargetRow[]>(["notifications", "targets"], `${PATH}/targets`);
 export const useMatchers = () => useLive<MatcherRow[]>(["notifications", "matchers"], `${PATH}/matchers`);
 
+/** Returns whether the node that serves this page has a sendmail program. */
+export const useSendmail = () =>
+  useLive<Flag | boolean>(["notifications", "sendmail"], `/kvorum${PATH}/sendmail`, { missing: true });
+
 export const targetPath = (type: TargetType, name: string): string =>
   `${endpoint(type)}/${encodeURIComponent(name)}`;
 export const matcherPath = (name: string): string => `${PATH}/matchers/${encodeURIComponent(name)}`;

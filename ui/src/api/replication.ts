@@ -16,6 +16,7 @@ export interface ReplicationRow {
   rate?: number;
   /** The number of restore points that the target keeps. Default: one. */
   points?: number;
+  "boot-test"?: string;
   comment?: string;
   disable?: Flag | boolean;
   last_sync?: number;
@@ -75,6 +76,18 @@ export const useReplication = (node: string, guest: number) =>
     refetchInterval: POLL_MS,
   });
 
+/** Returns a guest's enabled jobs; undefined while they are unknown. Unlike `useReplication`, it does not poll. */
+export function useGuestJobs({ node, vmid }: { node: string; vmid: number }): ReplicationRow[] | undefined {
+  const { data } = useQuery({
+    queryKey: ["replication", node, vmid],
+    queryFn: () =>
+      call<ReplicationRow[]>("GET", `/nodes/${encodeURIComponent(node)}/replication`, { guest: vmid }),
+  });
+  return data?.filter((job) => !job.disable && job.remove_job === undefined);
+}
+
+export const changeJob = (id: string, settings: Parameters): Promise<null> =>
+  callAndRefresh("PUT", jobPath(id), settings);
 export const addJob = (id: string, target: string, settings: Parameters): Promise<null> =>
   callAndRefresh("POST", "/cluster/replication", { id, target, type: "local", ...settings });
 export const switchJob = (id: string, enabled: boolean): Promise<null> =>
@@ -87,4 +100,4 @@ export const runJob = (node: string, id: string): Promise<null> =>
     {},
   );
 
-const jobPath = (id: string): string => `/cluster/replication/${encodeURIComponent(id)}`;
+export const jobPath = (id: string): string => `/cluster/replication/${encodeURIComponent(id)}`;

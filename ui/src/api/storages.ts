@@ -19,6 +19,8 @@ export interface StorageEntry {
   share?: string;
   repository?: string;
   nodes?: string;
+  username?: string;
+  shared?: boolean | number;
   disable?: boolean | number;
 }
 
@@ -29,8 +31,14 @@ export async function addStorage(settings: Parameters): Promise<void> {
   await callAndRefresh("POST", "/storage", settings);
 }
 
+export const entryPath = (storage: string): string => `/storage/${encodeURIComponent(storage)}`;
+
+export async function changeStorage(storage: string, settings: Parameters): Promise<void> {
+  await callAndRefresh("PUT", entryPath(storage), settings);
+}
+
 export async function removeStorage(storage: string): Promise<void> {
-  await callAndRefresh("DELETE", `/storage/${encodeURIComponent(storage)}`);
+  await callAndRefresh("DELETE", entryPath(storage));
 }
 
 /** Returns the paths that an NFS server exports, as a node sees them. */

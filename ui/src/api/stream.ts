@@ -4,7 +4,9 @@
  */
 
 import { useSyncExternalStore } from "react";
+import { answersWithin } from "./client";
 import { INITIAL_FEED, step, type Effect, type Feed, type FeedInput } from "./feed";
+import { alive, PROBE_MS, stepPulse, type PulseInput } from "./pulse";
 import { readShared } from "./sharedStream";
 import { renewSession } from "./session";
 import type { ServerEvent } from "./sse";
@@ -15,6 +17,7 @@ const TICK_MS = 1000;
 const BATCH_MS = 100;
 
 let feed: Feed = INITIAL_FEED;
+let pulse = alive(0);
 let connection: AbortController | undefined;
 const listeners = new Set<() => void>();
 
@@ -33,6 +36,11 @@ export interface StreamHandlers {
  */
 export function useFeed<T extends string | number | boolean>(select: (feed: Feed) => T): T {
   return useSyncExternalStore(subscribe, () => select(feed));
+}
+
+/** Returns whether the node that serves this page has stopped answering. */
+export function useSilent(): boolean {
+  return useSyncExternalStore(subscribe, () => pulse.silent);
 }
 
 /** Returns the stream's current state. */
@@ -60,6 +68,15 @@ export function listen(handlers: StreamHandlers): () => void {
     setFeed(next);
     effects.forEach(runEffect);
   };
+  const feel = (input: PulseInput) => {
+    const before = pulse;
+    pulse = stepPulse(pulse, input, performance.now());
+    if (pulse.probing && !before.probing)
+      void answersWithin(PROBE_MS).then((answered) => feel(answered ? "heard" : "unanswered"));
+    if (pulse.silent === before.silent) return;
+    for (const listener of listeners) listener();
+    if (!pulse.silent && feed.phase === "waiting") onOnline(); // Don't wait for the stream's next attempt.
+  };
   const runEffect = (effect: Effect) => {
     if (effect === "close") connection?.abort();
     else if (effect === "refetch") handlers.refetch();
@@ -74,6 +91,7 @@ export function listen(handlers: StreamHandlers): () => void {
       connection === controller && !controller.signal.aborted && dispatch(input);
     void readShared(EVENTS_PATH, feed.lastId, controller.signal, (events, id) => {
       dispatchIfCurrent({ kind: "data", id });
+      feel("heard");
       for (const event of events) dispatchIfCurrent({ kind: "event", name: event.name });
       batch.push(...events);
       if (events.length > 0) flushTimer ??= setTimeout(flush, BATCH_MS);
@@ -81,7 +99,11 @@ export function listen(handlers: StreamHandlers): () => void {
   };
   const onVisibility = () => dispatch({ kind: document.hidden ? "hidden" : "shown" });
   const onOnline = () => document.hidden || dispatch({ kind: "shown" });
-  const tickTimer = setInterval(() => dispatch({ kind: "tick" }), TICK_MS);
+  pulse = alive(performance.now());
+  const tickTimer = setInterval(() => {
+    dispatch({ kind: "tick" });
+    if (!document.hidden) feel("tick");
+  }, TICK_MS);
   document.addEventListener("visibilitychange", onVisibility);
   window.addEventListener("online", onOnline);
   if (!document.hidden) dispatch({ kind: "shown" });

@@ -170,6 +170,7 @@ export interface NetworkRow {
   cidr?: string;
   address6?: string;
   cidr6?: string;
+  gateway?: string;
 }
 
 /** The answer of GET /cluster/config/qdevice: the daemon's own labels and values. Empty without a QDevice. */
@@ -197,6 +198,7 @@ export interface Resource {
   lock?: string;
   template?: Flag;
   hastate?: string;
+  pool?: string;
   /** Only storages have this field and the next three. `shared` says whether all nodes see the same data. */
   storage?: string;
   plugintype?: string;
@@ -244,8 +246,11 @@ export type GuestConfig = Record<string, string | number>;
 export interface MigrationCheck {
   running?: Flag | boolean;
   allowed_nodes?: string[];
-  not_allowed_nodes?: Record<string, { unavailable_storages?: string[] } | undefined>;
-  local_disks?: { volid: string; size?: number; cdrom?: Flag | boolean }[];
+  not_allowed_nodes?: Record<
+    string,
+    { unavailable_storages?: string[]; cpu_obstacles?: string[] } | undefined
+  >;
+  local_disks?: { volid: string; size?: number; cdrom?: Flag | boolean; is_unused?: Flag | boolean }[];
   local_resources?: string[];
 }
 

@@ -11,7 +11,7 @@ import {
   type BackupRow,
   type BackupLocation,
 } from "../api/backup";
-import { createGuest, nextId, useStorages } from "../api/guest";
+import { useStorages } from "../api/guest";
 import { useRights } from "../api/rights";
 import { deleteVolume } from "../api/storage";
 import type { Refusal } from "../guest/refusal";
@@ -26,11 +26,10 @@ import { useTaskFocus } from "../tasks/focus";
 import type { Guest, Node } from "../tree/model";
 import { lastTestText } from "./lastTest";
 import { backupLocations } from "./places";
+import { RestoreDialog } from "./RestoreDialog";
 
 type DialogState =
-  | { action: "make" }
-  | { action: "restore"; row: BackupRow; vmid: string }
-  | { action: "delete"; row: BackupRow };
+  { action: "make" } | { action: "restore"; row: BackupRow } | { action: "delete"; row: BackupRow };
 
 interface Props {
   guest: Guest;
@@ -55,12 +54,6 @@ export default function BackupTab({ guest, nodes, refusal }: Props) {
   const unreachable = [...(backups.data?.silent ?? []), ...locations.unreachable];
   const nameOf = ({ node, storage }: BackupLocation) =>
     node === guest.node ? storage : t.backup.on(storage, node);
-  const restore = async (row: BackupRow) =>
-    setDialog({
-      action: "restore",
-      row,
-      vmid: row.node === guest.node ? String(guest.vmid) : await nextId(),
-    });
   const actionButton = (text: string, name: string, onClick: () => void) => (
     <Button variant="link" isInline isDisabled={refused !== undefined} aria-label={name} onClick={onClick}>
       {text}
@@ -99,10 +92,8 @@ export default function BackupTab({ guest, nodes, refusal }: Props) {
                 <LastTestCell row={row} now={backups.dataUpdatedAt / 1000} />
                 <td className="kv-acts">
                   <span>
-                    {actionButton(
-                      t.backup.restore,
-                      t.backup.restoreOf(created),
-                      () => void attempt(() => restore(row)),
+                    {actionButton(t.backup.restore, t.backup.restoreOf(created), () =>
+                      setDialog({ action: "restore", row }),
                     )}
                     {actionButton(
                       t.backup.test,
@@ -127,13 +118,7 @@ export default function BackupTab({ guest, nodes, refusal }: Props) {
       )}
       {dialog?.action === "make" && <BackupDialog guest={guest} storages={storages} onClose={close} />}
       {dialog?.action === "restore" && (
-        <RestoreDialog
-          guest={guest}
-          row={dialog.row}
-          defaultVmid={dialog.vmid}
-          created={dateAndTime(dialog.row.ctime ?? 0, language)}
-          onClose={close}
-        />
+        <RestoreDialog row={dialog.row} guests={nodes.flatMap(({ guests }) => guests)} onClose={close} />
       )}
       {dialog?.action === "delete" && (
         <DeleteDialog
@@ -231,52 +216,6 @@ interface BackupProps {
   row: BackupRow;
   created: string;
   onClose: () => void;
-}
-
-function RestoreDialog({
-  guest,
-  row,
-  defaultVmid,
-  created,
-  onClose,
-}: BackupProps & { guest: Guest; defaultVmid: string }) {
-  const t = useText();
-  const { follow } = useTaskFocus();
-  const [vmid, setVmid] = useState(defaultVmid);
-  const [start, setStart] = useState(false);
-  const isLocal = row.node === guest.node;
-  const overwrites = isLocal && vmid === String(guest.vmid);
-  const { errors, attempt, ...state } = useAttempt("vmid", "start");
-  const submit = () =>
-    attempt(async () => {
-      const options = overwrites ? { force: 1 } : { unique: 1 };
-      follow(
-        await createGuest(row.node, { vmid, archive: row.volid, start: start ? 1 : undefined, ...options }),
-      );
-      onClose();
-    });
-  return (
-    <Dialog
-      title={t.backup.restoreOf(created)}
-      attempt={state}
-      submit={t.backup.restore}
-      danger={overwrites}
-      onSubmit={() => void submit()}
-      onClose={onClose}
-    >
-      <Field
-        id="vmid"
-        label={t.backup.vmid}
-        value={vmid}
-        onChange={setVmid}
-        hint={isLocal ? t.backup.vmidHint : undefined}
-        error={errors.vmid}
-      />
-      <p>{overwrites ? t.backup.overwrites : t.backup.beside}</p>
-      {!isLocal && <p>{t.backup.away(row.node, guest.vmid)}</p>}
-      <CheckField id="start" label={t.backup.start} checked={start} onChange={setStart} />
-    </Dialog>
-  );
 }
 
 function DeleteDialog({ row, created, onClose }: BackupProps) {

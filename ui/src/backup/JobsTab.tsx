@@ -2,6 +2,7 @@
 
 import { useState } from "react";
 import { Alert } from "@patternfly/react-core";
+import { useLastBackups } from "../api/backup";
 import { changeJob, removeJob, runJob, useJobs, useUncovered, type BackupJob } from "../api/backupJobs";
 import { useRights } from "../api/rights";
 import { useLanguage, useText } from "../i18n/text";
@@ -13,9 +14,10 @@ import { hrefOf } from "../shell/route";
 import { Table, wide } from "../shell/Table";
 import { useTaskFocus } from "../tasks/focus";
 import { StateText } from "../tree/icons";
-import type { Cluster, Guest } from "../tree/model";
+import { labelsOf, type Cluster, type Guest } from "../tree/model";
 import { JobDialog } from "./JobDialog";
 import { printRun, selectionText } from "./jobForm";
+import { lastResult } from "./lastResult";
 
 type DialogState = { action: "add" } | { action: "edit" | "remove"; job: BackupJob };
 
@@ -59,7 +61,8 @@ export function JobsTab({ cluster }: { cluster: Cluster }) {
             columns={[
               texts.guests,
               texts.schedule,
-              texts.storage,
+              wide(texts.storage),
+              texts.lastResult,
               wide(texts.nextRun),
               wide(texts.restoreTest),
             ]}
@@ -73,7 +76,10 @@ export function JobsTab({ cluster }: { cluster: Cluster }) {
                     {job.comment && <div className="kv-quiet">{job.comment}</div>}
                   </th>
                   <td>{scheduleLabels[job.schedule ?? ""] ?? job.schedule}</td>
-                  <td>{job.dumpdir ?? job.storage}</td>
+                  <td className="kv-wide">{job.dumpdir ?? job.storage}</td>
+                  <td>
+                    <Result job={job} guests={cluster.guests} />
+                  </td>
                   <td className="kv-wide">
                     {job.enabled ? (
                       job["next-run"] !== undefined && dateAndTime(job["next-run"], language)
@@ -129,6 +135,18 @@ export function JobsTab({ cluster }: { cluster: Cluster }) {
         />
       )}
     </div>
+  );
+}
+
+function Result({ job, guests }: { job: BackupJob; guests: readonly Guest[] }) {
+  const { t, language } = useLanguage();
+  const { failed, overdue, last } = lastResult(job, guests, useLastBackups().data ?? []);
+  if (failed.length > 0) return <span className="kv-bad">{t.backupJobs.failed(labelsOf(failed))}</span>;
+  if (overdue.length > 0) return <span className="kv-late">{t.backupJobs.overdue(labelsOf(overdue))}</span>;
+  return last === undefined ? (
+    <span className="kv-quiet">{t.backupJobs.never}</span>
+  ) : (
+    dateAndTime(last, language)
   );
 }
 

@@ -84,6 +84,7 @@ export function ClusterTab({ cluster }: { cluster: Cluster }) {
             />
           </Panel>
           <QuorumCard
+            cluster={cluster}
             quorum={quorum}
             showLosses
             action={

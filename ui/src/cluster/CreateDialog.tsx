@@ -7,14 +7,14 @@ import { Field, useAttempt } from "../shell/form";
 import { useTaskFocus } from "../tasks/focus";
 import { Dialog } from "../shell/Dialog";
 import { LinkFields } from "./LinkFields";
-import { linkParameters, nodeAddresses, type Link } from "./links";
+import { firstLinkAddress, linkParameters, nodeAddresses, type Link } from "./links";
 
 const NAME = /^[A-Za-z0-9]([A-Za-z0-9-]*[A-Za-z0-9])?$/;
 export const LINK_NAMES = Array.from({ length: 8 }, (_, number) => `link${number}`);
 
 /**
  * The dialog that creates a cluster.
- * `address` is the IP address of the node's name, and the default for link 0.
+ * `address` is the address that the node reports for itself, which may be a loopback address.
  */
 export function CreateDialog({
   node,
@@ -27,9 +27,14 @@ export function CreateDialog({
 }) {
   const t = useText();
   const { follow } = useTaskFocus();
-  const addresses = nodeAddresses(useNetwork(node).data ?? []);
+  const network = useNetwork(node);
+  const addresses = nodeAddresses(network.data ?? []);
   const [name, setName] = useState("");
-  const [links, setLinks] = useState<Link[]>([{ number: 0, address, priority: "" }]);
+  const [editedLinks, setLinks] = useState<Link[]>();
+  const hints = [address, location.hostname.replace(/[[\]]/g, "")];
+  const links = editedLinks ?? [
+    { number: 0, address: firstLinkAddress(network.data ?? [], hints), priority: "" },
+  ];
   const { errors, attempt, ...state } = useAttempt("clustername", ...LINK_NAMES);
   const nameError = name !== "" && !(NAME.test(name) && name.length <= 15) ? t.create.nameHint : undefined;
   const submit = () =>
@@ -42,7 +47,7 @@ export function CreateDialog({
       title={t.create.title}
       attempt={state}
       submit={t.create.submit}
-      ready={name !== "" && nameError === undefined}
+      ready={name !== "" && nameError === undefined && !network.isPending}
       onSubmit={() => void submit()}
       onClose={onClose}
     >

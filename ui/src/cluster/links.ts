@@ -1,6 +1,7 @@
 /** Chooses this node's address on each Corosync link, when the node creates or joins a cluster. */
 
 import type { NetworkRow } from "../api/types";
+import { isLoopback } from "../tree/model";
 
 /** The largest number of links in Corosync. */
 export const MAX_LINKS = 8;
@@ -94,3 +95,14 @@ function bitsOf(address: string): string | undefined {
 }
 
 const bits = (value: number, width: number): string => value.toString(2).padStart(width, "0");
+
+/**
+ * Returns the address to preselect for link 0 of a new cluster: the first of `hints` that the node has, else
+ * its address on the way to the gateway, else its first address. Empty if the node lists no address.
+ */
+export function firstLinkAddress(rows: readonly NetworkRow[], hints: readonly string[]): string {
+  const addresses = nodeAddresses(rows).filter(({ address }) => !isLoopback(address));
+  const hinted = hints.find((hint) => addresses.some(({ address }) => address === hint));
+  const routed = addresses.find(({ iface }) => rows.some((row) => row.iface === iface && row.gateway));
+  return hinted ?? (routed ?? addresses[0])?.address ?? "";
+}

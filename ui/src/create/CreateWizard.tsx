@@ -11,7 +11,7 @@ import { cdValue } from "../hardware/drives";
 import { DEFAULT_NIC } from "../hardware/fields";
 import { useText } from "../i18n/text";
 import { CheckField } from "../shell/fields";
-import { Failure, hasUnparsableField, useAttempt } from "../shell/form";
+import { DialogFailure, hasUnparsableField, useAttempt } from "../shell/form";
 import { goTo } from "../shell/route";
 import { useTaskFocus } from "../tasks/focus";
 import type { Cluster } from "../tree/model";
@@ -70,6 +70,8 @@ export default function CreateWizard({
   const stepIndex = STEPS.indexOf(step);
   const settings = settingsOf(draft, diskValue, cdValue);
   const summary: Settings = { node: draft.node, ...settings };
+  // Escape also closes a dropdown, so it must not discard what the user has entered.
+  const isTouched = stepIndex > 0 || draft.name !== "";
   const usedIds = cluster.guests.map(({ vmid }) => vmid);
   const firstIncomplete = STEPS.find((listedStep) => stepProblem(listedStep, draft, usedIds) !== undefined);
   const create = () =>
@@ -80,7 +82,14 @@ export default function CreateWizard({
     });
   const next = () => (step === "confirm" ? void create() : setStep(STEPS[stepIndex + 1] ?? "confirm"));
   return (
-    <Modal isOpen variant="medium" aria-labelledby="create-title" onClose={onClose}>
+    <Modal
+      isOpen
+      variant="medium"
+      aria-labelledby="create-title"
+      elementToFocus="#name"
+      onEscapePress={() => isTouched || onClose()}
+      onClose={onClose}
+    >
       <ModalHeader title={t.wizard.title} labelId="create-title" />
       <ModalBody>
         <div className="kv-wizard">
@@ -136,11 +145,11 @@ export default function CreateWizard({
             ) : (
               <StepFields step={step} draft={draft} cluster={cluster} errors={errors} onChange={change} />
             )}
-            <Failure text={failure} />
             {!cluster.quorate && <Alert isInline variant="warning" title={t.quorum.actionRefused} />}
           </Form>
         </div>
       </ModalBody>
+      <DialogFailure text={failure} />
       <ModalFooter>
         <Button
           type="submit"

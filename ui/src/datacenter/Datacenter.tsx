@@ -4,6 +4,7 @@ import type { ReactNode } from "react";
 import { useRights } from "../api/rights";
 import { GuestsTable } from "../guest/GuestsTable";
 import { useText } from "../i18n/text";
+import { ProblemsPanel } from "../problems/ProblemsPanel";
 import { laterView } from "../shell/later";
 import { Panel } from "../shell/parts";
 import { PlaceTabs } from "../shell/PlaceTabs";
@@ -34,7 +35,15 @@ export function Datacenter({ cluster, tab = "summary" }: { cluster: Cluster; tab
     </Panel>
   );
   const views: Record<Tab<"datacenter">, () => ReactNode> = {
-    summary: () => (canAudit ? <Summary cluster={cluster} /> : guestsPanel()),
+    summary: () =>
+      canAudit ? (
+        <Summary cluster={cluster} />
+      ) : (
+        <div className="kv-stack">
+          <ProblemsPanel cluster={cluster} />
+          {guestsPanel()}
+        </div>
+      ),
     cluster: () => <ClusterTab cluster={cluster} />,
     storage: () => <StoragesTab cluster={cluster} />,
     backups: () => <JobsTab cluster={cluster} />,

@@ -6,22 +6,27 @@
 import CheckCircleIcon from "@patternfly/react-icons/dist/esm/icons/check-circle-icon";
 import ExclamationCircleIcon from "@patternfly/react-icons/dist/esm/icons/exclamation-circle-icon";
 import ExclamationTriangleIcon from "@patternfly/react-icons/dist/esm/icons/exclamation-triangle-icon";
+import { withoutQuorumText } from "../ha/model";
+import { useArmedNodes } from "../ha/status";
 import { useText } from "../i18n/text";
 import { Panel } from "../shell/parts";
+import type { Cluster } from "../tree/model";
 import type { ReactNode } from "react";
 import { explainQuorum, lossesText, refusedEdits, quorumHealth, type Quorum } from "./quorum";
 
 interface Props {
   quorum: Quorum;
+  cluster: Cluster;
   /** Also shows each set of nodes whose failure ends quorum. */
   showLosses?: boolean;
   action?: ReactNode;
 }
 
-export function QuorumCard({ quorum, showLosses = false, action }: Props) {
+export function QuorumCard({ quorum, cluster, showLosses = false, action }: Props) {
   const t = useText();
   const lossText = showLosses ? lossesText(quorum, t) : undefined;
   const [first, ...others] = explainQuorum(quorum, t);
+  const armed = useArmedNodes(cluster);
   const rest = [...(lossText ? [lossText] : []), ...others, ...refusedEdits(quorum, t)];
   return (
     <Panel title={t.quorum.title} aside={quorum.clustered && <Verdict quorum={quorum} />}>
@@ -47,6 +52,9 @@ export function QuorumCard({ quorum, showLosses = false, action }: Props) {
         )}
         <div className="kv-sentences">
           <p>{first}</p>
+          {quorumHealth(quorum) !== "fine" && (
+            <p className={armed.length > 0 ? "kv-bad" : undefined}>{withoutQuorumText(armed, t)}</p>
+          )}
           {rest.map((sentence) => (
             <p key={sentence} className="kv-quiet">
               {sentence}

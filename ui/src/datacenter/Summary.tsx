@@ -1,11 +1,13 @@
-/** The summary: the quorum, and the nodes. */
+/** The summary: the problems, the quorum, the nodes, and what a failure would do or has done. */
 
 import { useClusterStatus, useConfiguredNodes, useQuorum } from "../api/live";
+import { Failures } from "../ha/Failures";
+import { usesHa } from "../ha/model";
 import { OutlookTable } from "../ha/Outlook";
 import { useText } from "../i18n/text";
+import { ProblemsPanel } from "../problems/ProblemsPanel";
 import { Panel } from "../shell/parts";
 import type { Cluster } from "../tree/model";
-import { OverdueBackups } from "../backup/OverdueBackups";
 import { NodesTable } from "./NodesTable";
 import { QuorumCard } from "./QuorumCard";
 import { readQuorum } from "./quorum";
@@ -19,15 +21,16 @@ export function Summary({ cluster }: { cluster: Cluster }) {
   const running = cluster.guests.filter((guest) => guest.state === "running").length;
   return (
     <div className="kv-stack">
-      <QuorumCard quorum={quorum} />
-      <OverdueBackups />
+      <ProblemsPanel cluster={cluster} />
+      <QuorumCard quorum={quorum} cluster={cluster} />
       <Panel
         title={t.nodes}
         aside={<span className="kv-quiet">{t.guestCount(running, cluster.guests.length - running)}</span>}
       >
         <NodesTable nodes={cluster.nodes} voters={quorum.voters} />
       </Panel>
-      <OutlookTable guests={cluster.guests} />
+      <OutlookTable cluster={cluster} />
+      <Failures enabled={usesHa(cluster)} />
     </div>
   );
 }

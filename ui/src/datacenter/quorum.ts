@@ -120,7 +120,7 @@ export function explainQuorum(quorum: Quorum, t: Dictionary): string[] {
   if (!quorum.clustered) return [t.quorum.standalone];
   const votesText = t.quorum.votes(quorum.present, quorum.expected, quorum.needed);
   if (!quorum.quorate && quorum.present >= quorum.needed)
-    return [votesText, t.quorum.held(quorum.answer?.reason ?? "?")];
+    return quorum.answer?.reason ? [votesText, t.quorum.held(quorum.answer.reason)] : [];
   if (!quorum.quorate) return [votesText, recoveryText(quorum, t)];
   const offline = quorum.voters.filter((voter) => !voter.online).map((voter) => voter.name);
   return [

@@ -11,7 +11,7 @@ import { useRefusal, type Refusal } from "./refusal";
 export function ActionButtons({ guest, cluster }: { guest: Guest; cluster: Cluster }) {
   const t = useText();
   const { begin } = useGuestActions();
-  const refusal = useRefusal(guest.vmid, cluster);
+  const refusal = useRefusal(guest, cluster);
   const choices = choicesFor(guest, cluster);
   return (
     <div className="kv-actions" role="toolbar" aria-label={t.guest.actions}>

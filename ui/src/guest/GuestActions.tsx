@@ -15,7 +15,6 @@ import { useTaskFocus } from "../tasks/focus";
 import type { Cluster, Guest } from "../tree/model";
 import { needsConfirmation, runsAtOnce, type GuestAction, type ImmediateAction } from "./choices";
 import { ConfirmPower } from "./ConfirmPower";
-import { MigrateDialog } from "./MigrateDialog";
 
 export interface GuestActions {
   /** Handles a click on an action: runs the action, or opens its confirmation or dialog. */
@@ -124,13 +123,13 @@ function ActionDialog({ dialog, cluster, onConfirm, onClose }: ActionDialogProps
       />
     );
   }
-  if (action === "migrate") return <MigrateDialog guest={guest} cluster={cluster} onClose={onClose} />;
   const Dialog = LAZY_DIALOGS[action];
-  return <Dialog guest={guest} onClose={onClose} />;
+  return <Dialog guest={guest} cluster={cluster} onClose={onClose} />;
 }
 
-/** The dialogs of the less frequent actions. Their code is not part of the page's first download. */
+/** The dialogs of the actions. Their code is not part of the page's first download. */
 const LAZY_DIALOGS = {
+  migrate: laterDialog(async () => (await import("./MigrateDialog")).MigrateDialog),
   ha: laterDialog(async () => (await import("../ha/dialogs")).GuestDialog),
   clone: laterDialog(async () => (await import("./MoreDialogs")).CloneDialog),
   template: laterDialog(async () => (await import("./MoreDialogs")).TemplateDialog),

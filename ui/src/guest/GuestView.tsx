@@ -6,9 +6,11 @@ import { useHistory, type TaskScope } from "../api/history";
 import { useGuestConfig, useGuestStatus, type Live } from "../api/live";
 import { useRights } from "../api/rights";
 import type { GuestConfig, GuestStatus } from "../api/types";
+import { Failures } from "../ha/Failures";
 import { stateLabel } from "../ha/model";
 import { useText } from "../i18n/text";
 import { duration } from "../i18n/units";
+import { ProblemsOf } from "../problems/ProblemsPanel";
 import { laterView } from "../shell/later";
 import { ByteUsage, CpuUsage, Facts, Panel } from "../shell/parts";
 import { PlaceTabs } from "../shell/PlaceTabs";
@@ -16,7 +18,7 @@ import { hrefOf, type Tab } from "../shell/route";
 import { TaskList } from "../tasks/TaskList";
 import { TasksPanel } from "../tasks/TasksPanel";
 import { GuestIcon, guestState, StateText } from "../tree/icons";
-import { stateOf, type Cluster, type Guest } from "../tree/model";
+import { isOffline, stateOf, type Cluster, type Guest } from "../tree/model";
 import { ActionButtons } from "./ActionButtons";
 import { ConfigTable } from "./ConfigTable";
 import { HARDWARE_RIGHTS, useRefusal } from "./refusal";
@@ -53,21 +55,24 @@ interface Props {
 
 export function GuestView({ guest: listedGuest, cluster, tab = "summary" }: Props) {
   const t = useText();
-  const status = useGuestStatus(listedGuest.node, listedGuest.vmid);
-  const config = useGuestConfig(listedGuest.node, listedGuest.vmid);
-  const guest = withLiveState(
-    listedGuest,
-    status.isPlaceholderData || status.isError ? undefined : status.data,
-  );
+  const reachable = !isOffline(cluster, listedGuest.node);
+  const status = useGuestStatus(listedGuest.node, listedGuest.vmid, reachable);
+  const config = useGuestConfig(listedGuest.node, listedGuest.vmid, reachable);
+  // An answer from before the failure of a node says nothing about the present.
+  const liveStatus = !reachable || status.isPlaceholderData || status.isError ? undefined : status.data;
+  const guest = withLiveState(listedGuest, liveStatus);
   const nodeNames = (offline: boolean) =>
     cluster.nodes.filter(({ state }) => (state === "offline") === offline).map(({ name }) => name);
   const scope = { nodes: nodeNames(false), offline: nodeNames(true), vmid: guest.vmid };
-  const refusal = useRefusal(guest.vmid, cluster);
+  const refusal = useRefusal(guest, cluster);
   const emptyText = useEmptyTasksText(guest.node);
   const privileges = EDIT_PRIVILEGES[tab] ?? [];
-  const readOnly = cluster.quorate && privileges.length > 0 && refusal(...privileges) !== undefined;
+  const readOnly =
+    cluster.quorate && reachable && privileges.length > 0 && refusal(...privileges) !== undefined;
   const views: Record<Tab<"guest">, () => ReactNode> = {
-    summary: () => <Summary guest={guest} status={status.data} config={config} scope={scope} />,
+    summary: () => (
+      <Summary guest={guest} cluster={cluster} status={liveStatus} config={config} scope={scope} />
+    ),
     console: () => <ConsoleTab guest={guest} config={config.data} refused={refusal("VM.PowerMgmt")} />,
     hardware: () => <HardwareTab guest={guest} refusal={refusal} />,
     cloudinit: () => <CloudInitTab guest={guest} refused={refusal("VM.Config.Cloudinit")} />,
@@ -87,7 +92,7 @@ export function GuestView({ guest: listedGuest, cluster, tab = "summary" }: Prop
         <a href={hrefOf({ view: "node", node: guest.node })}>{t.guest.onNode(guest.node)}</a>
         <ActionButtons guest={guest} cluster={cluster} />
       </header>
-      {status.error && <Alert isInline variant="warning" title={status.error.message} />}
+      {status.error && reachable && <Alert isInline variant="warning" title={status.error.message} />}
       <PlaceTabs route={{ view: "guest", vmid: guest.vmid, tab }} />
       {readOnly && (
         <Alert
@@ -110,13 +115,14 @@ function useEmptyTasksText(node: string): string {
 }
 
 interface SummaryProps {
+  cluster: Cluster;
   guest: Guest;
   status: GuestStatus | undefined;
   config: Live<GuestConfig>;
   scope: TaskScope;
 }
 
-function Summary({ guest, status, config, scope }: SummaryProps) {
+function Summary({ guest, cluster, status, config, scope }: SummaryProps) {
   const emptyText = useEmptyTasksText(guest.node);
   const { tasks: history, unreachableNodes } = useHistory(scope, REQUESTED_TASKS, false);
   const tasks = history?.slice(0, RECENT_TASKS);
@@ -125,6 +131,7 @@ function Summary({ guest, status, config, scope }: SummaryProps) {
   return (
     <div className="kv-columns">
       <div className="kv-stack">
+        <ProblemsOf object={{ type: "guest", id: String(guest.vmid) }} cluster={cluster} />
         <Panel title={t.guest.status}>
           <StatusFacts guest={guest} status={status} />
         </Panel>
@@ -133,6 +140,7 @@ function Summary({ guest, status, config, scope }: SummaryProps) {
             <p className="kv-notes">{notes}</p>
           </Panel>
         )}
+        <Failures vmid={guest.vmid} enabled={guest.resource.hastate !== undefined} />
         <Panel title={t.guest.tasks}>
           {tasks && tasks.length > 0 && (
             <div className="kv-scroll">
@@ -148,7 +156,11 @@ function Summary({ guest, status, config, scope }: SummaryProps) {
       </div>
       <Panel title={t.guest.configuration}>
         {config.data && <ConfigTable config={config.data} />}
-        {config.error && <p className="kv-quiet">{config.error.message}</p>}
+        {isOffline(cluster, guest.node) ? (
+          <p className="kv-quiet">{t.outage.offline(guest.node)}</p>
+        ) : (
+          config.error && <p className="kv-quiet">{config.error.message}</p>
+        )}
       </Panel>
     </div>
   );
@@ -166,6 +178,7 @@ function withLiveState(guest: Guest, status: GuestStatus | undefined): Guest {
 function StatusFacts({ guest, status }: { guest: Guest; status: GuestStatus | undefined }) {
   const t = useText();
   const running = guest.state === "running";
+  const haState = status?.ha?.managed ? (status.ha.state ?? "-") : guest.resource.hastate;
   const figures = { ...status, ...guest.resource };
   const differingQmpStatus =
     status?.qmpstatus !== undefined && status.qmpstatus !== guest.state ? status.qmpstatus : undefined;
@@ -177,7 +190,7 @@ function StatusFacts({ guest, status }: { guest: Guest; status: GuestStatus | un
           [t.state[guest.state], differingQmpStatus && `(${differingQmpStatus})`].filter(Boolean).join(" "),
         ],
         [t.fact.node, <a href={hrefOf({ view: "node", node: guest.node })}>{guest.node}</a>],
-        [t.fact.ha, status?.ha?.managed ? stateLabel(status.ha.state ?? "-", t) : undefined],
+        [t.fact.ha, haState && stateLabel(haState, t)],
         [t.fact.lock, guest.lock],
         [
           t.fact.cpu,

@@ -1,24 +1,23 @@
 /** Migrates a guest: online while it runs, or else offline. */
 
 import { useState } from "react";
-import {
-  Alert,
-  Button,
-  Form,
-  FormGroup,
-  Modal,
-  ModalBody,
-  ModalFooter,
-  ModalHeader,
-  Radio,
-} from "@patternfly/react-core";
+import { Alert, FormGroup, Radio } from "@patternfly/react-core";
 import { migrate } from "../api/actions";
-import { useMigrationCheck } from "../api/live";
+import { useSnapshots } from "../api/guest";
+import { useHaRules } from "../api/ha";
+import { useGuestConfig, useMigrationCheck } from "../api/live";
+import { useGuestJobs } from "../api/replication";
 import { useLanguage } from "../i18n/text";
 import { bytes } from "../i18n/units";
+import { Dialog } from "../shell/Dialog";
+import { useAttempt } from "../shell/form";
+import { Act } from "../shell/parts";
+import { goTo, type Tab } from "../shell/route";
+import { CURRENT } from "../snapshots/model";
 import { useTaskFocus } from "../tasks/focus";
-import type { Cluster, Guest } from "../tree/model";
-import { localDisks, targetsFor, type Target } from "./migration";
+import { labelOf, type Cluster, type Guest } from "../tree/model";
+import { LocalCds } from "./LocalCds";
+import { hasOnlyLocalDisks, localCds, localDisks, targetsFor, type Target } from "./migration";
 
 interface Props {
   guest: Guest;
@@ -29,96 +28,119 @@ interface Props {
 export function MigrateDialog({ guest, cluster, onClose }: Props) {
   const { t, language } = useLanguage();
   const { follow } = useTaskFocus();
-  const check = useMigrationCheck(guest.node, guest.vmid).data;
+  const { data: check, isPending } = useMigrationCheck(guest.node, guest.vmid);
+  const config = useGuestConfig(guest.node, guest.vmid).data;
+  const snapshots = (useSnapshots(guest.node, guest.vmid).data ?? []).filter(({ name }) => name !== CURRENT);
+  const replicas = (useGuestJobs(guest) ?? []).filter((job) => job.last_sync).map((job) => job.target);
   const [initialNodes] = useState(cluster.nodes);
   const [pickedName, setPickedName] = useState<string>();
-  const [failure, setFailure] = useState<string>();
-  const [working, setWorking] = useState(false);
-  const targets = targetsFor(guest, cluster.nodes, check, t, initialNodes);
+  const { failure, working, attempt } = useAttempt();
+  const targets = targetsFor(guest, cluster.nodes, check, t, initialNodes, useHaRules().data);
   const possibleTargets = targets.filter((target) => target.obstacle === undefined);
-  const target = possibleTargets.find(({ name }) => name === pickedName) ?? possibleTargets[0];
+  const target =
+    possibleTargets.find(({ name }) => name === pickedName) ??
+    possibleTargets.find(({ name }) => replicas.includes(name)) ??
+    possibleTargets[0];
   const online = guest.state === "running" || guest.state === "paused";
   const disks = localDisks(check);
   const resources = check?.local_resources ?? [];
+  const isBlocked =
+    localCds(check, config).length > 0 ||
+    (snapshots.length > 0 && hasOnlyLocalDisks(check, config)) ||
+    (online && resources.length > 0);
 
-  const submit = async () => {
-    if (!target) return;
-    setWorking(true);
-    setFailure(undefined);
-    try {
+  const submit = () =>
+    attempt(async () => {
+      if (!target) return;
       const withLocalDisks = online && disks.length > 0;
       follow(await migrate(guest.node, guest.vmid, { target: target.name, online, withLocalDisks }));
       onClose();
-    } catch (error) {
-      setFailure((error as Error).message);
-      setWorking(false);
-    }
+    });
+  const describe = ({ name, obstacle, freeMemory }: Target): string =>
+    obstacle ??
+    [
+      freeMemory !== undefined && t.migrate.free(bytes(freeMemory, language)),
+      replicas.includes(name) && t.migrate.hasReplica,
+    ]
+      .filter(Boolean)
+      .join(", ");
+  const openTab = (tab: Tab<"guest">) => {
+    onClose();
+    goTo({ view: "guest", vmid: guest.vmid, tab });
   };
-  const describe = (candidate: Target): string | undefined =>
-    candidate.obstacle ??
-    (candidate.freeMemory === undefined ? undefined : t.migrate.free(bytes(candidate.freeMemory, language)));
   return (
-    <Modal isOpen variant="small" aria-labelledby="migrate-title" onClose={onClose}>
-      <ModalHeader title={t.migrate.title(`${guest.vmid} ${guest.name}`)} labelId="migrate-title" />
-      <ModalBody>
-        <Form id="migrate" onSubmit={(event) => event.preventDefault()}>
-          {failure && <Alert isInline variant="danger" role="alert" title={failure} />}
-          <FormGroup role="radiogroup" fieldId="target" label={t.migrate.target} isStack>
-            {targets.map((candidate) => (
-              <Radio
-                key={candidate.name}
-                id={`target-${candidate.name}`}
-                name="target"
-                label={candidate.name}
-                description={describe(candidate)}
-                isDisabled={candidate.obstacle !== undefined}
-                isChecked={candidate.name === target?.name}
-                onChange={() => setPickedName(candidate.name)}
-              />
-            ))}
-            {targets.length === 0 && <p className="kv-quiet">{t.migrate.noTarget}</p>}
-          </FormGroup>
-          <FormGroup role="radiogroup" fieldId="mode" label={t.migrate.mode} isStack>
-            <Radio
-              id="mode-online"
-              name="mode"
-              label={t.migrate.online}
-              description={online ? t.migrate.onlineText : t.migrate.onlineNeedsRunning}
-              isDisabled={!online}
-              isChecked={online}
-              readOnly
-            />
-            <Radio
-              id="mode-offline"
-              name="mode"
-              label={t.migrate.offline}
-              description={online ? t.migrate.offlineNeedsStopped : t.migrate.offlineText}
-              isDisabled={online}
-              isChecked={!online}
-              readOnly
-            />
-          </FormGroup>
-          {disks.length > 0 && (
-            <Alert isInline isPlain variant="info" title={t.migrate.localDisks(disks.join(", "))} />
-          )}
-          {resources.length > 0 && (
-            <Alert
-              isInline
-              isPlain
-              variant="warning"
-              title={t.migrate.localResources(resources.join(", "))}
-            />
-          )}
-        </Form>
-      </ModalBody>
-      <ModalFooter>
-        <Button isDisabled={!target || working} isLoading={working} onClick={() => void submit()}>
-          {t.migrate.submit}
-        </Button>
-        <Button variant="link" onClick={onClose}>
-          {t.cancel}
-        </Button>
-      </ModalFooter>
-    </Modal>
+    <Dialog
+      title={t.migrate.title(labelOf(guest))}
+      attempt={{ failure, working }}
+      submit={t.migrate.submit}
+      ready={target !== undefined && !isPending && !isBlocked}
+      onSubmit={() => void submit()}
+      onClose={onClose}
+    >
+      <LocalCds guest={guest} check={check} />
+      {snapshots.length > 0 && disks.length > 0 && (
+        <Alert
+          isInline
+          variant="warning"
+          title={t.migrate.snapshots(snapshots.map(({ name }) => name).join(", "))}
+          actionLinks={<Act name={t.migrate.toSnapshots} onClick={() => openTab("snapshots")} />}
+        />
+      )}
+      {resources.length > 0 && (
+        <Alert
+          isInline
+          variant="warning"
+          title={t.migrate.localResources(resources.join(", "))}
+          actionLinks={<Act name={t.migrate.toHardware} onClick={() => openTab("hardware")} />}
+        />
+      )}
+      <FormGroup role="radiogroup" fieldId="target" label={t.migrate.target} isStack>
+        {targets.map((candidate) => (
+          <Radio
+            key={candidate.name}
+            id={`target-${candidate.name}`}
+            name="target"
+            label={candidate.name}
+            description={describe(candidate)}
+            isDisabled={candidate.obstacle !== undefined}
+            isChecked={candidate.name === target?.name}
+            onChange={() => setPickedName(candidate.name)}
+          />
+        ))}
+        {targets.length === 0 && <p className="kv-quiet">{t.migrate.noTarget}</p>}
+      </FormGroup>
+      <FormGroup role="radiogroup" fieldId="mode" label={t.migrate.mode} isStack>
+        <Radio
+          id="mode-online"
+          name="mode"
+          label={t.migrate.online}
+          description={online ? t.migrate.onlineText : t.migrate.onlineNeedsRunning}
+          isDisabled={!online}
+          isChecked={online}
+          readOnly
+        />
+        <Radio
+          id="mode-offline"
+          name="mode"
+          label={t.migrate.offline}
+          description={online ? t.migrate.offlineNeedsStopped : t.migrate.offlineText}
+          isDisabled={online}
+          isChecked={!online}
+          readOnly
+        />
+      </FormGroup>
+      {disks.length > 0 && target && (
+        <Alert
+          isInline
+          isPlain
+          variant="info"
+          title={
+            replicas.includes(target.name)
+              ? t.migrate.usesReplica(target.name)
+              : t.migrate.localDisks(disks.join(", "))
+          }
+        />
+      )}
+    </Dialog>
   );
 }

@@ -1,8 +1,11 @@
 /** The possible targets of a migration, and the obstacles. */
 
-import type { MigrationCheck } from "../api/types";
+import type { HaRule } from "../api/ha";
+import type { GuestConfig, MigrationCheck } from "../api/types";
+import { byPriority, splitList } from "../ha/model";
 import type { Dictionary } from "../i18n/en";
 import type { Guest, Node } from "../tree/model";
+import { readProperties } from "./properties";
 
 export interface Target {
   name: string;
@@ -24,15 +27,19 @@ export function targetsFor(
   check: MigrationCheck | null | undefined,
   t: Dictionary,
   initialNodes: Node[] = nodes,
+  rules: readonly HaRule[] = [],
 ): Target[] {
   const initialFreeMemory = new Map(initialNodes.map((node) => [node.name, freeMemory(node)]));
   return nodes
     .filter((node) => node.name !== guest.node)
-    .map((node) => ({
-      name: node.name,
-      obstacle: obstacleAt(node, check, t),
-      freeMemory: freeMemory(node),
-    }))
+    .map((node) => {
+      const rule = forbiddingRule(guest, node.name, rules);
+      return {
+        name: node.name,
+        obstacle: obstacleAt(node, check, t) ?? (rule === undefined ? undefined : t.migrate.forbidden(rule)),
+        freeMemory: freeMemory(node),
+      };
+    })
     .sort(
       (a, b) =>
         Number(a.obstacle !== undefined) - Number(b.obstacle !== undefined) ||
@@ -46,7 +53,8 @@ function obstacleAt(node: Node, check: MigrationCheck | null | undefined, t: Dic
   const refusal = check?.not_allowed_nodes?.[node.name];
   if (refusal) {
     const storages = refusal.unavailable_storages ?? [];
-    return storages.length > 0 ? t.migrate.lacksStorage(storages.join(", ")) : t.migrate.notAllowed;
+    if (storages.length > 0) return t.migrate.lacksStorage(storages.join(", "));
+    return [t.migrate.notAllowed, ...(refusal.cpu_obstacles ?? [])].join(": ");
   }
   const allowedNodes = check?.allowed_nodes;
   return allowedNodes && !allowedNodes.includes(node.name) ? t.migrate.notAllowed : undefined;
@@ -57,7 +65,52 @@ function freeMemory(node: Node): number | undefined {
   return mem === undefined || maxmem === undefined ? undefined : Math.max(0, maxmem - mem);
 }
 
-/** Returns the local disks, which a migration would copy. */
-export function localDisks(check: MigrationCheck | null | undefined): string[] {
-  return (check?.local_disks ?? []).filter((disk) => !disk.cdrom).map((disk) => disk.volid);
+/**
+ * Returns the local disks, which a migration would copy.
+ * `inUse` leaves out the disks that the guest does not need for a start.
+ */
+export function localDisks(check: MigrationCheck | null | undefined, { inUse = false } = {}): string[] {
+  return (check?.local_disks ?? [])
+    .filter((disk) => !disk.cdrom && !(inUse && disk.is_unused))
+    .map((disk) => disk.volid);
+}
+
+/** Returns the CD drives that hold an image of a local storage, as pairs of key and volume. */
+export function localCds(
+  check: MigrationCheck | null | undefined,
+  config: GuestConfig = {},
+): [string, string][] {
+  const images = (check?.local_disks ?? []).filter(
+    ({ cdrom, volid }) => cdrom && !/-cloudinit\b/.test(volid),
+  );
+  return drivesOf(config).filter(([, volume]) => images.some(({ volid }) => volid === volume));
+}
+
+/** Returns whether all of a guest's disks are local. Then each of its snapshots prevents a migration. */
+export function hasOnlyLocalDisks(
+  check: MigrationCheck | null | undefined,
+  config: GuestConfig = {},
+): boolean {
+  const local = localDisks(check);
+  const disks = drivesOf(config).filter(([key]) => !String(config[key]).includes("media=cdrom"));
+  return disks.length > 0 && disks.every(([, volume]) => local.includes(volume));
+}
+
+function drivesOf(config: GuestConfig): [string, string][] {
+  return Object.entries(config)
+    .filter(([key]) => /^(ide|sata|scsi|virtio|efidisk|tpmstate)\d+$/.test(key))
+    .map(([key, value]) => [key, readProperties(String(value), "file").file ?? ""]);
+}
+
+/** Returns the name of the strict HA rule that forbids a node for a guest, if there is one. */
+function forbiddingRule(guest: Guest, node: string, rules: readonly HaRule[]): string | undefined {
+  if (guest.resource.hastate === undefined || guest.resource.hastate === "ignored") return undefined;
+  return rules.find(
+    (rule) =>
+      rule.strict &&
+      !rule.disable &&
+      rule["kvorum-trouble"] === undefined &&
+      splitList(rule.resources).includes(`vm:${guest.vmid}`) &&
+      !byPriority(rule.nodes).flat().includes(node),
+  )?.rule;
 }

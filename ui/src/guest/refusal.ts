@@ -1,11 +1,12 @@
 /**
- * Explains why an action on a guest is not allowed: the cluster has no quorum, or the user lacks a privilege.
+ * Explains why an action on a guest is not allowed: the cluster has no quorum, the guest's node is offline, or
+ * the user lacks a privilege.
  */
 
 import { useRights } from "../api/rights";
 import type { DeviceKind } from "../hardware/model";
 import { useText } from "../i18n/text";
-import type { Cluster } from "../tree/model";
+import { isOffline, type Cluster, type Guest } from "../tree/model";
 
 /**
  * A function that returns why an action is refused, or undefined if it is allowed.
@@ -13,13 +14,14 @@ import type { Cluster } from "../tree/model";
  */
 export type Refusal = (...privileges: string[]) => string | undefined;
 
-export function useRefusal(vmid: number, cluster: Cluster): Refusal {
+export function useRefusal({ vmid, node }: Guest, cluster: Cluster): Refusal {
   const t = useText();
   const may = useRights();
   return (...privileges) => {
     if (!cluster.quorate) return t.quorum.actionRefused;
     // Sys.* privileges are checked on the path /.
     const path = privileges[0]?.startsWith("Sys.") ? "/" : `/vms/${vmid}`;
+    if (path !== "/" && isOffline(cluster, node)) return t.outage.offline(node);
     return may(path, ...privileges) ? undefined : t.rights.lacks(privileges[0] ?? "");
   };
 }

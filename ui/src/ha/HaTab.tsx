@@ -1,7 +1,7 @@
 /** Datacenter → HA: the state of the HA daemons, the guests under HA, and the rules. */
 
-import { useEffect, useState } from "react";
-import { Alert, ClipboardCopy, Spinner } from "@patternfly/react-core";
+import { useState } from "react";
+import { Alert, Spinner } from "@patternfly/react-core";
 import { useHaStatus } from "../api/ha";
 import { useRights } from "../api/rights";
 import { useText } from "../i18n/text";
@@ -11,8 +11,8 @@ import { Table, wide } from "../shell/Table";
 import { StateText } from "../tree/icons";
 import type { Cluster, Guest } from "../tree/model";
 import { ConfirmOffDialog, RemoveDialog, ResourceDialog } from "./dialogs";
+import { EnableHa } from "./EnableHa";
 import {
-  missingDaemons,
   nameOf,
   readHa,
   riskOf,
@@ -24,8 +24,7 @@ import {
   type ManagedGuest,
 } from "./model";
 import { Rules } from "./Rules";
-
-const ENABLE_COMMAND = "systemctl enable --now pve-ha-lrm pve-ha-crm";
+import { useElapsedSeconds } from "./status";
 
 type DialogState = { action: "add" } | { action: "edit" | "remove" | "confirm"; managed: ManagedGuest };
 
@@ -76,9 +75,9 @@ export function HaTab({ cluster }: { cluster: Cluster }) {
         )}
       </Panel>
       <Rules cluster={cluster} refused={refused} />
-      {dialog?.action === "add" && <ResourceDialog guests={unmanaged} onClose={close} />}
+      {dialog?.action === "add" && <ResourceDialog cluster={cluster} guests={unmanaged} onClose={close} />}
       {dialog?.action === "edit" && (
-        <ResourceDialog guests={cluster.guests} managed={dialog.managed} onClose={close} />
+        <ResourceDialog cluster={cluster} guests={cluster.guests} managed={dialog.managed} onClose={close} />
       )}
       {dialog?.action === "confirm" && <ConfirmOffDialog node={dialog.managed.node} onClose={close} />}
       {dialog?.action === "remove" && (
@@ -94,27 +93,14 @@ export function HaTab({ cluster }: { cluster: Cluster }) {
 
 /**
  * Shows the quorum, the HA master and each node's agent.
- * If a daemon is not running, shows the command that enables it.
+ * If a daemon is not running, offers to enable it.
  */
 function Daemons({ ha }: { ha: HaStatus }) {
   const t = useText();
-  const missing = missingDaemons(ha, t);
   const { master } = ha;
   return (
     <Panel title={t.ha.title}>
-      {missing !== undefined && (
-        <Alert isInline variant="warning" title={missing}>
-          <p>{t.ha.enable}</p>
-          <ClipboardCopy
-            isReadOnly
-            hoverTip={t.cluster.copy}
-            clickTip={t.cluster.copied}
-            textAriaLabel={t.ha.enable}
-          >
-            {ENABLE_COMMAND}
-          </ClipboardCopy>
-        </Alert>
-      )}
+      <EnableHa ha={ha} />
       <Facts
         facts={[
           [t.ha.quorum, ha.quorate ? t.quorum.quorate : t.ha.noQuorum],
@@ -125,20 +111,6 @@ function Daemons({ ha }: { ha: HaStatus }) {
       />
     </Panel>
   );
-}
-
-/**
- * Returns the seconds that have passed since the time `since` (in ms).
- * The value is updated every second while `ticking` is true.
- */
-function useElapsedSeconds(since: number, ticking: boolean): number {
-  const [now, setNow] = useState(since);
-  useEffect(() => {
-    if (!ticking) return;
-    const timer = setInterval(() => setNow(Date.now()), 1000);
-    return () => clearInterval(timer);
-  }, [ticking]);
-  return Math.max(0, Math.floor((now - since) / 1000));
 }
 
 interface ResourcesProps {
@@ -156,6 +128,7 @@ function Resources({ ha, receivedAt, guests, refused, onOpen }: ResourcesProps) 
     receivedAt,
     ha.managed.some(({ fencing, waits }) => (fencing ?? waits) !== undefined),
   );
+  const waitText = (reason: string | undefined) => reason && t.outage.waits(reason);
   return (
     <Table columns={[t.column.name, t.column.state, wide(t.column.node), t.ha.waitsFor, wide(t.ha.comment)]}>
       {ha.managed.map((managed) => {
@@ -173,7 +146,9 @@ function Resources({ ha, receivedAt, guests, refused, onOpen }: ResourcesProps) 
             </td>
             <td className="kv-wide">{managed.node}</td>
             <td>
-              {waitReason(managed, ha, t, elapsed) ?? <span className="kv-bad">{riskOf(managed, t)}</span>}
+              {waitText(waitReason(managed, ha, t, elapsed)) ?? (
+                <span className="kv-bad">{riskOf(managed, t)}</span>
+              )}
             </td>
             <td className="kv-wide">{managed.comment}</td>
             <td className="kv-acts">

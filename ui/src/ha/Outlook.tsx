@@ -7,12 +7,15 @@ import { useOutlook, type GuestFate, type NodeOutlook } from "../api/ha";
 import { useText } from "../i18n/text";
 import { Facts, Panel } from "../shell/parts";
 import { hrefOf } from "../shell/route";
-import type { Guest } from "../tree/model";
-import { outcomeText, nameOf } from "./model";
+import { isOffline, labelsOf, type Cluster, type Guest, type Node } from "../tree/model";
+import { outcomeText, nameOf, withoutQuorumText } from "./model";
+import { useArmedNodes } from "./status";
 
 /** A table with a row for each node. Renders nothing if there is only one node. */
-export function OutlookTable({ guests }: { guests: readonly Guest[] }) {
+export function OutlookTable({ cluster }: { cluster: Cluster }) {
   const t = useText();
+  const { guests } = cluster;
+  const armed = useArmedNodes(cluster);
   const rows = useOutlook().data ?? [];
   if (rows.length < 2) return null;
   return (
@@ -32,19 +35,30 @@ export function OutlookTable({ guests }: { guests: readonly Guest[] }) {
                 <th scope="row">
                   <a href={hrefOf({ view: "node", node: row.node })}>{row.node}</a>
                 </th>
-                <td>
-                  <OutcomeList
-                    outcomes={row.guests.filter(({ target }) => target !== undefined)}
-                    guests={guests}
-                  />
-                </td>
-                <td>
-                  {!row.quorate && <div className="kv-bad">{t.ha.outlook.noMajority}</div>}
-                  <OutcomeList
-                    outcomes={row.guests.filter(({ target }) => target === undefined)}
-                    guests={guests}
-                  />
-                </td>
+                {isOffline(cluster, row.node) ? (
+                  <td colSpan={2} className="kv-bad">
+                    {t.ha.outlook.failed(
+                      labelsOf(guests.filter(({ node, state }) => node === row.node && state !== "template")),
+                    )}
+                  </td>
+                ) : (
+                  <>
+                    <td>
+                      <OutcomeList
+                        outcomes={row.guests.filter(({ target }) => target !== undefined)}
+                        guests={guests}
+                      />
+                    </td>
+                    <td>
+                      {!row.quorate && <NoMajority node={row.node} armed={armed} />}
+                      <OutcomeList
+                        outcomes={row.guests.filter(({ target }) => target === undefined)}
+                        quiet={!row.quorate}
+                        guests={guests}
+                      />
+                    </td>
+                  </>
+                )}
               </tr>
             ))}
           </tbody>
@@ -54,10 +68,29 @@ export function OutlookTable({ guests }: { guests: readonly Guest[] }) {
   );
 }
 
+/** Says what happens to the other nodes if they lose their majority with `node`. */
+export function NoMajority({ node, armed }: { node: string; armed: readonly Node[] }) {
+  const t = useText();
+  const others = armed.filter(({ name }) => name !== node);
+  return (
+    <p className="kv-bad">
+      {t.ha.outlook.noMajority} {others.length > 0 && withoutQuorumText(others, t)}
+    </p>
+  );
+}
+
 const MAX_LISTED = 5;
 
-/** Lists what would happen to the first few guests, and says how many more there are. */
-function OutcomeList({ outcomes, guests }: { outcomes: readonly GuestFate[]; guests: readonly Guest[] }) {
+/** Lists what would happen to the first few guests, and says how many more there are. `quiet` leaves out the word "none". */
+function OutcomeList({
+  outcomes,
+  guests,
+  quiet = false,
+}: {
+  outcomes: readonly GuestFate[];
+  guests: readonly Guest[];
+  quiet?: boolean;
+}) {
   const t = useText();
   const more = outcomes.length - MAX_LISTED;
   return (
@@ -68,7 +101,7 @@ function OutcomeList({ outcomes, guests }: { outcomes: readonly GuestFate[]; gue
         </div>
       ))}
       {more > 0 && <div className="kv-quiet">{t.ha.outlook.more(more)}</div>}
-      {outcomes.length === 0 && <span className="kv-quiet">{t.ha.outlook.nobody}</span>}
+      {outcomes.length === 0 && !quiet && <span className="kv-quiet">{t.ha.outlook.nobody}</span>}
     </>
   );
 }
@@ -77,14 +110,16 @@ function OutcomeList({ outcomes, guests }: { outcomes: readonly GuestFate[]; gue
  * Shows what would happen to each guest if this node failed, and what a shutdown or reboot does to its HA
  * guests.
  */
-export function NodeOutlookPanel({ node, guests }: { node: string; guests: readonly Guest[] }) {
+export function NodeOutlookPanel({ node, cluster }: { node: string; cluster: Cluster }) {
   const t = useText();
+  const { guests } = cluster;
+  const armed = useArmedNodes(cluster);
   const rows = useOutlook().data ?? [];
   const row = rows.find((outlook) => outlook.node === node);
-  if (rows.length < 2 || row === undefined) return null;
+  if (rows.length < 2 || row === undefined || isOffline(cluster, node)) return null;
   return (
     <Panel title={t.ha.outlook.of(node)}>
-      {!row.quorate && <p className="kv-bad">{t.ha.outlook.noMajority}</p>}
+      {!row.quorate && <NoMajority node={node} armed={armed} />}
       {row.guests.length === 0 ? (
         <p className="kv-quiet">{t.ha.outlook.empty}</p>
       ) : (

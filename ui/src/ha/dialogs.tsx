@@ -1,29 +1,53 @@
 /** The dialogs that add a guest to HA, change its HA settings, or remove it from HA. */
 
 import { useState } from "react";
-import { Alert, Spinner } from "@patternfly/react-core";
+import { Alert, FormGroup, Spinner } from "@patternfly/react-core";
 import { useDigest } from "../api/digest";
 import {
   addResource,
+  addRule,
   changeResource,
   confirmOff,
   removeResource,
   resourcePath,
   useHaResources,
+  useHaRules,
+  useHaStatus,
 } from "../api/ha";
 import { useText } from "../i18n/text";
 import { Dialog } from "../shell/Dialog";
-import { SelectField } from "../shell/fields";
-import { Field, useAttempt } from "../shell/form";
+import { CheckField, SelectField } from "../shell/fields";
+import { Field, Help, useAttempt } from "../shell/form";
 import { Act } from "../shell/parts";
-import type { Guest } from "../tree/model";
-import { nameOf, readSettings, REQUESTS, stateLabel, type Request, type Settings } from "./model";
+import { hrefOf } from "../shell/route";
+import type { Cluster, Guest } from "../tree/model";
+import { EnableHa } from "./EnableHa";
+import { Needs } from "./Needs";
+import {
+  nameOf,
+  readHa,
+  readSettings,
+  REQUESTS,
+  ruleText,
+  splitList,
+  stateLabel,
+  type Request,
+  type Settings,
+} from "./model";
 
 /**
  * The HA dialog of one guest.
  * It edits the guest's HA settings, or adds the guest if HA does not manage it yet.
  */
-export function GuestDialog({ guest, onClose }: { guest: Guest; onClose: () => void }) {
+export function GuestDialog({
+  guest,
+  cluster,
+  onClose,
+}: {
+  guest: Guest;
+  cluster: Cluster;
+  onClose: () => void;
+}) {
   const t = useText();
   const resources = useHaResources();
   const [removing, setRemoving] = useState(false);
@@ -44,11 +68,18 @@ export function GuestDialog({ guest, onClose }: { guest: Guest; onClose: () => v
   const managed = row && readSettings(row, row.state);
   if (managed && removing) return <RemoveDialog sid={sid} name={name} onClose={onClose} />;
   return (
-    <ResourceDialog guests={[guest]} managed={managed} onRemove={() => setRemoving(true)} onClose={onClose} />
+    <ResourceDialog
+      cluster={cluster}
+      guests={[guest]}
+      managed={managed}
+      onRemove={() => setRemoving(true)}
+      onClose={onClose}
+    />
   );
 }
 
 interface ResourceProps {
+  cluster: Cluster;
   /** The guests to choose from. The list may have only one. */
   guests: readonly Guest[];
   /** The guest's current HA settings; undefined to add a guest. */
@@ -57,7 +88,7 @@ interface ResourceProps {
   onClose: () => void;
 }
 
-export function ResourceDialog({ onRemove, onClose, ...props }: ResourceProps) {
+export function ResourceDialog({ cluster, onRemove, onClose, ...props }: ResourceProps) {
   const t = useText();
   // Keep the values from when the dialog opened. Only the differences from them are sent.
   const [{ guests, managed }] = useState(props);
@@ -69,6 +100,22 @@ export function ResourceDialog({ onRemove, onClose, ...props }: ResourceProps) {
   const [warnings, setWarnings] = useState<readonly string[]>([]);
   const { errors, attempt, ...state } = useAttempt("sid", "state", "max_restart", "max_relocate", "comment");
   const name = nameOf(sid, guests);
+  const guest = cluster.guests.find(({ vmid }) => `vm:${vmid}` === sid);
+  const status = useHaStatus().data;
+  const rules = (useHaRules().data ?? []).filter(({ resources }) => splitList(resources).includes(sid));
+  const [excluded, setExcluded] = useState<readonly string[]>([]);
+  const group = cluster.nodes.map((node) => node.name).filter((node) => !excluded.includes(node));
+  /** Ties the guest to the chosen nodes. Returns a warning if that fails, since the guest is added by then. */
+  const addGroup = async (): Promise<string[]> => {
+    if (excluded.length === 0) return [];
+    try {
+      const rule = { type: "node-affinity", resources: sid, nodes: group.join(), strict: 1 };
+      await addRule(`${sid.replace(":", "")}-nodes`, rule);
+      return [];
+    } catch (error) {
+      return [t.ha.groupFailed((error as Error).message)];
+    }
+  };
   const withDigest = useDigest(managed && resourcePath(managed.sid));
   const submit = () =>
     attempt(async () => {
@@ -84,7 +131,7 @@ export function ResourceDialog({ onRemove, onClose, ...props }: ResourceProps) {
         }
         onClose();
       } else {
-        const messages = await addResource(sid, parameters);
+        const messages = [...(await addResource(sid, parameters)), ...(await addGroup())];
         if (messages.length === 0) onClose();
         setWarnings(messages);
       }
@@ -92,6 +139,7 @@ export function ResourceDialog({ onRemove, onClose, ...props }: ResourceProps) {
   if (warnings.length > 0) {
     return (
       <Dialog title={t.ha.added(name)} attempt={state} onClose={onClose}>
+        {status && <EnableHa ha={readHa(status, cluster.nodes)} />}
         {warnings.map((warning) => (
           <Alert key={warning} isInline variant="warning" title={warning} />
         ))}
@@ -103,11 +151,13 @@ export function ResourceDialog({ onRemove, onClose, ...props }: ResourceProps) {
       title={managed || guests.length === 1 ? t.ha.editOf(name) : t.ha.addTitle}
       attempt={state}
       submit={managed ? t.ha.save : t.ha.add}
-      ready={maxRestart !== "" && maxRelocate !== ""}
+      ready={maxRestart !== "" && maxRelocate !== "" && group.length > 0}
       more={managed && onRemove && <Act name={t.ha.remove} onClick={onRemove} />}
       onSubmit={() => void submit()}
       onClose={onClose}
     >
+      {status && <EnableHa ha={readHa(status, cluster.nodes)} />}
+      {!managed && guest && cluster.nodes.length > 1 && <Needs key={sid} guest={guest} onLeave={onClose} />}
       {!managed && (
         <SelectField
           id="sid"
@@ -127,6 +177,38 @@ export function ResourceDialog({ onRemove, onClose, ...props }: ResourceProps) {
         hint={t.ha.requests[request as Request]}
         error={errors.state}
       />
+      {cluster.nodes.length > 1 && (
+        <FormGroup role="group" label={t.ha.group} fieldId="group">
+          {managed || rules.length > 0 ? (
+            <>
+              {rules.map((rule) => (
+                <p key={rule.rule}>{ruleText(rule, cluster.guests, t)}</p>
+              ))}
+              {rules.length === 0 && <p>{t.ha.anyNode}</p>}
+              <a href={hrefOf({ view: "datacenter", tab: "ha" })} onClick={onClose}>
+                {t.ha.toRules}
+              </a>
+            </>
+          ) : (
+            <>
+              <div className="kv-inline">
+                {cluster.nodes.map(({ name: node }) => (
+                  <CheckField
+                    key={node}
+                    id={`group-${node}`}
+                    label={node}
+                    checked={!excluded.includes(node)}
+                    onChange={(on) =>
+                      setExcluded(on ? excluded.filter((other) => other !== node) : [...excluded, node])
+                    }
+                  />
+                ))}
+              </div>
+              <Help id="group" hint={t.ha.groupText} />
+            </>
+          )}
+        </FormGroup>
+      )}
       <Field
         id="max_restart"
         label={t.ha.maxRestart}

@@ -2,10 +2,10 @@
  * Converts the HA status for display: the state of the daemons and guests, and the rules as sentences. Pure.
  */
 
-import type { Failover, Fencing, GuestFate, HaResource, HaRow, HaRule } from "../api/ha";
+import type { Failover, Fencing, GuestFate, HaResource, HaRow, HaRule, LogEntry } from "../api/ha";
 import type { Dictionary } from "../i18n/en";
 import { duration } from "../i18n/units";
-import type { Guest, Node } from "../tree/model";
+import { labelsOf, type Cluster, type Guest, type Node } from "../tree/model";
 
 /** The states that an administrator can request for a guest. */
 export const REQUESTS = ["started", "stopped", "disabled", "ignored"] as const;
@@ -153,6 +153,7 @@ export function waitReason(
 function masterWaitReason({ node, waits }: ManagedGuest, t: Dictionary, elapsed: number): string | undefined {
   const { away, retry, causes } = t.ha.waits;
   if (waits?.cause === "away") return away(node);
+  if (waits?.cause === "fence-agent") return t.ha.waits.fenceAgent(node);
   if (waits?.cause === "retry") return retry(duration((waits.left ?? 0) - elapsed));
   const labels: Readonly<Record<string, string>> = causes;
   return waits && Object.hasOwn(labels, waits.cause) ? labels[waits.cause] : undefined;
@@ -162,9 +163,61 @@ function masterWaitReason({ node, waits }: ManagedGuest, t: Dictionary, elapsed:
  * Returns whether a guest can only be recovered after an administrator confirms that its unreachable node is
  * off.
  */
-export function awaitsConfirmation({ state, node, fencing }: ManagedGuest, ha: HaStatus): boolean {
+export function awaitsConfirmation({ state, node, fencing, waits }: ManagedGuest, ha: HaStatus): boolean {
   const isOffline = ha.agents.some((agent) => agent.node === node && agent.state === "offline");
+  if (waits?.cause === "fence-agent") return true;
   return Boolean(fencing?.unprotected) || (state === "freeze" && isOffline && !ha.disarmed);
+}
+
+/**
+ * Returns the online nodes that their watchdogs reset when they lose quorum.
+ * Without HA's status, these are the nodes on which HA runs a guest.
+ */
+export function armedNodes(rows: readonly HaRow[] | undefined, nodes: readonly Node[]): Node[] {
+  return nodes.filter(({ name, state, guests }) => {
+    if (state === "offline") return false;
+    const report = rows?.find(
+      (row) => row.type === "lrm" && row.node === name && row.timestamp !== undefined,
+    );
+    if (report) return report.status.includes("watchdog active");
+    return guests.some((guest) => guest.state === "running" && guest.resource.hastate === "started");
+  });
+}
+
+/** Says what the loss of quorum does to the running VMs, if the nodes in `armed` are then reset. */
+export function withoutQuorumText(armed: readonly Node[], t: Dictionary): string {
+  if (armed.length === 0) return t.quorum.keepRunning;
+  const running = armed.flatMap(({ guests }) => guests.filter(({ state }) => state === "running"));
+  return t.quorum.resets(armed.map(({ name }) => name).join(", "), armed.length, labelsOf(running));
+}
+
+export const usesHa = ({ guests }: Pick<Cluster, "guests">): boolean =>
+  guests.some(({ resource }) => resource.hastate !== undefined);
+
+/** Returns HA's entries in the cluster's log as sentences: all of them, or those about one guest. */
+export function failuresIn(log: readonly LogEntry[], t: Dictionary, vmid?: number): LogEntry[] {
+  return log
+    .filter(({ msg }) => msg.startsWith("HA: ") && (vmid === undefined || msg.includes(`vm:${vmid} `)))
+    .map((entry) => ({ ...entry, msg: logSentence(entry.msg.slice("HA: ".length), t) }));
+}
+
+/** Translates the common messages of HA's manager. Other messages stay as they are. */
+function logSentence(message: string, { outage: { log } }: Dictionary): string {
+  const patterns: [RegExp, (...parts: string[]) => string][] = [
+    [/^node (\S+) is lost;/, log.lost],
+    [/^node (\S+) is off or has lost its lease/, log.fenced],
+    [/^vm:(\d+) is recovered from (\S+) to (\S+)$/, log.recovered],
+    [
+      /^vm:(\d+) continues from its replica on (\S+), .* the last (\d+) s before node (\S+) failed/,
+      (vmid = "", node = "", lost = "", former = "") =>
+        log.replica(vmid, node, duration(Number(lost)), former),
+    ],
+  ];
+  for (const [pattern, sentence] of patterns) {
+    const match = pattern.exec(message);
+    if (match) return sentence(...match.slice(1));
+  }
+  return message;
 }
 
 /** Returns a text that says what would happen to a guest if its node failed. */

@@ -5,6 +5,7 @@ import { deHa } from "./deHa";
 import { deNetwork } from "./deNetwork";
 import { deNotifications } from "./deNotifications";
 import { deParts } from "./deParts";
+import { deProblems } from "./deProblems";
 import { deRealms } from "./deRealms";
 import { deStorage } from "./deStorage";
 import { deTrouble } from "./deTrouble";
@@ -26,6 +27,7 @@ export const de: Dictionary = {
   loading: "Lädt…",
   noAnswer:
     "Der Server antwortet nicht. Sie sehen den letzten bekannten Stand. Die Seite versucht es weiter.",
+  otherPages: "Seite eines anderen Knotens öffnen:",
   held: {
     title: "Live-Aktualisierungen kommen nicht an.",
     text: "Vermutlich hält ein Proxy zwischen Browser und Server Nachrichten zurück. Die Seite fragt stattdessen alle paar Sekunden nach. Schalten Sie im Proxy das Puffern von Antworten ab.",
@@ -63,6 +65,7 @@ export const de: Dictionary = {
   ...deNetwork,
   ...deNotifications,
   ...deParts,
+  ...deProblems,
   ...deRealms,
   ...deStorage,
   ...deTrouble,
@@ -249,17 +252,20 @@ export const de: Dictionary = {
       count === 1
         ? "Ein beliebiger Knoten kann ausfallen."
         : `${count} beliebige Knoten können gleichzeitig ausfallen.`,
-    noneMayFail: "Fällt noch ein Knoten aus, sind keine Änderungen mehr möglich. Laufende VMs laufen weiter.",
+    noneMayFail: "Fällt noch ein Knoten aus, sind keine Änderungen mehr möglich.",
+    keepRunning: "Laufende VMs laufen auch ohne Quorum weiter.",
+    resets: (nodes, count, vms) =>
+      `Ohne Quorum startet der Watchdog von HA ${nodes} neu${vms && `, und ${count === 1 ? "seine" : "ihre"} VMs stoppen: ${vms}`}.`,
     someMayFail: (may, mayNot) =>
       `${may} kann ausfallen. Fällt ${mayNot} aus, sind keine Änderungen mehr möglich.`,
     onlyNode: "Dies ist der einzige Knoten des Clusters.",
     offline: (names) => `Offline: ${names}.`,
     bringsBack: (missing, names) =>
-      `${missing === 1 ? "1 weitere Stimme stellt" : `${missing} weitere Stimmen stellen`} es wieder her. Schalten Sie ${names} ein.`,
+      `Für das Quorum ${missing === 1 ? "fehlt 1 Stimme" : `fehlen ${missing} Stimmen`}. Schalten Sie ${names} ein.`,
     impossible: "Die ausgeschalteten Knoten haben nicht genug Stimmen für ein Quorum.",
     or: "oder",
     banner: "Kein Quorum: Dieser Teil des Clusters ist schreibgeschützt.",
-    bannerWhy: "Laufende VMs laufen weiter, aber Sie können nichts starten, stoppen oder ändern.",
+    bannerWhy: "Sie können nichts starten, stoppen oder ändern.",
     held: (reason) => `Es gibt genug Stimmen, aber hier sind keine Änderungen möglich: ${reason}`,
     losses: (sets) => `Das Quorum geht verloren, wenn diese gleichzeitig ausfallen: ${sets}.`,
     both: "und",
@@ -341,6 +347,17 @@ export const de: Dictionary = {
     isOffline: "offline",
     lacksStorage: (names) => `hat keinen Storage ${names}`,
     notAllowed: "kann diese VM nicht aufnehmen",
+    forbidden: (rule) => `die HA-Regel ${rule} verbietet es`,
+    hasReplica: "hat ein Replikat",
+    usesReplica: (node) =>
+      `${node} hat ein Replikat. Von replizierten Festplatten werden nur die letzten Änderungen kopiert.`,
+    localCd: (volume, node) =>
+      `Die CD ${volume} liegt auf einem lokalen Storage und bindet die VM an ${node}.`,
+    eject: "CD auswerfen",
+    snapshots: (names) =>
+      `Snapshots lokaler Festplatten lassen sich nicht migrieren: ${names}. Löschen Sie sie, oder verschieben Sie die Festplatten auf einen gemeinsamen Storage.`,
+    toSnapshots: "Zu den Snapshots",
+    toHardware: "Zur Hardware",
     localDisks: (names) => `Lokale Festplatten werden kopiert, und das dauert: ${names}.`,
     localResources: (names) => `Die VM verwendet Geräte, die nur ihr Knoten hat: ${names}.`,
     free: (memory) => `${memory} Arbeitsspeicher frei`,

@@ -9,6 +9,10 @@ export const deBackupJobs: Shape<typeof enBackupJobs> = {
     uncovered: (count) =>
       count === 1 ? "1 VM ist in keinem Sicherungsjob" : `${count} VMs sind in keinem Sicherungsjob`,
     guests: "VMs",
+    lastResult: "Letzte Sicherung",
+    never: "noch keine",
+    failed: (vms) => `fehlgeschlagen: ${vms}`,
+    overdue: (vms) => `überfällig: ${vms}`,
     nextRun: "Nächster Lauf",
     restoreTest: "Wiederherstellungstest",
     yes: "ja",

@@ -13,7 +13,7 @@ export const deCluster: Shape<typeof enCluster> = {
     howTo:
       "Erstellen Sie hier einen Cluster, oder lassen Sie diesen Knoten einem beitreten. Dann zeigt eine Seite alle Knoten, und VMs lassen sich zwischen ihnen verschieben. Verwenden Sie drei Knoten oder mehr, oder zwei mit einem QDevice.",
     rootOnly: "Das kann nur root@pam, mit Passwort angemeldet.",
-    down: (nodes: string) => `nicht zu ${nodes}`,
+    down: (nodes: string) => `keine Verbindung zu ${nodes}`,
     loss: (share: number) => `${share} % verloren`,
     needsQuorum: "Kein Quorum: Bis es zurück ist, sind keine Änderungen möglich.",
     link: (number) => `Link ${number}`,
@@ -104,7 +104,7 @@ export const deCluster: Shape<typeof enCluster> = {
     former: "Diese Seite verwendet noch das Zertifikat von vor dem Beitritt.",
     text: "Der Cluster hat ein eigenes Zertifikat für diesen Knoten. Kennt Ihr Browser die Zertifizierungsstelle des Clusters nicht, fragt er nach dem Wechsel einmal nach: Vergleichen Sie dann den Fingerabdruck.",
     present: "Verwendet",
-    clusters: "Das des Clusters",
+    clusters: "Zertifikat des Clusters",
     take: "Zertifikat des Clusters übernehmen und neu laden",
     taken: "Die Seite verwendet jetzt das Zertifikat des Clusters.",
   },

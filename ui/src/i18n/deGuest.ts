@@ -53,9 +53,9 @@ export const deGuest: Shape<typeof enGuest> = {
       audio: "Soundkarte",
     },
     standard: "Standard",
-    emptyDrive: "leer",
+    emptyDrive: "Keine CD",
     noBalloon: "fest",
-    from: (least, most) => `${least} bis ${most}`,
+    from: (least, most) => `${least} nutzbar von ${most}`,
     cpus: (all, sockets, cores) =>
       `${all} (${sockets === 1 ? "1 Sockel" : `${sockets} Sockel`}, ${sockets > 1 ? "je " : ""}${cores === 1 ? "1 Kern" : `${cores} Kerne`})`,
     nat: "NAT durch QEMU",
@@ -107,7 +107,7 @@ export const deGuest: Shape<typeof enGuest> = {
     memoryMib: "Arbeitsspeicher (MiB)",
     balloonMib: "Minimum (MiB)",
     balloonText:
-      "Wird der Arbeitsspeicher auf dem Knoten knapp, kann die VM bis auf diesen Wert verkleinert werden. 0 schaltet Ballooning ab.",
+      "Die VM hat immer nur so viel, denn Kvorum regelt das Ballooning nicht automatisch. Leer bedeutet den ganzen Arbeitsspeicher. 0 schaltet Ballooning ab.",
     sockets: "Sockel",
     cores: "Kerne je Sockel",
     cpuType: "CPU-Typ",
@@ -183,6 +183,10 @@ export const deGuest: Shape<typeof enGuest> = {
     overwrites:
       "Die VM bekommt Einstellungen und Festplatten der Sicherung. Später geschriebene Daten gehen verloren. Die VM muss aus sein.",
     beside: "Eine neue VM mit neuen Netzwerkadressen wird erstellt. Diese VM ändert sich nicht.",
+    returns: (node) => `Die VM entsteht auf ${node} neu, mit ihren früheren Netzwerkadressen.`,
+    copy: "Eine neue VM mit neuen Netzwerkadressen wird erstellt.",
+    running: (name) => `${name} läuft. Fahren Sie die VM zuerst herunter, oder geben Sie eine andere ID ein.`,
+    sameStorage: "wie in der Sicherung",
     away: (node, vmid) =>
       `Die Sicherung liegt auf dem Knoten ${node}, also entsteht die neue VM dort. Um VM ${vmid} selbst wiederherzustellen, migrieren Sie sie zuerst nach ${node}.`,
     start: "VM danach starten",
@@ -199,6 +203,7 @@ export const deGuest: Shape<typeof enGuest> = {
     add: "Hinzufügen",
     addOf: (name) => `${name} replizieren`,
     target: "Ziel",
+    editOf: (target) => `Replikation nach ${target} bearbeiten`,
     noTarget: "Es gibt keinen anderen Knoten ohne Replikat dieser VM.",
     newest: "Neuester Wiederherstellungspunkt",
     never: "noch keiner",

@@ -15,6 +15,18 @@ export const deHa: Shape<typeof enHa> = {
     noAgent: (nodes) => `HA läuft nicht auf ${nodes}: Dort kann keine VM unter HA starten.`,
     noMaster: "HA hat derzeit keinen Master: Fällt ein Knoten aus, werden seine VMs nicht neu gestartet.",
     enable: "Führen Sie dies auf jedem Knoten aus, auf dem VMs unter HA laufen sollen:",
+    enableText:
+      "Sobald HA auf einem Knoten eine VM betreibt, startet dieser Knoten von selbst neu, wenn er das Quorum verliert.",
+    enableOn: (nodes) => `HA auf ${nodes} aktivieren`,
+    group: "Gruppe",
+    groupText: "Die Knoten, auf denen die VM laufen darf. Lassen Sie einen weg, bekommt die VM eine Regel.",
+    groupFailed: (reason) =>
+      `Die VM darf auf jedem Knoten laufen, weil ihre Regel abgelehnt wurde: ${reason}`,
+    anyNode: "Die VM darf auf jedem Knoten laufen.",
+    toRules: "Regeln ändern",
+    needsReplica: (node, disks) =>
+      `Nur ${node} hat diese Festplatten: ${disks}. HA braucht ein Replikat davon auf einem anderen Knoten.`,
+    toReplication: "Replikation einrichten",
     agent: "HA-Agent",
     agents: {
       active: "aktiv",
@@ -27,7 +39,7 @@ export const deHa: Shape<typeof enHa> = {
     },
     resources: "VMs unter HA",
     none: "HA verwaltet noch keine VMs. Fügen Sie die VMs hinzu, die beim Ausfall ihres Knotens auf einem anderen starten sollen.",
-    waitsFor: "Wartet auf",
+    waitsFor: "Hinweis",
     isOff: (node) => `${node} ist aus`,
     isOffAsk: (node) => `Ist ${node} aus?`,
     isOffText: (node) =>
@@ -44,6 +56,8 @@ export const deHa: Shape<typeof enHa> = {
         `${node}, zuletzt vor ${silent} gesehen${left === undefined ? "" : `; startet in ${left} auf einem anderen Knoten`}`,
       unprotected: (node) =>
         `Sie: Vielleicht läuft sie noch auf ${node}. Starten Sie ${node}, oder bestätigen Sie, dass er aus ist`,
+      fenceAgent: (node) =>
+        `einen Fence-Agenten, der ${node} ausschaltet. Gelingt das nicht, schalten Sie ihn selbst aus, und bestätigen Sie es`,
       recovery: "einen Knoten, auf dem sie laufen darf",
       agent: (node) => `den HA-Agenten auf ${node}`,
       away: (node) => `die Rückkehr von ${node} in den Cluster`,
@@ -90,6 +104,7 @@ export const deHa: Shape<typeof enHa> = {
       empty: "Auf diesem Knoten läuft keine VM.",
       more: (count) => `und ${count} weitere`,
       noMajority: "Die anderen Knoten haben keine Mehrheit der Stimmen: HA startet dort nichts.",
+      failed: (vms) => `ist jetzt offline${vms && `. Nicht verfügbar: ${vms}`}`,
       startsOn: (node) => `startet auf ${node}`,
       staysOff: "bleibt aus",
       causes: {

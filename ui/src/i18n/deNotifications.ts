@@ -19,6 +19,9 @@ export const deNotifications: Shape<typeof enNotifications> = {
     enable: "Aktivieren",
     disable: "Deaktivieren",
     test: "Testen",
+    unused: "bekommt nichts: Keine Regel sendet hierher",
+    noSendmail: "kann nicht senden: Dieser Knoten hat keinen Mailserver (sendmail)",
+    sendAll: "Alles hierher senden",
     addTarget: "Ziel hinzufügen",
     addMatcher: "Regel hinzufügen",
     editOf: (name) => `${name} bearbeiten`,
@@ -87,13 +90,5 @@ export const deNotifications: Shape<typeof enNotifications> = {
       body: 'Etwa {"text": "{{ escape title }}"}',
       secret: "Eines pro Zeile, als NAME=WERT. Ein Name allein behält seinen aktuellen Wert.",
     },
-  },
-  overdue: {
-    title: (count) =>
-      count === 1 ? "1 VM hat keine aktuelle Sicherung" : `${count} VMs haben keine aktuelle Sicherung`,
-    text: "Ihre Sicherungsjobs haben sie nicht rechtzeitig gesichert.",
-    last: (when) => `letzte Sicherung ${when}`,
-    never: "noch keine Sicherung",
-    more: (count) => `und ${count} weitere`,
   },
 };

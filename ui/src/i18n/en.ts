@@ -5,6 +5,7 @@ import { enHa } from "./enHa";
 import { enNetwork } from "./enNetwork";
 import { enNotifications } from "./enNotifications";
 import { enParts } from "./enParts";
+import { enProblems } from "./enProblems";
 import { enRealms } from "./enRealms";
 import { enStorage } from "./enStorage";
 import { enTrouble } from "./enTrouble";
@@ -25,6 +26,7 @@ export const en = {
   unknown: "unknown",
   loading: "Loading…",
   noAnswer: "The server does not answer. This is the last known state. The page keeps trying.",
+  otherPages: "Open the page of another node:",
   held: {
     title: "Live updates are blocked.",
     text: "A proxy between this browser and the server seems to hold back messages. The page asks every few seconds instead. Switch off response buffering in the proxy.",
@@ -62,6 +64,7 @@ export const en = {
   ...enNetwork,
   ...enNotifications,
   ...enParts,
+  ...enProblems,
   ...enRealms,
   ...enStorage,
   ...enTrouble,
@@ -240,7 +243,10 @@ export const en = {
       `${present} of ${expected} votes are present, ${needed} are needed.`,
     anyMayFail: (count: number) =>
       count === 1 ? "You can lose any one node." : `You can lose any ${count} nodes at once.`,
-    noneMayFail: "One more failure stops all changes. Running VMs keep running.",
+    noneMayFail: "One more failure stops all changes.",
+    keepRunning: "Running VMs keep running without quorum.",
+    resets: (nodes: string, count: number, vms: string) =>
+      `Without quorum, HA's watchdog restarts ${nodes}${vms && `, and ${count === 1 ? "its" : "their"} VMs stop: ${vms}`}.`,
     someMayFail: (may: string, mayNot: string) =>
       `You can lose ${may}. If ${mayNot} fails, nothing can be changed any more.`,
     onlyNode: "This is the cluster's only node.",
@@ -250,7 +256,7 @@ export const en = {
     impossible: "The nodes that are off do not have enough votes for quorum.",
     or: "or",
     banner: "No quorum: this part of the cluster is read-only.",
-    bannerWhy: "Running VMs keep running, but you can't start, stop or change anything.",
+    bannerWhy: "You can't start, stop or change anything.",
     held: (reason: string) => `There are enough votes, but nothing can be changed here: ${reason}`,
     losses: (sets: string) => `Quorum is lost if these fail at once: ${sets}.`,
     both: "and",
@@ -330,6 +336,17 @@ export const en = {
     isOffline: "offline",
     lacksStorage: (names: string) => `has no storage ${names}`,
     notAllowed: "can't take this VM",
+    forbidden: (rule: string) => `the HA rule ${rule} forbids it`,
+    hasReplica: "has a replica",
+    usesReplica: (node: string) =>
+      `${node} has a replica, so only the latest changes of replicated disks are copied.`,
+    localCd: (volume: string, node: string) =>
+      `The CD ${volume} ties the VM to ${node}, because it is on a local storage.`,
+    eject: "Eject the CD",
+    snapshots: (names: string) =>
+      `Snapshots of local disks can't be migrated: ${names}. Delete them, or move the disks to a shared storage.`,
+    toSnapshots: "Open the snapshots",
+    toHardware: "Open the hardware",
     localDisks: (names: string) => `Local disks are copied, which takes time: ${names}.`,
     localResources: (names: string) => `The VM uses devices that only its node has: ${names}.`,
     free: (memory: string) => `${memory} of free memory`,

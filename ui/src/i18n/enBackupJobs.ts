@@ -6,6 +6,10 @@ export const enBackupJobs = {
     uncovered: (count: number) =>
       count === 1 ? "1 VM is in no backup job" : `${count} VMs are in no backup job`,
     guests: "VMs",
+    lastResult: "Last backup",
+    never: "none yet",
+    failed: (vms: string) => `failed: ${vms}`,
+    overdue: (vms: string) => `overdue: ${vms}`,
     nextRun: "Next run",
     restoreTest: "Restore test",
     yes: "yes",

@@ -51,9 +51,9 @@ export const enGuest = {
       audio: "Sound card",
     },
     standard: "standard",
-    emptyDrive: "empty",
+    emptyDrive: "No CD",
     noBalloon: "fixed",
-    from: (least: string, most: string) => `${least} to ${most}`,
+    from: (least: string, most: string) => `${least} usable of ${most}`,
     cpus: (all: number, sockets: number, cores: number) =>
       `${all} (${sockets === 1 ? "1 socket" : `${sockets} sockets`}, ${cores === 1 ? "1 core" : `${cores} cores`}${sockets > 1 ? " each" : ""})`,
     nat: "NAT by QEMU",
@@ -102,7 +102,8 @@ export const enGuest = {
     serialText: (name: string) => `The VM gets ${name}. You can open it under Console.`,
     memoryMib: "Memory (MiB)",
     balloonMib: "Minimum (MiB)",
-    balloonText: "If the node runs short of memory, the VM can be reduced to this. 0 disables ballooning.",
+    balloonText:
+      "The VM always has only this much, because Kvorum does not balloon automatically. Leave it empty for all of the memory. 0 disables ballooning.",
     sockets: "Sockets",
     cores: "Cores per socket",
     cpuType: "CPU type",
@@ -177,6 +178,10 @@ export const enGuest = {
     overwrites:
       "The VM gets the settings and disks of the backup. Data written since then is lost. The VM must be off.",
     beside: "A new VM is created, with new network addresses. This VM does not change.",
+    returns: (node: string) => `The VM is created again on ${node}, with its former network addresses.`,
+    copy: "A new VM is created, with new network addresses.",
+    running: (name: string) => `${name} is running. Shut it down first, or enter another ID.`,
+    sameStorage: "as in the backup",
     away: (node: string, vmid: number) =>
       `The backup is on node ${node}, so the new VM is created there. To restore VM ${vmid} itself, migrate it to ${node} first.`,
     start: "Start the VM afterwards",
@@ -193,6 +198,7 @@ export const enGuest = {
     add: "Add",
     addOf: (name: string) => `Replicate ${name}`,
     target: "Target",
+    editOf: (target: string) => `Edit replication to ${target}`,
     noTarget: "There is no other node without a replica of this VM.",
     newest: "Newest restore point",
     never: "none yet",

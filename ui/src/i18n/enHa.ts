@@ -13,6 +13,16 @@ export const enHa = {
     noAgent: (nodes: string) => `HA does not run on ${nodes}: no VM under HA can start there.`,
     noMaster: "HA has no master at the moment: no VM is restarted when its node fails.",
     enable: "Run this on every node that should run VMs under HA:",
+    enableText: "Once HA runs a VM on a node, that node restarts by itself whenever it loses quorum.",
+    enableOn: (nodes: string) => `Enable HA on ${nodes}`,
+    group: "Group",
+    groupText: "The nodes that may run the VM. If you leave one out, the VM gets a rule.",
+    groupFailed: (reason: string) => `The VM may run on any node, because its rule was refused: ${reason}`,
+    anyNode: "The VM may run on any node.",
+    toRules: "Change the rules",
+    needsReplica: (node: string, disks: string) =>
+      `Only ${node} has these disks: ${disks}. HA needs a replica of them on another node.`,
+    toReplication: "Set up replication",
     agent: "HA agent",
     agents: {
       active: "active",
@@ -25,7 +35,7 @@ export const enHa = {
     },
     resources: "VMs under HA",
     none: "HA manages no VMs yet. Add the VMs that should start on another node when theirs fails.",
-    waitsFor: "Waits for",
+    waitsFor: "Note",
     isOff: (node: string) => `${node} is off`,
     isOffAsk: (node: string) => `Is ${node} off?`,
     isOffText: (node: string) =>
@@ -42,6 +52,8 @@ export const enHa = {
         `${node}, last seen ${silent} ago${left === undefined ? "" : `; starts elsewhere in ${left}`}`,
       unprotected: (node: string) =>
         `you: it may still run on ${node}. Start ${node}, or confirm that it is off`,
+      fenceAgent: (node: string) =>
+        `a fence agent to switch ${node} off. If that fails, switch it off yourself, and confirm it`,
       recovery: "a node that may run it",
       agent: (node: string) => `the HA agent on ${node}`,
       away: (node: string) => `${node} to return to the cluster`,
@@ -88,6 +100,7 @@ export const enHa = {
       empty: "No VM runs on this node.",
       more: (count: number) => `and ${count} more`,
       noMajority: "The other nodes have no majority of the votes: HA starts nothing there.",
+      failed: (vms: string) => `is offline now${vms && `. Not available: ${vms}`}`,
       startsOn: (node: string) => `starts on ${node}`,
       staysOff: "stays off",
       causes: {

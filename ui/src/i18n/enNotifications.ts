@@ -1,4 +1,4 @@
-/** Notifications, and backups that are overdue, in English. */
+/** Notifications in English. */
 export const enNotifications = {
   notifications: {
     targets: "Targets",
@@ -16,6 +16,9 @@ export const enNotifications = {
     enable: "Enable",
     disable: "Disable",
     test: "Test",
+    unused: "gets nothing: no matcher sends here",
+    noSendmail: "can't send: this node has no mail server (sendmail)",
+    sendAll: "Send all here",
     addTarget: "Add target",
     addMatcher: "Add matcher",
     editOf: (name: string) => `Edit ${name}`,
@@ -84,13 +87,5 @@ export const enNotifications = {
       body: 'Such as {"text": "{{ escape title }}"}',
       secret: "One per line, as NAME=VALUE. A name alone keeps its current value.",
     },
-  },
-  overdue: {
-    title: (count: number) =>
-      count === 1 ? "1 VM has no recent backup" : `${count} VMs have no recent backup`,
-    text: "Their backup jobs did not back them up in time.",
-    last: (when: string) => `last backup ${when}`,
-    never: "no backup yet",
-    more: (count: number) => `and ${count} more`,
   },
 };

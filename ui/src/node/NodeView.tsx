@@ -10,6 +10,7 @@ import { GuestsTable } from "../guest/GuestsTable";
 import { NodeOutlookPanel } from "../ha/Outlook";
 import { useLanguage, useText } from "../i18n/text";
 import { decimal, duration } from "../i18n/units";
+import { ProblemsOf } from "../problems/ProblemsPanel";
 import { laterView } from "../shell/later";
 import { ByteUsage, CpuUsage, Facts, Panel } from "../shell/parts";
 import { PlaceTabs } from "../shell/PlaceTabs";
@@ -17,18 +18,26 @@ import type { Tab } from "../shell/route";
 import { TasksPanel } from "../tasks/TasksPanel";
 import { NodeIcon, StateText } from "../tree/icons";
 import { StoragesTable } from "./StoragesTable";
-import type { Node } from "../tree/model";
+import type { Cluster, Node } from "../tree/model";
 
 const NetworkTab = laterView(async () => (await import("../network/NetworkTab")).default);
 const TerminalConsole = laterView(async () => (await import("../console/TerminalConsole")).TerminalConsole);
 
-export function NodeView({ node, tab = "summary" }: { node: Node; tab?: Tab<"node"> }) {
+export function NodeView({
+  node,
+  cluster,
+  tab = "summary",
+}: {
+  node: Node;
+  cluster: Cluster;
+  tab?: Tab<"node">;
+}) {
   const t = useText();
   const status = useNodeStatus(node.name);
   const offline = node.state === "offline";
   const canAudit = useRights()(`/nodes/${node.name}`, "Sys.Audit");
   const views: Record<Tab<"node">, () => ReactNode> = {
-    summary: () => <Summary node={node} status={status.data} canAudit={canAudit} />,
+    summary: () => <Summary node={node} cluster={cluster} status={status.data} canAudit={canAudit} />,
     network: () => <NetworkTab node={node.name} />,
     shell: () => <TerminalConsole path={nodePath(node.name)} label={node.name} />,
     tasks: () => <TasksPanel scope={{ nodes: [node.name] }} emptyText={t.nodeView.noTasks} />,
@@ -53,10 +62,12 @@ export function NodeView({ node, tab = "summary" }: { node: Node; tab?: Tab<"nod
 
 function Summary({
   node,
+  cluster,
   status,
   canAudit,
 }: {
   node: Node;
+  cluster: Cluster;
   status: NodeStatus | undefined;
   canAudit: boolean;
 }) {
@@ -64,6 +75,7 @@ function Summary({
   const canAuditCluster = useRights()("/", "Sys.Audit");
   return (
     <div className="kv-stack">
+      <ProblemsOf object={{ type: "node", id: node.name }} cluster={cluster} />
       {canAudit && (
         <Panel title={t.nodeView.status}>
           <StatusFacts node={node} status={status} />
@@ -76,7 +88,7 @@ function Summary({
           <p className="kv-quiet">{t.nodeView.noGuests}</p>
         )}
       </Panel>
-      {canAuditCluster && <NodeOutlookPanel node={node.name} guests={node.guests} />}
+      {canAuditCluster && <NodeOutlookPanel node={node.name} cluster={cluster} />}
       {node.storages.length > 0 && (
         <Panel title={t.storages}>
           <StoragesTable storages={node.storages} />

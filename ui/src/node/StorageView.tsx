@@ -2,17 +2,19 @@
 
 import { Alert } from "@patternfly/react-core";
 import { useText } from "../i18n/text";
+import { ProblemsOf } from "../problems/ProblemsPanel";
 import { laterView } from "../shell/later";
 import { ByteUsage, Facts, Panel } from "../shell/parts";
 import { hrefOf } from "../shell/route";
 import { StateText, StorageIcon } from "../tree/icons";
-import type { Node, Storage } from "../tree/model";
+import type { Cluster, Storage } from "../tree/model";
 import { contentLabels } from "./StoragesTable";
 
 const Content = laterView(async () => (await import("../storage/Content")).default);
 
-export function StorageView({ storage, nodes }: { storage: Storage; nodes: Node[] }) {
+export function StorageView({ storage, cluster }: { storage: Storage; cluster: Cluster }) {
   const t = useText();
+  const { nodes } = cluster;
   const { name, node, available, resource } = storage;
   const state = available ? "available" : "unknown";
   const nodesWithStorage = nodes.filter((member) => member.storages.some((other) => other.name === name));
@@ -27,6 +29,7 @@ export function StorageView({ storage, nodes }: { storage: Storage; nodes: Node[
       </header>
       {!available && <Alert isInline variant="warning" title={t.storageView.silent(name, node)} />}
       <div className="kv-stack">
+        <ProblemsOf object={{ type: "storage", id: name }} cluster={cluster} />
         <Panel title={t.nodeView.status}>
           <Facts
             facts={[

@@ -5,6 +5,7 @@ import type { Dictionary } from "../i18n/en";
 import { useText } from "../i18n/text";
 import { ByteUsage } from "../shell/parts";
 import { hrefOf } from "../shell/route";
+import { contentText } from "../storage/model";
 import { StateText, StorageIcon } from "../tree/icons";
 
 export function StoragesTable({ storages }: { storages: Storage[] }) {
@@ -60,9 +61,5 @@ function StorageRow({ storage }: { storage: Storage }) {
 
 /** Returns the names of a storage's content types. */
 export function contentLabels(storage: Storage, t: Dictionary): string {
-  const labels = t.files.types as Readonly<Record<string, string>>;
-  return (storage.resource.content ?? "")
-    .split(",")
-    .map((type) => labels[type] ?? type)
-    .join(", ");
+  return contentText(storage.resource.content ?? "", t.files.types);
 }

@@ -3,6 +3,7 @@
 import { useState } from "react";
 import { Alert } from "@patternfly/react-core";
 import {
+  addMatcher,
   changeMatcher,
   changeTarget,
   readMatcher,
@@ -11,6 +12,7 @@ import {
   removeTarget,
   testTarget,
   useMatchers,
+  useSendmail,
   useTargets,
   type MatcherRow,
   type TargetRow,
@@ -24,7 +26,7 @@ import { Act, Panel } from "../shell/parts";
 import { Table, wide } from "../shell/Table";
 import { StateText } from "../tree/icons";
 import { MatcherDialog } from "./MatcherDialog";
-import { rulesOf } from "./model";
+import { catchAllName, isUsed, rulesOf } from "./model";
 import { TargetDialog } from "./TargetDialog";
 
 type DialogState =
@@ -53,6 +55,15 @@ export function NotificationsTab() {
       setTestedTarget(name);
     });
   const rows = targets.data ?? [];
+  const hasSendmail = useSendmail().data ?? true;
+  const isUnused = ({ name, disable }: TargetRow) =>
+    !disable && matchers.data && !isUsed(name, matchers.data);
+  const troubleOf = (row: TargetRow) => {
+    if (row.type === "sendmail" && !row.disable && !hasSendmail) return t.noSendmail;
+    return isUnused(row) ? t.unused : undefined;
+  };
+  const sendAll = (target: string) =>
+    run(() => addMatcher({ name: catchAllName(target, [...rows, ...(matchers.data ?? [])]), target }));
   return (
     <div className="kv-stack">
       <Panel
@@ -70,11 +81,18 @@ export function NotificationsTab() {
               <th scope="row">{row.name}</th>
               <td>{t.types[row.type]}</td>
               <td>
-                <State off={row.disable} />
+                {troubleOf(row) ? (
+                  <span className="kv-late">{troubleOf(row)}</span>
+                ) : (
+                  <State off={row.disable} />
+                )}
               </td>
               <td className="kv-wide">{row.comment}</td>
               <td className="kv-acts">
                 <span>
+                  {isUnused(row) && (
+                    <Act name={t.sendAll} primary refused={refused} onClick={() => sendAll(row.name)} />
+                  )}
                   <Act
                     name={t.test}
                     label={t.testOf(row.name)}

@@ -95,3 +95,16 @@ function decode(text: string): string {
     return text; // The value is not base64, so it was probably written by hand.
   }
 }
+
+/** Returns whether an enabled matcher sends to a target. Any other target gets only tests. */
+export function isUsed(target: string, matchers: readonly MatcherRow[]): boolean {
+  return matchers.some((matcher) => !matcher.disable && matcher.target?.includes(target));
+}
+
+/** Returns an unused name for the matcher that sends everything to a target. */
+export function catchAllName(target: string, taken: readonly { name: string }[]): string {
+  let name = `all-to-${target}`;
+  for (let number = 2; taken.some((other) => other.name === name); number += 1)
+    name = `all-to-${target}-${number}`;
+  return name;
+}

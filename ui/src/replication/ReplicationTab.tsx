@@ -2,8 +2,11 @@
 
 import { useState } from "react";
 import { Alert, Button } from "@patternfly/react-core";
+import { useDigest } from "../api/digest";
 import {
   addJob,
+  changeJob,
+  jobPath,
   removeJob,
   runJob,
   switchJob,
@@ -34,6 +37,7 @@ export default function ReplicationTab({ guest, cluster, refusal }: Props) {
   const t = useText();
   const jobs = useReplication(guest.node, guest.vmid);
   const [adding, setAdding] = useState(false);
+  const [editedJob, setEditedJob] = useState<ReplicationRow>();
   const [jobToRemove, setJobToRemove] = useState<string>();
   const [pointsJob, setPointsJob] = useState<ReplicationRow>();
   const { failure, attempt } = useAttempt();
@@ -94,6 +98,7 @@ export default function ReplicationTab({ guest, cluster, refusal }: Props) {
                   >
                     {t.replication.points}
                   </Button>
+                  {actionButton(t.ha.edit, t.replication.editOf(row.target), () => setEditedJob(row))}
                   {!row.disable &&
                     actionButton(t.replication.run, t.replication.runOf(row.target), () =>
                       runJob(guest.node, row.id),
@@ -113,7 +118,16 @@ export default function ReplicationTab({ guest, cluster, refusal }: Props) {
         </Table>
       )}
       {adding && (
-        <AddDialog guest={guest} cluster={cluster} jobs={jobs.data} onClose={() => setAdding(false)} />
+        <JobDialog guest={guest} cluster={cluster} jobs={jobs.data} onClose={() => setAdding(false)} />
+      )}
+      {editedJob && (
+        <JobDialog
+          guest={guest}
+          cluster={cluster}
+          jobs={jobs.data}
+          job={editedJob}
+          onClose={() => setEditedJob(undefined)}
+        />
       )}
       {pointsJob !== undefined && (
         <PointsDialog
@@ -150,51 +164,62 @@ function NewestPointCell({ row, now }: { row: ReplicationRow; now: number }) {
   );
 }
 
-function AddDialog({
+/** Adds a job, or changes `job`. */
+function JobDialog({
   guest,
   cluster,
   jobs,
+  job,
   onClose,
 }: {
   guest: Guest;
   cluster: Cluster;
   jobs: readonly ReplicationRow[];
+  job?: ReplicationRow;
   onClose: () => void;
 }) {
   const t = useText();
-  const usedNodes = new Set([guest.node, ...jobs.map((job) => job.target)]);
+  const usedNodes = new Set([guest.node, ...jobs.map((other) => other.target)]);
   const targets = cluster.nodes.map(({ name }) => name).filter((name) => !usedNodes.has(name));
-  const [target, setTarget] = useState(targets[0] ?? "");
-  const [schedule, setSchedule] = useState(DEFAULT_SCHEDULE);
-  const [rate, setRate] = useState("");
-  const [points, setPoints] = useState("1");
-  const [bootTest, setBootTest] = useState("");
+  const [target, setTarget] = useState(job?.target ?? targets[0] ?? "");
+  const [schedule, setSchedule] = useState(job?.schedule ?? DEFAULT_SCHEDULE);
+  const [rate, setRate] = useState(String(job?.rate ?? ""));
+  const [points, setPoints] = useState(String(job?.points ?? 1));
+  const [bootTest, setBootTest] = useState(job?.["boot-test"] ?? "");
+  const withDigest = useDigest(job && jobPath(job.id));
   const { errors, attempt, ...state } = useAttempt("target", "schedule", "rate", "points", "boot-test");
   const submit = () =>
     attempt(async () => {
-      await addJob(nextId(guest.vmid, jobs), target, {
+      const settings = {
         schedule,
         rate: rate === "" ? undefined : rate,
         points: points === "1" ? undefined : points,
         "boot-test": bootTest || undefined,
-      });
+      };
+      const unset = Object.entries(settings).flatMap(([key, value]) => (value === undefined ? [key] : []));
+      if (job)
+        await withDigest((digest) =>
+          changeJob(job.id, { ...settings, delete: unset.join() || undefined, digest }),
+        );
+      else await addJob(nextId(guest.vmid, jobs), target, settings);
       onClose();
     });
   return (
     <Dialog
-      title={t.replication.addOf(`${guest.vmid} ${guest.name}`)}
+      title={job ? t.replication.editOf(job.target) : t.replication.addOf(`${guest.vmid} ${guest.name}`)}
       attempt={state}
-      submit={t.replication.add}
+      submit={job ? t.ha.save : t.replication.add}
       ready={target !== ""}
       onSubmit={() => void submit()}
       onClose={onClose}
     >
-      {targets.length === 0 && <p>{t.replication.noTarget}</p>}
+      {!job && targets.length === 0 && <p>{t.replication.noTarget}</p>}
       <SelectField
         id="target"
         label={t.replication.target}
         value={target}
         options={plain(targets)}
+        isDisabled={job !== undefined}
         onChange={setTarget}
         error={errors.target}
       />

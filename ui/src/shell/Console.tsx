@@ -5,17 +5,20 @@
 
 import { useEffect, useMemo, useState } from "react";
 import { Spinner } from "@patternfly/react-core";
+import { isUnanswered } from "../api/client";
 import { keepFresh, useClusterStatus, useResources } from "../api/live";
 import { useGranted } from "../api/rights";
+import { useSilent } from "../api/stream";
 import { Datacenter } from "../datacenter/Datacenter";
 import { GuestActionsProvider, useGuestActions } from "../guest/GuestActions";
 import { GuestView } from "../guest/GuestView";
+import { Outages } from "../ha/Outages";
 import { useText } from "../i18n/text";
 import { NodeView } from "../node/NodeView";
 import { StorageView } from "../node/StorageView";
 import { TaskDrawer } from "../tasks/TaskDrawer";
 import { TaskFocusProvider } from "../tasks/focus";
-import { readCluster, type Cluster } from "../tree/model";
+import { labelOf, readCluster, type Cluster } from "../tree/model";
 import { Tree } from "../tree/Tree";
 import { Banners } from "./Banners";
 import { Boundary } from "./Boundary";
@@ -37,11 +40,13 @@ export function Console({ user }: { user: string }) {
     [status.data, resources.data],
   );
   const loaded = status.data !== undefined && resources.data !== undefined && !rights.isPending;
+  useWindowTitle(route, cluster);
   const failure = status.error ?? resources.error;
+  const silent = useSilent() || isUnanswered(failure);
   return (
     <TaskFocusProvider>
       <GuestActionsProvider cluster={cluster}>
-        <div className="kv-console" data-tree={treeOpen ? "open" : "closed"}>
+        <div className="kv-console" data-stale={silent} data-tree={treeOpen ? "open" : "closed"}>
           <a className="kv-skip" href="#main" onClick={skipToContent}>
             {t.shell.skip}
           </a>
@@ -56,7 +61,8 @@ export function Console({ user }: { user: string }) {
           </nav>
           <div className="kv-shade" onClick={() => setTreeOpen(false)} aria-hidden="true" />
           <main className="kv-main" id="main" tabIndex={-1}>
-            <Banners failure={failure} status={status.data} />
+            <Banners cluster={cluster} silent={silent} failure={failure} status={status.data} />
+            <Outages cluster={cluster} />
             <ActionError />
             {loaded ? (
               <Boundary resetKey={hrefOf(route)}>
@@ -73,6 +79,18 @@ export function Console({ user }: { user: string }) {
   );
 }
 
+/** Names the view in the window's title, so that the user can tell several windows apart. */
+function useWindowTitle(route: Route, cluster: Cluster): void {
+  const t = useText();
+  const guest = route.view === "guest" ? cluster.guests.find(({ vmid }) => vmid === route.vmid) : undefined;
+  const place = "storage" in route ? route.storage : "node" in route ? route.node : guest && labelOf(guest);
+  const title = [place, cluster.name, t.product].filter(Boolean).join(" · ");
+  useEffect(() => {
+    document.title = title;
+    return () => void (document.title = t.product);
+  }, [title, t.product]);
+}
+
 function ActionError() {
   return useGuestActions().failureAlert;
 }
@@ -82,13 +100,17 @@ function CurrentView({ route, cluster }: { route: Route; cluster: Cluster }) {
   if (route.view === "datacenter") return <Datacenter cluster={cluster} tab={route.tab} />;
   if (route.view === "node") {
     const node = cluster.nodes.find(({ name }) => name === route.node);
-    return node ? <NodeView key={node.name} node={node} tab={route.tab} /> : <p>{t.gone.node(route.node)}</p>;
+    return node ? (
+      <NodeView key={node.name} node={node} cluster={cluster} tab={route.tab} />
+    ) : (
+      <p>{t.gone.node(route.node)}</p>
+    );
   }
   if (route.view === "storage") {
     const node = cluster.nodes.find(({ name }) => name === route.node);
     const storage = node?.storages.find(({ name }) => name === route.storage);
     if (!storage) return <p>{t.gone.storage(route.storage, route.node)}</p>;
-    return <StorageView storage={storage} nodes={cluster.nodes} />;
+    return <StorageView storage={storage} cluster={cluster} />;
   }
   const guest = cluster.guests.find(({ vmid }) => vmid === route.vmid);
   return guest ? (

@@ -3,7 +3,7 @@
 import type { ReactNode } from "react";
 import { Button, Form, Modal, ModalBody, ModalFooter, ModalHeader } from "@patternfly/react-core";
 import { useText } from "../i18n/text";
-import { Failure, hasUnparsableField, type Attempt } from "./form";
+import { DialogFailure, hasUnparsableField, type Attempt } from "./form";
 
 interface Props {
   title: string;
@@ -45,9 +45,9 @@ export function Dialog({
           }}
         >
           {children}
-          <Failure text={attempt.failure} />
         </Form>
       </ModalBody>
+      <DialogFailure text={attempt.failure} />
       <ModalFooter>
         {submit !== undefined && (
           <Button

@@ -6,6 +6,7 @@ import PlusIcon from "@patternfly/react-icons/dist/esm/icons/plus-icon";
 import BarsIcon from "@patternfly/react-icons/dist/esm/icons/bars-icon";
 import { isGrantedWithin, useGranted } from "../api/rights";
 import { useText } from "../i18n/text";
+import { ProblemCount } from "../problems/ProblemsPanel";
 import type { Cluster } from "../tree/model";
 import { laterDialog } from "./later";
 import { Logo } from "./Logo";
@@ -41,6 +42,7 @@ export function Masthead({ user, cluster, treeOpen, onToggleTree }: Props) {
         <span className="kv-cluster">{cluster.name ?? cluster.nodes[0]?.name}</span>
       </a>
       <Search guests={cluster.guests} />
+      <ProblemCount cluster={cluster} />
       <CreateButton cluster={cluster} />
       <UserMenu user={user} />
     </header>

@@ -42,6 +42,7 @@ export function PlaceTabs({ route }: { route: Exclude<Route, { view: "storage" }
           <Tab
             key={tab}
             eventKey={tab}
+            aria-controls={undefined} // The tabs are links, and have no panels.
             href={hrefOf({ ...route, tab } as Route)}
             title={<TabTitleText>{t.tab[tab]}</TabTitleText>}
           />

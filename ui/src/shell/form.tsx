@@ -3,7 +3,7 @@
  * All other errors appear together in one alert.
  */
 
-import { useState, type ReactNode } from "react";
+import { useEffect, useRef, useState, type ReactNode } from "react";
 import {
   Alert,
   ClipboardCopy,
@@ -59,6 +59,22 @@ export function useAttempt(...fields: string[]): Attempt {
 export function Failure({ text }: { text: string | undefined }) {
   return text === undefined ? null : (
     <Alert className="kv-failure" isInline variant="danger" role="alert" title={text} />
+  );
+}
+
+/**
+ * A dialog's error. It stands between the body and the buttons, where no scrolling hides it.
+ * If a field has an error too, that field is scrolled into view.
+ */
+export function DialogFailure({ text }: { text: string | undefined }) {
+  const box = useRef<HTMLDivElement>(null);
+  useEffect(() => {
+    box.current?.parentElement?.querySelector("[aria-invalid=true]")?.scrollIntoView({ block: "center" });
+  }, [text]);
+  return text === undefined ? null : (
+    <div className="kv-dialog-failure" ref={box}>
+      <Failure text={text} />
+    </div>
   );
 }
 

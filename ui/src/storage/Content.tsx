@@ -1,13 +1,14 @@
-/** The content of a storage, with buttons to upload, download and delete files. */
+/** The content of a storage, with buttons to upload, download, restore and delete files. */
 
 import { useState, type DragEvent } from "react";
 import { Alert, Button, Spinner, Tooltip } from "@patternfly/react-core";
 import type { BackupVolume } from "../api/backup";
 import type { VolumeRow } from "../api/guest";
-import { useRights } from "../api/rights";
+import { isGrantedWithin, useGranted, useRights } from "../api/rights";
 import { deleteVolume, useContent } from "../api/storage";
 import { endUpload, repeatUpload, useUploads, type Upload } from "../api/uploads";
 import { lastTestText } from "../backup/lastTest";
+import { RestoreDialog } from "../backup/RestoreDialog";
 import { useLanguage, useText } from "../i18n/text";
 import { bytes, percent } from "../i18n/units";
 import { Dialog } from "../shell/Dialog";
@@ -21,7 +22,9 @@ import { uploadableTypes, fileName, sortVolumes } from "./model";
 import { UploadDialog } from "./UploadDialog";
 
 type DialogState =
-  { action: "upload"; file?: File } | { action: "download" } | { action: "delete"; volume: VolumeRow };
+  | { action: "upload"; file?: File }
+  | { action: "download" }
+  | { action: "delete" | "restore"; volume: VolumeRow };
 
 export default function Content({ storage, nodes }: { storage: Storage; nodes: Node[] }) {
   const t = useText();
@@ -35,6 +38,9 @@ export default function Content({ storage, nodes }: { storage: Storage; nodes: N
     canUpload &&
     (hasRight(`/nodes/${node}`, "Sys.AccessNetwork") ||
       (hasRight("/", "Sys.Audit") && hasRight("/", "Sys.Modify")));
+  const granted = useGranted().data;
+  const canRestore = ["VM.Allocate", "VM.Backup"].some((right) => isGrantedWithin(granted, "/vms", right));
+  const guests = nodes.flatMap((entry) => entry.guests);
   const [dialog, setDialog] = useState<DialogState>();
   const close = () => setDialog(undefined);
   const dialogProps = { node, storage: name, contentTypes, onClose: close };
@@ -73,7 +79,8 @@ export default function Content({ storage, nodes }: { storage: Storage; nodes: N
           <Volumes
             rows={sortVolumes(content.data)}
             now={content.dataUpdatedAt / 1000}
-            guests={nodes.flatMap((entry) => entry.guests.map(({ vmid }) => vmid))}
+            guests={guests.map(({ vmid }) => vmid)}
+            onRestore={canRestore ? (volume) => setDialog({ action: "restore", volume }) : undefined}
             onDelete={
               hasRight(path, "Datastore.Allocate")
                 ? (volume) => setDialog({ action: "delete", volume })
@@ -86,6 +93,9 @@ export default function Content({ storage, nodes }: { storage: Storage; nodes: N
         <UploadDialog {...dialogProps} rows={content.data ?? []} dropped={dialog.file} />
       )}
       {dialog?.action === "download" && <DownloadDialog {...dialogProps} />}
+      {dialog?.action === "restore" && (
+        <RestoreDialog row={{ ...dialog.volume, node }} guests={guests} onClose={close} />
+      )}
       {dialog?.action === "delete" && (
         <DeleteDialog node={node} storage={name} volume={dialog.volume} onClose={close} />
       )}
@@ -164,10 +174,11 @@ interface VolumesProps {
   now: number;
   /** The ids of all existing guests. */
   guests: readonly number[];
+  onRestore: ((volume: VolumeRow) => void) | undefined;
   onDelete: ((volume: VolumeRow) => void) | undefined;
 }
 
-function Volumes({ rows, now, guests, onDelete }: VolumesProps) {
+function Volumes({ rows, now, guests, onRestore, onDelete }: VolumesProps) {
   const { t, language } = useLanguage();
   const types = t.files.types as Readonly<Record<string, string>>;
   return (
@@ -187,24 +198,36 @@ function Volumes({ rows, now, guests, onDelete }: VolumesProps) {
               {ctime ? new Date(ctime * 1000).toLocaleDateString(language, { dateStyle: "medium" }) : ""}
             </td>
             <td className="kv-acts">
-              {owner !== undefined ? (
-                <span className="kv-quiet" title={t.files.ofGuest(owner)}>
-                  VM {owner}
-                </span>
-              ) : (
-                onDelete &&
-                !(row as BackupVolume).protected && (
+              <span>
+                {content === "backup" && onRestore && (
                   <Button
                     variant="link"
                     isInline
-                    isDanger
-                    aria-label={t.files.deleteOf(fileName(volid))}
-                    onClick={() => onDelete(row)}
+                    aria-label={t.files.restoreOf(fileName(volid))}
+                    onClick={() => onRestore(row)}
                   >
-                    {t.files.deleteWord}
+                    {t.backup.restore}
                   </Button>
-                )
-              )}
+                )}
+                {owner !== undefined ? (
+                  <span className="kv-quiet" title={t.files.ofGuest(owner)}>
+                    VM {owner}
+                  </span>
+                ) : (
+                  onDelete &&
+                  !(row as BackupVolume).protected && (
+                    <Button
+                      variant="link"
+                      isInline
+                      isDanger
+                      aria-label={t.files.deleteOf(fileName(volid))}
+                      onClick={() => onDelete(row)}
+                    >
+                      {t.files.deleteWord}
+                    </Button>
+                  )
+                )}
+              </span>
             </td>
           </tr>
         );

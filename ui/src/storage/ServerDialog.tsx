@@ -36,21 +36,35 @@ export function ServerDialog({ type, node, onClose }: Props) {
   );
   const credentials =
     type === "cifs" && username !== "" ? { username, password, domain: domain || undefined } : {};
-  const scan = () =>
-    attempt(async () => {
-      if (node === undefined) return;
-      setShares(await (type === "nfs" ? exportsOf(node, server) : sharesOf(node, server, credentials)));
-    });
+  const ask = async (asker: string) => {
+    const offered = await (type === "nfs" ? exportsOf(asker, server) : sharesOf(asker, server, credentials));
+    setShares(offered);
+  };
+  const scan = () => attempt(async () => (node === undefined ? undefined : ask(node)));
+  // Some servers work although they list nothing, so a failed test only makes the user confirm.
+  const [doubt, setDoubt] = useState<{ server: string; reason: string }>();
+  const isDoubted = doubt?.server === server;
   const submit = () =>
     attempt(async () => {
+      if (node !== undefined && !isDoubted) {
+        try {
+          await ask(node);
+        } catch (error) {
+          setDoubt({ server, reason: (error as Error).message });
+          return;
+        }
+      }
       await addStorage({ type, storage, server, [key]: share, content: content.join(","), ...credentials });
       onClose();
     });
   return (
     <Dialog
       title={t.storageEntries.addOf(type === "nfs" ? "NFS" : "SMB/CIFS")}
-      attempt={state}
-      submit={t.storageEntries.add}
+      attempt={{
+        ...state,
+        failure: state.failure ?? (isDoubted ? t.storageEntries.untested(doubt.reason) : undefined),
+      }}
+      submit={isDoubted ? t.storageEntries.addAnyway : t.storageEntries.add}
       ready={storage !== "" && server !== "" && share !== "" && content.length > 0}
       onSubmit={() => void submit()}
       onClose={onClose}

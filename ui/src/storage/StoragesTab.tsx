@@ -10,8 +10,11 @@ import { useAttempt } from "../shell/form";
 import { Menu } from "../shell/Menu";
 import { Panel } from "../shell/parts";
 import { Table, wide } from "../shell/Table";
+import { StateText } from "../tree/icons";
 import type { Cluster } from "../tree/model";
 import { DirectoryDialog } from "./DirectoryDialog";
+import { EditDialog } from "./EditDialog";
+import { contentText } from "./model";
 import { ResticDialog } from "./ResticDialog";
 import { ServerDialog } from "./ServerDialog";
 
@@ -20,6 +23,7 @@ export function StoragesTab({ cluster }: { cluster: Cluster }) {
   const entries = useStorageEntries();
   const canEdit = useRights()("/storage", "Datastore.Allocate") && cluster.quorate;
   const [typeToAdd, setTypeToAdd] = useState<"dir" | "nfs" | "cifs" | "restic">();
+  const [entryToEdit, setEntryToEdit] = useState<StorageEntry>();
   const [entryToRemove, setEntryToRemove] = useState<StorageEntry>();
   if (!entries.data) {
     return entries.error ? (
@@ -42,23 +46,44 @@ export function StoragesTab({ cluster }: { cluster: Cluster }) {
     >
       {entries.data.length === 0 && <p className="kv-quiet">{t.storageEntries.none}</p>}
       {entries.data.length > 0 && (
-        <Table columns={[t.column.storage, t.fact.kind, t.storageEntries.place, wide(t.fact.content)]}>
+        <Table
+          columns={[
+            t.column.storage,
+            t.column.state,
+            wide(t.fact.kind),
+            t.storageEntries.place,
+            wide(t.fact.content),
+          ]}
+        >
           {entries.data.map((entry) => (
             <tr key={entry.storage}>
               <th scope="row">{entry.storage}</th>
-              <td>{entry.type}</td>
-              <td className="kv-mono">{locationOf(entry)}</td>
-              <td className="kv-wide">{contentOf(entry, t.files.types)}</td>
+              <td>
+                <State entry={entry} cluster={cluster} />
+              </td>
+              <td className="kv-wide">{entry.type}</td>
+              <td className="kv-mono kv-notes">{locationOf(entry)}</td>
+              <td className="kv-wide">{contentText(entry.content, t.files.types)}</td>
               <td className="kv-acts">
                 {canEdit && (
-                  <Button
-                    variant="link"
-                    isInline
-                    aria-label={t.storageEntries.removeOf(entry.storage)}
-                    onClick={() => setEntryToRemove(entry)}
-                  >
-                    {t.storageEntries.remove}
-                  </Button>
+                  <span>
+                    <Button
+                      variant="link"
+                      isInline
+                      aria-label={t.storageEntries.editOf(entry.storage)}
+                      onClick={() => setEntryToEdit(entry)}
+                    >
+                      {t.ha.edit}
+                    </Button>
+                    <Button
+                      variant="link"
+                      isInline
+                      aria-label={t.storageEntries.removeOf(entry.storage)}
+                      onClick={() => setEntryToRemove(entry)}
+                    >
+                      {t.storageEntries.remove}
+                    </Button>
+                  </span>
                 )}
               </td>
             </tr>
@@ -79,6 +104,13 @@ export function StoragesTab({ cluster }: { cluster: Cluster }) {
         />
       )}
       {typeToAdd === "restic" && <ResticDialog onClose={() => setTypeToAdd(undefined)} />}
+      {entryToEdit && (
+        <EditDialog
+          entry={entryToEdit}
+          nodes={cluster.nodes.map(({ name }) => name)}
+          onClose={() => setEntryToEdit(undefined)}
+        />
+      )}
       {entryToRemove !== undefined && (
         <RemoveDialog entry={entryToRemove} onClose={() => setEntryToRemove(undefined)} />
       )}
@@ -86,17 +118,24 @@ export function StoragesTab({ cluster }: { cluster: Cluster }) {
   );
 }
 
+/** Says whether the online nodes can use a storage. */
+function State({ entry, cluster }: { entry: StorageEntry; cluster: Cluster }) {
+  const t = useText();
+  if (entry.disable) return <StateText state="stopped" text={t.storageEntries.disabled} />;
+  const reports = cluster.nodes
+    .filter(({ state }) => state !== "offline")
+    .flatMap(({ storages }) => storages.filter(({ name }) => name === entry.storage));
+  const lacking = reports.filter(({ available }) => !available).map(({ node }) => node);
+  if (lacking.length > 0)
+    return <span className="kv-bad">{t.storageEntries.missingOn(lacking.join(", "))}</span>;
+  const state = reports.length > 0 ? "available" : "unknown";
+  return <StateText state={state} text={t.state[state]} />;
+}
+
 /** Returns where a storage keeps its data: an export or share on a server, a repository, or a directory. */
 function locationOf({ server, export: exported, share, path, repository }: StorageEntry): string {
   if (server === undefined) return repository ?? path ?? "";
   return share === undefined ? `${server}:${exported ?? ""}` : `//${server}/${share}`;
-}
-
-function contentOf({ content }: StorageEntry, labels: Readonly<Record<string, string>>): string {
-  return content
-    .split(",")
-    .map((type) => labels[type] ?? type)
-    .join(", ");
 }
 
 function RemoveDialog({ entry: { storage, type }, onClose }: { entry: StorageEntry; onClose: () => void }) {

@@ -21,14 +21,13 @@ export function TaskDrawer() {
     upid === undefined ? undefined : (tasks.find((task) => task.upid === upid) ?? readUpid(upid));
   return (
     <section className="kv-tasks" data-open={open} aria-label={t.tasks.title}>
-      <header>
+      <header onClick={() => setOpen(!open)}>
         <Button
           variant="plain"
           size="sm"
           aria-expanded={open}
           aria-label={open ? t.tasks.fold : t.tasks.open}
           icon={open ? <AngleDownIcon /> : <AngleUpIcon />}
-          onClick={() => setOpen(!open)}
         />
         <h2>{t.tasks.title}</h2>
         {runningCount > 0 && <span className="kv-running">{t.tasks.running(runningCount)}</span>}

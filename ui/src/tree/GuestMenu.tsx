@@ -44,7 +44,7 @@ export function GuestMenu({
     for (const eventType of eventTypes) window.addEventListener(eventType, dismiss);
     return () => eventTypes.forEach((eventType) => window.removeEventListener(eventType, dismiss));
   }, [onClose]);
-  const refusal = useRefusal(anchor.guest.vmid, cluster);
+  const refusal = useRefusal(anchor.guest, cluster);
   return (
     <div
       className="kv-menu"

@@ -1,6 +1,6 @@
 /** The tree on the left. It is a single tab stop, and the arrow keys move within it (ARIA tree pattern). */
 
-import { memo, useCallback, useMemo, useRef, useState } from "react";
+import { memo, useCallback, useEffect, useMemo, useRef, useState } from "react";
 import AngleRightIcon from "@patternfly/react-icons/dist/esm/icons/angle-right-icon";
 import ClusterIcon from "@patternfly/react-icons/dist/esm/icons/cluster-icon";
 import { useText } from "../i18n/text";
@@ -33,7 +33,15 @@ export function Tree({ cluster, route, onChosen }: Props) {
   const selectedKey = keyOf(route);
   const [focusedKey, setFocusedKey] = useState<string>();
   const [menu, setMenu] = useState<MenuAnchor>();
-  const closeMenu = useCallback(() => setMenu(undefined), []);
+  const menuKey = menu && guestKey(menu.guest.vmid);
+  const closeMenu = useCallback(() => {
+    setMenu(undefined);
+    if (menuKey) document.getElementById(`tree-${menuKey}`)?.focus({ preventScroll: true });
+  }, [menuKey]);
+  const isListed = rows.some(({ key }) => key === selectedKey);
+  useEffect(() => {
+    document.getElementById(`tree-${selectedKey}`)?.scrollIntoView({ block: "nearest" });
+  }, [selectedKey, isListed]);
   const guest = menu && cluster.guests.find(({ vmid }) => vmid === menu.guest.vmid);
   const tabStop =
     [focusedKey, selectedKey].find((key) => rows.some((row) => row.key === key)) ?? DATACENTER_KEY;

@@ -66,7 +66,7 @@ export function readCluster(status: ClusterStatusRow[], resources: Resource[]): 
     nodes.set(row.name, {
       name: row.name,
       state: row.online ? "online" : "offline",
-      address: row.ip,
+      address: row.ip !== undefined && isLoopback(row.ip) ? undefined : row.ip,
       local: Boolean(row.local),
       guests: [],
       storages: [],
@@ -83,10 +83,13 @@ export function readCluster(status: ClusterStatusRow[], resources: Resource[]): 
   for (const guest of guests) {
     const node = nodes.get(guest.node) ?? unlistedNode(guest.node, undefined);
     nodes.set(guest.node, node);
+    // The node's last report outlives the node by some seconds.
+    if (node.state === "offline" && guest.state !== "template") guest.state = "unknown";
     node.guests.push(guest);
   }
   for (const storage of resources.flatMap(readStorage).sort((a, b) => a.name.localeCompare(b.name))) {
-    nodes.get(storage.node)?.storages.push(storage);
+    const node = nodes.get(storage.node);
+    node?.storages.push({ ...storage, available: storage.available && node.state !== "offline" });
   }
   return {
     name: clusterRow?.name,
@@ -95,6 +98,20 @@ export function readCluster(status: ClusterStatusRow[], resources: Resource[]): 
     guests,
   };
 }
+
+export const isLoopback = (address: string): boolean => address.startsWith("127.") || address === "::1";
+
+/** Returns a guest's id and name, such as "100 web". */
+export const labelOf = ({ vmid, name }: Pick<Guest, "vmid" | "name">): string => `${vmid} ${name}`;
+
+/** Returns the labels of the first few guests as a list. */
+export function labelsOf(guests: readonly Guest[], limit = 5): string {
+  const more = guests.length > limit ? [`… (+${guests.length - limit})`] : [];
+  return [...guests.slice(0, limit).map(labelOf), ...more].join(", ");
+}
+
+export const isOffline = (cluster: Pick<Cluster, "nodes">, node: string): boolean =>
+  cluster.nodes.some(({ name, state }) => name === node && state === "offline");
 
 function unlistedNode(name: string, resource: Resource | undefined): Node {
   const state = resource?.status === "online" || resource?.status === "offline" ? resource.status : "unknown";

@@ -1,0 +1,53 @@
+"""The fake API's list of problems and its cluster log, and the remedies that no other fake has."""
+
+from __future__ import annotations
+
+from aiohttp import web
+from fake_world import WORLD, Json, data
+
+
+def problem(code: str, object: str, message: str, severity: str = "error", **values: str | int) -> Json:
+    """Returns an entry of the list. ``object`` has the form ``node/pve``."""
+    type, _, id = object.partition("/")
+    row: Json = {"code": code, "severity": severity, "object": {"type": type, "id": id}, "nodes": ["pve"]}
+    return row | {"message": message, "remedy": "Mend it.", "values": values}
+
+
+async def problems(request: web.Request) -> web.Response:
+    world = request.app[WORLD]
+    offline = [node for node in world.votes if node not in world.online]
+    rows = [
+        problem("node-offline", f"node/{node}", f"Node {node} is offline.", node=node) for node in offline
+    ]
+    return data(rows + world.problems)
+
+
+async def log(request: web.Request) -> web.Response:
+    source = {
+        "time": 1_773_435_604,
+        "pri": 4,
+        "tag": "pvedaemon",
+        "pid": 1,
+        "node": "pve",
+        "user": "root@pam",
+    }
+    messages = request.app[WORLD].ha.log
+    return data([source | {"id": f"{uid}:pve", "uid": uid, "msg": text} for uid, text in enumerate(messages)])
+
+
+async def create_bridge(request: web.Request) -> web.Response:
+    world = request.app[WORLD]
+    return data(world.begin(request.match_info["node"], "srvreload", "networking", [], lambda: None))
+
+
+async def version(request: web.Request) -> web.Response:
+    return data({"version": "0.3.0", "release": "0.3"})
+
+
+def add_routes(app: web.Application, api: str) -> None:
+    """Add all paths of this module."""
+    app.router.add_get(f"{api}/cluster/problems", problems)
+    app.router.add_post(f"{api}/cluster/problems", problems)
+    app.router.add_get(f"{api}/cluster/log", log)
+    app.router.add_get(f"{api}/version", version)
+    app.router.add_post(f"{api}/kvorum/nodes/{{node}}/network/bridge", create_bridge)

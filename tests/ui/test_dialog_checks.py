@@ -1,0 +1,134 @@
+"""Tests that dialogs say what is certain to fail, and that the page can change what it has added."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+from guest_steps import details, last_request, press, row, visit
+from playwright.sync_api import Locator, Page, expect
+
+pytestmark = pytest.mark.timeout(90)
+LOCAL_DISK = "local:100/vm-100-disk-0.qcow2,size=8G"
+LOCAL_CD = "local:iso/debian-13.iso,media=cdrom,size=1G"
+
+
+def migrate(page: Page) -> Locator:
+    visit(page, "100")
+    page.get_by_role("toolbar").get_by_role("button", name="Migrate").click()
+    return page.get_by_role("dialog")
+
+
+def test_a_local_cd_is_ejected_before_a_migration(page: Page, server: Any) -> None:
+    details(server).settings |= {"ide2": LOCAL_CD, "ide0": "local:100/vm-100-cloudinit.qcow2,media=cdrom"}
+    dialog = migrate(page)
+    expect(dialog).to_contain_text("The CD local:iso/debian-13.iso ties the VM to pve")
+    submit = dialog.get_by_role("button", name="Migrate", exact=True)
+    expect(submit).to_be_disabled()
+    press(page, "Eject the CD")
+    expect(submit).to_be_enabled()
+    assert last_request(server)[2] == {"ide2": "none,media=cdrom"}
+
+
+def test_snapshots_of_local_disks_prevent_a_migration(page: Page, server: Any) -> None:
+    details(server).settings["scsi0"] = LOCAL_DISK
+    details(server).snapshot("before", "", False)
+    dialog = migrate(page)
+    expect(dialog).to_contain_text("Snapshots of local disks can't be migrated: before.")
+    expect(dialog.get_by_role("button", name="Migrate", exact=True)).to_be_disabled()
+    press(page, "Open the snapshots")
+    expect(page.get_by_role("button", name="Delete before")).to_be_visible()
+
+
+def test_a_migration_prefers_a_replica(page: Page, server: Any) -> None:
+    details(server).settings["scsi0"] = LOCAL_DISK
+    server.world.replication.append({"id": "100-0", "target": "pve3", "last_sync": 1_000})
+    dialog = migrate(page)
+    expect(dialog.get_by_label("pve3", exact=True)).to_be_checked()
+    expect(dialog).to_contain_text("only the latest changes")
+    dialog.get_by_label("pve2", exact=True).check()
+    expect(dialog).to_contain_text("Local disks are copied")
+
+
+def test_a_vm_gets_ha_and_a_group_by_clicks_and_migrates_only_within_it(page: Page, server: Any) -> None:
+    server.world.ha.agents = set()
+    details(server).settings |= {"scsi0": LOCAL_DISK, "ide2": LOCAL_CD}
+    visit(page, "100")
+    page.get_by_role("button", name="More", exact=True).click()
+    page.get_by_role("menuitem", name="Manage HA").click()
+    dialog = page.get_by_role("dialog")
+    expect(dialog).to_contain_text("HA needs a replica of them")
+    press(page, "Eject the CD")
+    press(page, "Enable HA on pve, pve2, pve3")
+    expect(dialog).not_to_contain_text("HA does not run")
+    dialog.get_by_role("group", name="Group").get_by_label("pve2").uncheck()
+    press(page, "Add")
+    expect(dialog).to_have_count(0)
+    rule = {"rule": "vm100-nodes", "type": "node-affinity", "resources": "vm:100", "nodes": "pve,pve3"}
+    assert server.world.ha.rules == [rule | {"strict": 1}]
+    migrate(page)
+    expect(dialog).to_contain_text("the HA rule vm100-nodes forbids it")
+    expect(dialog.get_by_label("pve2", exact=True)).to_be_disabled()
+
+
+@pytest.mark.parametrize(("vmid", "is_deleted"), [(300, True), (100, False)])
+def test_a_storage_restores_a_deleted_vm_but_never_over_a_running_one(
+    page: Page, server: Any, vmid: int, is_deleted: bool
+) -> None:
+    volume = f"local:backup/vzdump-qemu-{vmid}-2026_03_13-21_00_04.vma.zst"
+    server.world.storages = {"local": True}
+    server.world.volumes.append({"volid": volume, "content": "backup", "vmid": vmid, "ctime": 1_773_435_604})
+    page.evaluate("location.hash = '#/storage/pve/local'")
+    page.get_by_role("button", name="Restore vzdump").click()
+    dialog = page.get_by_role("dialog")
+    if not is_deleted:
+        expect(dialog).to_contain_text("100 web is running")
+        expect(dialog.get_by_role("button", name="Restore")).to_be_disabled()
+        dialog.get_by_label("VM ID").fill("101")
+        expect(dialog).to_contain_text("Another VM has this ID")
+        dialog.get_by_label("VM ID").fill("300")
+    dialog.get_by_label("Storage").select_option("shared")
+    press(page, "Restore")
+    expect(dialog).to_have_count(0)
+    form = {"vmid": "300", "archive": volume, "storage": "shared"} | ({} if is_deleted else {"unique": "1"})
+    assert last_request(server) == ("POST", "/nodes/pve/qemu", form)
+
+
+def test_a_replication_job_is_changed(page: Page, server: Any) -> None:
+    server.world.replication.append({"id": "100-0", "target": "pve2", "rate": 5, "points": 3})
+    visit(page, "100/replication")
+    page.get_by_role("button", name="Edit replication to pve2").click()
+    page.get_by_label("Schedule").select_option("every minute")
+    page.get_by_label("Rate limit").fill("")
+    press(page, "Save")
+    expect(row(page, "pve2")).to_contain_text("every minute")
+    assert server.world.replication == [{"id": "100-0", "target": "pve2", "schedule": "*:*", "points": "3"}]
+
+
+def test_a_storage_is_changed(page: Page, server: Any) -> None:
+    server.world.storages = {"local": False}
+    server.world.storage_entries[0] |= {"content": "iso,vztmpl", "nodes": "pve,pve2"}
+    page.evaluate("location.hash = '#/datacenter/storage'")
+    expect(row(page, "local")).to_contain_text("not available on pve")
+    page.get_by_role("button", name="Edit local").click()
+    dialog = page.get_by_role("dialog")
+    dialog.get_by_label("Backup").check()
+    dialog.get_by_label("pve3").check()
+    dialog.get_by_label("Enabled").uncheck()
+    press(page, "Save")
+    expect(row(page, "local")).to_contain_text("disabled")
+    assert last_request(server)[2] == {"content": "iso,vztmpl,backup", "delete": "nodes", "disable": "1"}
+
+
+def test_a_file_server_is_tested_before_it_is_saved(page: Page, server: Any) -> None:
+    server.world.refuse_scans = "showmount is missing: apt install nfs-common"
+    page.evaluate("location.hash = '#/datacenter/storage'")
+    page.get_by_role("region", name="Storage").get_by_role("button", name="Add").click()
+    page.get_by_role("menuitem", name="NFS").click()
+    for field, text in (("storage", "nas"), ("server", "192.0.2.10"), ("export", "/vms")):
+        page.locator(f"#{field}").fill(text)
+    press(page, "Add")
+    expect(page.get_by_role("dialog").get_by_role("alert")).to_contain_text("apt install nfs-common")
+    assert len(server.world.storage_entries) == 1
+    press(page, "Add anyway")
+    expect(row(page, "nas")).to_be_visible()

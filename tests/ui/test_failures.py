@@ -1,0 +1,135 @@
+"""Tests that the page tells the truth while something is broken, and offers the remedies."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+from fake_problems import problem
+from guest_steps import last_request, press, visit
+from playwright.sync_api import Page, Route, expect
+
+pytestmark = pytest.mark.timeout(90)
+
+
+def test_problems_are_counted_on_every_view_and_mended_by_their_buttons(page: Page, server: Any) -> None:
+    panel = page.get_by_role("region", name="Problems")
+    expect(panel).to_contain_text("All is well")
+    server.world.problems = [
+        problem("storage-unavailable", "storage/local", "Storage 'local' can't be used."),
+        problem("backup-overdue", "guest/101", "VM 101 has no recent backup.", "warning"),
+        problem("no-bridge", "node/pve", "Node pve has no bridge.", "warning"),
+        problem("host-name-unresolved", "node/pve", "The name does not resolve.", "notice"),
+    ]
+    panel.get_by_role("button", name="Check again").click()
+    expect(panel).to_contain_text("3 problems need you")
+    panel.get_by_role("button", name="Disable storage").click()
+    press(page, "Disable storage")
+    expect(page.get_by_role("dialog")).to_have_count(0)
+    assert last_request(server) == ("PUT", "/storage/local", {"disable": "1"})
+    panel.get_by_role("button", name="Create bridge").click()
+    press(page, "Create bridge")
+    expect(page.get_by_role("log")).to_contain_text("TASK OK")
+    panel.get_by_role("listitem").filter(has_text="no recent backup").get_by_role("link").click()
+    expect(page.get_by_role("button", name="Back up now")).to_be_visible()
+    expect(page.get_by_role("link", name="3 problems need you")).to_have_text("3")
+
+
+def test_without_the_list_the_overview_does_not_claim_that_all_is_well(page: Page) -> None:
+    page.route("**/cluster/problems", lambda route: route.fulfill(status=500, json={"message": "broken"}))
+    page.reload()
+    expect(page.get_by_role("region", name="Problems")).to_contain_text("It is not known whether all is well")
+
+
+def test_problems_are_german_if_their_code_is_known(open_page: Any, logged_in: Any, server: Any) -> None:
+    server.world.problems = [
+        problem("backup-failed", "guest/100", "The last backup failed.", vmid=100),
+        problem("backup-failed", "guest/101", "A value is missing."),
+        problem("constructor", "cluster", "A later version reports this."),
+    ]
+    panel = logged_in(open_page(locale="de-DE")).get_by_role("region", name="Probleme")
+    expect(panel.get_by_role("listitem")).to_contain_text(
+        ["Die letzte Sicherung von VM 100 ist fehlgeschlagen.", "A value is missing.", "A later version"]
+    )
+
+
+def test_a_backup_job_shows_its_last_result(page: Page, server: Any) -> None:
+    server.world.backup_jobs = {"a": {"vmid": "100,101"}, "b": {"all": True, "exclude": "100"}}
+    server.world.notifications.last = [
+        {"vmid": 100, "overdue": 0, "failed": 1_773_435_604},
+        {"vmid": 101, "overdue": 1},
+    ]
+    page.evaluate("location.hash = '#/datacenter/backups'")
+    rows = page.get_by_role("region", name="Backup jobs").locator("tbody tr")
+    expect(rows).to_contain_text(["failed: 100 web", "overdue: 101 database"])
+
+
+def test_the_page_promises_running_vms_only_where_no_watchdog_is_armed(page: Page, server: Any) -> None:
+    card = page.get_by_role("region", name="Quorum")
+    server.world.online = {"pve", "pve2"}
+    expect(card).to_contain_text("Running VMs keep running")
+    server.world.ha.resources = {"vm:100": {"state": "started"}}
+    reset = "HA's watchdog restarts pve, and its VMs stop: 100 web, 101 database."
+    expect(card).to_contain_text(reset)
+    forecast = page.get_by_role("region", name="If a node fails")
+    expect(forecast.get_by_role("row", name="pve2 ")).to_contain_text(reset)
+    expect(forecast.get_by_role("row", name="pve3 is offline now")).to_contain_text("120 archive")
+    server.world.online = {"pve"}
+    expect(page.locator(".kv-banners")).to_contain_text(reset)
+    expect(page.get_by_role("main")).not_to_contain_text("keep running")
+
+
+def test_a_vm_on_a_dead_node_is_not_shown_as_running(page: Page, server: Any) -> None:
+    world = server.world
+    visit(page, "110")
+    state = page.locator(".kv-head .kv-state")
+    expect(state).to_have_text("running")
+    world.ha.resources = {"vm:110": {"state": "fence", "kvorum-fencing": {"silent": 4, "left": 8}}}
+    world.online.discard("pve2")
+    expect(state).to_have_text("unknown")
+    expect(page.get_by_role("region", name="Status")).not_to_contain_text("running")
+    for name in ("Shutdown", "Reset", "Migrate"):
+        expect(page.get_by_role("toolbar").get_by_role("button", name=name)).to_be_disabled()
+    banner = page.locator(".kv-outages")
+    expect(banner).to_contain_text("102 mail: unavailable until pve2 is back")
+    expect(banner).to_contain_text("starts elsewhere in")
+
+
+def test_required_fencing_is_confirmed_from_any_view(page: Page, server: Any) -> None:
+    waits = {"kvorum-fencing": {"silent": 60}, "kvorum-waits": {"cause": "fence-agent"}}
+    server.world.ha.resources = {"vm:110": {"state": "fence", **waits}}
+    server.world.online.discard("pve2")
+    banner = page.locator(".kv-outages")
+    expect(banner).to_contain_text("110 build: waits for a fence agent to switch pve2 off")
+    banner.get_by_role("button", name="pve2 is off").click()
+    press(page, "pve2 is off")
+    expect(banner.get_by_role("button")).to_have_count(0)
+    assert last_request(server) == ("POST", "/kvorum/cluster/ha/fence-confirm", {"node": "pve2"})
+
+
+def test_a_failover_stays_in_the_history_of_the_cluster_and_the_vm(page: Page, server: Any) -> None:
+    server.world.ha.log = [
+        "HA: vm:100 continues from its replica on pve, as it was at 2026-05-04 10:15:00: "
+        "the last 145 s before node pve2 failed are lost",
+        "HA: vm:1000 is recovered from pve2 to pve",
+        "starting task UPID:pve:",
+    ]
+    server.world.ha.resources = {"vm:100": {"state": "started"}}
+    entries = page.get_by_role("region", name="Failures and failovers").locator("dd")
+    lost = "VM 100 started from its replica on pve. The last 2m 25s before pve2 failed are lost."
+    expect(entries).to_have_text([lost, "HA took VM 1000 from pve2 to pve."])
+    visit(page, "100")
+    expect(entries).to_have_text([lost])
+
+
+def test_the_page_notices_that_its_node_has_died_without_closing_a_connection(page: Page) -> None:
+    unanswered: list[Route] = []
+    page.route("**/api2/json/version", lambda route: unanswered.append(route))
+    banner = page.locator(".kv-banners")
+    expect(banner).to_contain_text("The server does not answer")
+    expect(banner.get_by_role("link")).to_have_text(["pve2", "pve3"])
+    expect(banner.get_by_role("link").first).to_have_attribute("href", "https://10.0.0.2:8006/")
+    expect(page.locator(".kv-verdict")).to_have_css("filter", "grayscale(1)")
+    expect(page.get_by_role("main")).not_to_contain_text("All is well")
+    page.unroute_all(behavior="ignoreErrors")
+    expect(banner).to_be_empty()

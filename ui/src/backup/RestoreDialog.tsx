@@ -1,0 +1,113 @@
+/** Restores a backup: over its VM, as a VM that no longer exists, or as a copy with another id. */
+
+import { useEffect, useState } from "react";
+import { Alert } from "@patternfly/react-core";
+import type { BackupRow } from "../api/backup";
+import { createGuest, nextId } from "../api/guest";
+import { useGuestActions } from "../guest/GuestActions";
+import { StorageField } from "../hardware/drives";
+import { useLanguage } from "../i18n/text";
+import { dateAndTime } from "../i18n/units";
+import { Dialog } from "../shell/Dialog";
+import { CheckField } from "../shell/fields";
+import { Field, useAttempt } from "../shell/form";
+import { Act } from "../shell/parts";
+import { useTaskFocus } from "../tasks/focus";
+import { labelOf, type Guest } from "../tree/model";
+
+interface Props {
+  row: BackupRow;
+  /** All guests of the cluster. */
+  guests: readonly Guest[];
+  onClose: () => void;
+}
+
+export function RestoreDialog({ row, guests, onClose }: Props) {
+  const { t, language } = useLanguage();
+  const { follow } = useTaskFocus();
+  const { begin } = useGuestActions();
+  const original = guests.find((guest) => guest.vmid === row.vmid);
+  const isAway = original !== undefined && original.node !== row.node;
+  const needsNewId = isAway || row.vmid === undefined;
+  const [vmid, setVmid] = useState(needsNewId ? "" : String(row.vmid));
+  const [storage, setStorage] = useState("");
+  const [start, setStart] = useState(false);
+  const { errors, attempt, ...state } = useAttempt("vmid", "storage", "start");
+  useEffect(() => {
+    if (needsNewId) void nextId().then((id) => setVmid((typed) => typed || id));
+  }, [needsNewId]);
+  const existing = guests.find((guest) => String(guest.vmid) === vmid);
+  const replaced = existing === original && !isAway ? existing : undefined;
+  const isRunning = replaced?.state === "running" || replaced?.state === "paused";
+  const isTaken = existing !== undefined && replaced === undefined;
+  // A deleted VM comes back as itself, with its MAC addresses.
+  const returns = existing === undefined && vmid === String(row.vmid);
+  const submit = () =>
+    attempt(async () => {
+      const identity = replaced ? { force: 1 } : returns ? {} : { unique: 1 };
+      const options = {
+        vmid,
+        archive: row.volid,
+        storage: storage || undefined,
+        start: start ? 1 : undefined,
+      };
+      follow(await createGuest(row.node, { ...options, ...identity }));
+      onClose();
+    });
+  return (
+    <Dialog
+      title={t.backup.restoreOf(dateAndTime(row.ctime ?? 0, language))}
+      attempt={state}
+      submit={t.backup.restore}
+      danger={replaced !== undefined}
+      ready={vmid !== "" && !isTaken && !isRunning}
+      onSubmit={() => void submit()}
+      onClose={onClose}
+    >
+      <Field
+        id="vmid"
+        label={t.backup.vmid}
+        holds="whole"
+        value={vmid}
+        onChange={setVmid}
+        hint={replaced ? t.backup.vmidHint : undefined}
+        error={isTaken ? t.wizard.vmidFaults.taken : errors.vmid}
+      />
+      <p>
+        {replaced
+          ? t.backup.overwrites
+          : returns
+            ? t.backup.returns(row.node)
+            : original
+              ? t.backup.beside
+              : t.backup.copy}
+      </p>
+      {isAway && <p>{t.backup.away(row.node, original.vmid)}</p>}
+      {isRunning && (
+        <Alert
+          isInline
+          variant="warning"
+          title={t.backup.running(labelOf(replaced))}
+          actionLinks={
+            <Act
+              name={t.guest.shutdown}
+              onClick={() => {
+                onClose();
+                begin(replaced, "shutdown");
+              }}
+            />
+          }
+        />
+      )}
+      <StorageField
+        node={row.node}
+        content="images"
+        value={storage}
+        emptyLabel={t.backup.sameStorage}
+        onChange={setStorage}
+        error={errors.storage}
+      />
+      <CheckField id="start" label={t.backup.start} checked={start} onChange={setStart} />
+    </Dialog>
+  );
+}

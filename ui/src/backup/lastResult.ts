@@ -1,0 +1,39 @@
+/** The result of a backup job's last run, derived from the last backups of its VMs. Pure. */
+
+import type { LastBackup } from "../api/backup";
+import type { BackupJob } from "../api/backupJobs";
+import type { Guest } from "../tree/model";
+
+export interface LastResult {
+  /** The job's VMs whose last backup failed. */
+  failed: Guest[];
+  /** The job's VMs without a recent backup. */
+  overdue: Guest[];
+  /** When the newest good backup of any of the job's VMs began, in Unix seconds. */
+  last: number | undefined;
+}
+
+export function lastResult(
+  job: BackupJob,
+  guests: readonly Guest[],
+  backups: readonly LastBackup[],
+): LastResult {
+  const byId = new Map(backups.map((row) => [row.vmid, row]));
+  const covered = guests.filter((guest) => covers(job, guest));
+  const last = Math.max(0, ...covered.map(({ vmid }) => byId.get(vmid)?.last ?? 0));
+  return {
+    failed: covered.filter(({ vmid }) => byId.get(vmid)?.failed),
+    overdue: covered.filter(({ vmid }) => byId.get(vmid)?.overdue),
+    last: last || undefined,
+  };
+}
+
+function covers(job: BackupJob, { vmid, node, resource }: Guest): boolean {
+  const lists = (key: string) =>
+    String(job[key] ?? "")
+      .split(/[\s,;]+/)
+      .includes(String(vmid));
+  if ((job.node ?? node) !== node) return false;
+  if (job.pool !== undefined) return job.pool === resource.pool;
+  return job.vmid === undefined ? !lists("exclude") : lists("vmid");
+}

@@ -1,0 +1,131 @@
+import type { Shape } from "./en";
+import type { enProblems } from "./enProblems";
+
+export const deProblems: Shape<typeof enProblems> = {
+  problems: {
+    title: "Probleme",
+    none: "Alles in Ordnung",
+    unknown: "Ob alles in Ordnung ist, ist nicht bekannt",
+    count: (count) => (count === 1 ? "1 Problem zu beheben" : `${count} Probleme zu beheben`),
+    severities: { error: "Fehler", warning: "Warnung", notice: "Hinweis" },
+    check: "Erneut prüfen",
+    show: "Ansehen",
+    showAll: (count) => `Alle ${count} anzeigen`,
+    affected: (nodes) => `Betroffen: ${nodes}.`,
+    bridge: "Bridge erstellen",
+    bridgeAsk: (node) => `Bridge auf ${node} erstellen?`,
+    bridgeText:
+      "Die Bridge übernimmt die Adressen der Netzwerkkarte. Verliert der Knoten dadurch seine Verbindungen, stellt er die alte Konfiguration selbst wieder her.",
+    disable: "Storage deaktivieren",
+    disableAsk: (storage) => `Storage ${storage} deaktivieren?`,
+    disableText:
+      "Kein Knoten verwendet den Storage mehr, und VMs mit Festplatten darauf starten nicht. Die Daten bleiben. Unter Rechenzentrum → Storage aktivieren Sie ihn wieder.",
+    haOff: "Aktivieren Sie HA unter Rechenzentrum → HA.",
+    disarmed: "HA ist deaktiviert (disarmed). Fällt ein Knoten aus, werden seine VMs nicht neu gestartet.",
+    arm: "Führen Sie nach Ihren Arbeiten „ha-manager crm-command arm-ha“ aus.",
+    haError: (name) => `HA hat ${name} nach einem Fehler aufgegeben.`,
+    haErrorRemedy:
+      "Suchen Sie die Ursache in den Tasks der VM. Fordern Sie dann „deaktiviert“ an, danach „gestartet“.",
+    replicate: "Prüfen Sie die Replikationsjobs der VM, oder fügen Sie einen hinzu.",
+    makeRoom: "Schaffen Sie auf einem anderen Knoten Arbeitsspeicher, oder lockern Sie die Regeln der VM.",
+  },
+  problemTexts: {
+    "read-only":
+      "Knoten {node} kann nichts ändern und keine VMs starten: {reason}.|„pvecm status“ auf {node} zeigt, welche Knoten fehlen.",
+    "store-down":
+      "pve-cluster antwortet auf {node} nicht. Diese Liste kann veraltet sein.|Prüfen Sie „systemctl status pve-cluster“ auf {node}, und starten Sie den Dienst neu.",
+    "node-offline":
+      "Knoten {node} ist offline.|Starten Sie {node}, oder prüfen Sie sein Netzwerk. Kommt er nicht wieder, entfernen Sie ihn unter Rechenzentrum → Cluster.",
+    "node-silent":
+      "Knoten {node} ist online, meldet aber seine Probleme nicht.|Ist er gerade gestartet, warten Sie kurz. Sonst prüfen Sie dort „systemctl status pvedaemon pve-cluster“.",
+    "node-too-old":
+      "Auf {node} läuft Kvorum {version}, das keine Probleme meldet.|Aktualisieren Sie {node} auf Kvorum {needed} oder neuer.",
+    "versions-differ":
+      "Einige Knoten haben eine ältere Version als Kvorum {version}: {nodes}.|Aktualisieren Sie diese Knoten nacheinander.",
+    "corosync-unreachable":
+      "Knoten {node} antwortet, nimmt aber nicht am Cluster teil.|Erlauben Sie die UDP-Ports 5405 bis 5412, und prüfen Sie dort „systemctl status corosync pve-cluster“.",
+    "link-down":
+      "Link {link} zwischen {node} und {peers} ist ausgefallen.|Prüfen Sie Kabel, Switch und Adressen, und ob die Firewall die UDP-Ports 5405 bis 5412 erlaubt.",
+    "link-loss":
+      "Link {link} zwischen {node} und {peers} verliert Pakete.|Prüfen Sie Kabel, Switch und Auslastung.",
+    "link-slow":
+      "Link {link} zwischen {node} und {peers} ist langsam.|Halten Sie Sicherungen und Migrationen aus diesem Netz heraus.",
+    "link-name-unresolved":
+      "Die Adresse „{name}“ von {node} in der corosync.conf wird nicht oder zu Loopback aufgelöst.|Tragen Sie sie auf jedem Knoten in /etc/hosts ein, bevor Corosync neu startet.",
+    "api-port-closed":
+      "Andere Knoten erreichen Port {port} von {node} ({address}) nicht.|Erlauben Sie TCP-Port {port} zwischen den Knoten, und prüfen Sie dort „systemctl status pveproxy“.",
+    "migration-ports-closed":
+      "Migration und Replikation nach {node} ({address}) scheitern an geschlossenen Ports.|Erlauben Sie die TCP-Ports {first} bis {last} zwischen den Knoten.",
+    "migration-network-unusable":
+      "Knoten {node} braucht im Netz {network} genau eine Adresse, hat aber {count}.|Ändern Sie seine Adressen oder die Cluster-Option „{option}“.",
+    "no-kvm": "Die VMs auf {node} laufen ohne KVM, etwa zehnmal langsamer: {reason}.|Abhilfe: {remedy}.",
+    "guest-without-kvm":
+      "VM {vmid} wurde ohne KVM gestartet und läuft etwa zehnmal langsamer als möglich.|Starten Sie die VM neu.",
+    "no-bridge":
+      "Knoten {node} hat keine Bridge. Seine VMs erreichen das Netzwerk nicht.|Erstellen Sie eine Bridge.",
+    "guest-bridge-missing":
+      "VM {vmid} verwendet die Bridge {bridge}, die es auf {node} nicht gibt.|Erstellen Sie die Bridge, oder geben Sie der VM eine andere.",
+    "bridge-port-missing":
+      "Die Bridge {bridge} auf {node} ist nicht mit ihrem Port {port} verbunden.|Prüfen Sie, ob „ip link“ {port} zeigt, und wenden Sie die Netzwerkkonfiguration erneut an.",
+    "network-package-missing":
+      "Ohne das Paket {package} fehlt {iface} nach dem nächsten Start von {node}.|Führen Sie dort „apt install {package}“ aus.",
+    "no-watchdog":
+      "Knoten {node} hat keinen nutzbaren Watchdog. VMs unter HA laufen dort nicht.|{reason} „ha-manager watchdog-list“ zeigt die Geräte.",
+    "slow-watchdog":
+      "Fällt {node} aus, wartet HA {seconds} s, bevor es seine VMs anderswo startet.|{reason} „ha-manager watchdog-list“ zeigt die Geräte.",
+    "no-time-service":
+      "Auf {node} läuft kein Zeitdienst, daher driftet die Uhr.|Führen Sie dort „apt install systemd-timesyncd“ und „timedatectl set-ntp true“ aus.",
+    "clock-unsynchronised":
+      "Die Uhr von {node} ist nicht synchron, obwohl {service} läuft.|Der Knoten muss einen Zeitserver erreichen (UDP-Port 123). Siehe „journalctl -u {service}“.",
+    "clock-wrong":
+      "Die Uhr von {node} weicht um {seconds} s von den anderen ab.|Führen Sie dort „timedatectl set-ntp true“ aus.",
+    "clocks-differ":
+      "Die Uhren von {node} und {peer} weichen um {seconds} s voneinander ab.|Führen Sie auf beiden „timedatectl set-ntp true“ aus.",
+    "host-name-changed":
+      "Knoten {node} heißt jetzt „{name}“ und findet nach einem Neustart seine VMs nicht.|Führen Sie dort „hostnamectl set-hostname {node}“ aus. Zum Umbenennen dient „pvecm rename“.",
+    "host-name-unresolved":
+      "Der Name {node} wird nicht aufgelöst. In Zertifikat und Mails fehlt die Domain.|Tragen Sie dort „ADRESSE {node}.DOMAIN {node}“ in /etc/hosts ein.",
+    "host-name-ambiguous":
+      "Der Name {node} zeigt auf keine Adresse des Knotens ({addresses}).|Tragen Sie in /etc/hosts die Adresse ein, unter der andere Knoten ihn erreichen sollen.",
+    "storage-unavailable":
+      "Storage {storage} ist nicht nutzbar: {reason}.|Prüfen Sie Festplatte, Server und Einstellungen, oder deaktivieren Sie den Storage.",
+    "storage-package-missing":
+      "Für den Storage {storage} fehlt ein Paket: {packages}.|Führen Sie auf den betroffenen Knoten „apt install {packages}“ aus.",
+    "storage-config-invalid":
+      "Kein Storage ist nutzbar, weil die Konfiguration ungültig ist: {reason}.|Korrigieren Sie /etc/pve/storage.cfg.",
+    "storage-full":
+      "Storage {storage} ist zu {percent} % voll.|Löschen Sie alte Sicherungen, Snapshots oder ungenutzte Festplatten. Ist er voll, halten die VMs an.",
+    "backup-failed":
+      "Die letzte Sicherung von VM {vmid} ist fehlgeschlagen.|Lesen Sie das Protokoll des Tasks, prüfen Sie den Storage des Jobs, und sichern Sie die VM erneut.",
+    "backup-overdue":
+      "VM {vmid} hat trotz Sicherungsjob keine aktuelle Sicherung.|Sichern Sie die VM jetzt, und prüfen Sie, ob ihr Knoten zur Zeit des Jobs läuft.",
+    "backup-package-missing":
+      "Dem Sicherungsjob {job} fehlt das Paket lzop.|Führen Sie „apt install lzop“ aus, oder stellen Sie den Job auf zstd um.",
+    "replication-failed":
+      "Die Replikation von VM {vmid} nach {target} ist fehlgeschlagen: {reason}.|Beheben Sie die Ursache. Der Job versucht es dann von selbst erneut.",
+    "notification-undelivered":
+      "Benachrichtigungen an das Ziel {target} kommen nicht an.|Ein Test des Ziels zeigt die Ursache. Korrigieren oder deaktivieren Sie es.",
+    "mail-package-missing":
+      "Benachrichtigungen per Mail scheitern, weil /usr/sbin/sendmail fehlt.|Führen Sie „apt install postfix“ aus, oder verwenden Sie ein SMTP-Ziel.",
+    "qdevice-package-missing":
+      "Knoten {node} fehlt die Stimme des QDevice.|Führen Sie dort „apt install {packages}“ aus.",
+    "guest-unreachable":
+      "VM {vmid} lässt sich nicht verwalten: Ihr Knoten {node} ist offline oder schreibgeschützt.|Wenden Sie sich an den Administrator des Knotens.",
+  },
+  outage: {
+    title: (nodes, count) =>
+      count === 1 ? `Knoten ${nodes} ist offline.` : `Die Knoten ${nodes} sind offline.`,
+    offline: (node) => `Der Knoten ${node} dieser VM ist offline.`,
+    down: (node) => `nicht verfügbar, bis ${node} zurück ist`,
+    watched: "HA übernimmt, sobald der Knoten als ausgefallen gilt",
+    waits: (reason) => `wartet auf ${reason}`,
+    history: "Ausfälle und Failover",
+    log: {
+      lost: (node) => `Knoten ${node} ist ausgefallen.`,
+      fenced: (node) => `Fencing von ${node} abgeschlossen: Seine VMs durften anderswo starten.`,
+      recovered: (vmid, from, to) => `HA hat VM ${vmid} von ${from} nach ${to} übernommen.`,
+      replica: (vmid, node, lost, former) =>
+        `VM ${vmid} ist aus ihrem Replikat auf ${node} gestartet. Die letzten ${lost} vor dem Ausfall von ${former} sind verloren.`,
+    },
+  },
+};

@@ -1,0 +1,50 @@
+/** The list of problems and the failures of nodes, in English. */
+export const enProblems = {
+  problems: {
+    title: "Problems",
+    none: "All is well",
+    unknown: "It is not known whether all is well",
+    count: (count: number) => (count === 1 ? "1 problem needs you" : `${count} problems need you`),
+    severities: { error: "Error", warning: "Warning", notice: "Notice" },
+    check: "Check again",
+    show: "Show",
+    showAll: (count: number) => `Show all ${count}`,
+    affected: (nodes: string) => `Affected: ${nodes}.`,
+    bridge: "Create bridge",
+    bridgeAsk: (node: string) => `Create a bridge on ${node}?`,
+    bridgeText:
+      "The bridge takes over the addresses of the node's network card. If the node then loses its connections, it restores the old configuration by itself.",
+    disable: "Disable storage",
+    disableAsk: (storage: string) => `Disable storage ${storage}?`,
+    disableText:
+      "No node uses the storage any more, and VMs with disks there can't start. Its data stays. You can enable it again under Datacenter → Storage.",
+    haOff: "Enable HA under Datacenter → HA.",
+    disarmed: "HA is disarmed, so no VM is restarted when its node fails.",
+    arm: "Run 'ha-manager crm-command arm-ha' when your work is done.",
+    haError: (name: string) => `HA gave up on ${name} after an error.`,
+    haErrorRemedy: "Find the cause in the VM's tasks. Then request “disabled”, and after that “started”.",
+    replicate: "Check the VM's replication jobs, or add one.",
+    makeRoom: "Free memory on another node, or relax the VM's rules.",
+  },
+  /**
+   * Maps a problem's code to "MESSAGE|REMEDY", with {name} for each of its values.
+   * English has no entries, because the server's sentences are English.
+   */
+  problemTexts: {} as Readonly<Record<string, string>>,
+  outage: {
+    title: (nodes: string, count: number) =>
+      count === 1 ? `Node ${nodes} is offline.` : `The nodes ${nodes} are offline.`,
+    offline: (node: string) => `The VM's node ${node} is offline.`,
+    down: (node: string) => `unavailable until ${node} is back`,
+    watched: "under HA, which takes over once the node counts as lost",
+    waits: (reason: string) => `waits for ${reason}`,
+    history: "Failures and failovers",
+    log: {
+      lost: (node: string) => `Node ${node} was lost.`,
+      fenced: (node: string) => `Node ${node} was fenced, so its VMs could start elsewhere.`,
+      recovered: (vmid: string, from: string, to: string) => `HA took VM ${vmid} from ${from} to ${to}.`,
+      replica: (vmid: string, node: string, lost: string, former: string) =>
+        `VM ${vmid} started from its replica on ${node}. The last ${lost} before ${former} failed are lost.`,
+    },
+  },
+};

@@ -1,0 +1,98 @@
+/** The button that mends a problem. It asks first if the remedy changes a setting. */
+
+import { useState } from "react";
+import { createBridge } from "../api/problems";
+import { runJob } from "../api/replication";
+import { useRights } from "../api/rights";
+import { changeStorage } from "../api/storages";
+import { useGuestActions } from "../guest/GuestActions";
+import { useText } from "../i18n/text";
+import { Dialog } from "../shell/Dialog";
+import { useAttempt } from "../shell/form";
+import { Act } from "../shell/parts";
+import { useTaskFocus } from "../tasks/focus";
+import type { Cluster } from "../tree/model";
+import type { Remedy } from "./model";
+
+interface Offer {
+  name: string;
+  /** The path and the privilege that the remedy needs. */
+  right: [string, string];
+  question?: { title: string; text: string };
+  run: () => unknown;
+}
+
+export function RemedyButton({ remedy, cluster }: { remedy: Remedy; cluster: Cluster }) {
+  const t = useText();
+  const may = useRights();
+  const { name, right, question, run } = useOffer(remedy, cluster);
+  const [asking, setAsking] = useState(false);
+  const { attempt, failure, working } = useAttempt();
+  const submit = () =>
+    void attempt(async () => {
+      await run();
+      setAsking(false);
+    });
+  const lacks = may(...right) ? undefined : t.rights.lacks(right[1]);
+  return (
+    <>
+      {!question && failure !== undefined && (
+        <span className="kv-bad" role="alert">
+          {failure}
+        </span>
+      )}
+      <Act
+        name={name}
+        refused={cluster.quorate ? lacks : t.quorum.actionRefused}
+        onClick={question ? () => setAsking(true) : submit}
+      />
+      {asking && question && (
+        <Dialog
+          title={question.title}
+          attempt={{ failure, working }}
+          submit={name}
+          onSubmit={submit}
+          onClose={() => setAsking(false)}
+        >
+          <p>{question.text}</p>
+        </Dialog>
+      )}
+    </>
+  );
+}
+
+function useOffer(remedy: Remedy, cluster: Cluster): Offer {
+  const t = useText();
+  const { follow } = useTaskFocus();
+  const { begin } = useGuestActions();
+  switch (remedy.kind) {
+    case "bridge":
+      return {
+        name: t.problems.bridge,
+        right: [`/nodes/${remedy.node}`, "Sys.Modify"],
+        question: { title: t.problems.bridgeAsk(remedy.node), text: t.problems.bridgeText },
+        run: async () => follow(await createBridge(remedy.node)),
+      };
+    case "disable":
+      return {
+        name: t.problems.disable,
+        right: ["/storage", "Datastore.Allocate"],
+        question: { title: t.problems.disableAsk(remedy.storage), text: t.problems.disableText },
+        run: () => changeStorage(remedy.storage, { disable: 1 }),
+      };
+    case "replicate":
+      return {
+        name: t.replication.run,
+        right: [`/vms/${remedy.job.split("-")[0] ?? ""}`, "VM.Replicate"],
+        run: () => runJob(remedy.node, remedy.job),
+      };
+    case "guest": {
+      const guest = cluster.guests.find(({ vmid }) => vmid === remedy.vmid);
+      return {
+        name: t.guest[remedy.action],
+        right: remedy.action === "ha" ? ["/", "Sys.Console"] : [`/vms/${remedy.vmid}`, "VM.PowerMgmt"],
+        run: () => guest && begin(guest, remedy.action),
+      };
+    }
+  }
+}
