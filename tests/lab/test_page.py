@@ -157,7 +157,7 @@ def test_a_change_on_another_node_is_pushed_to_the_page(
     expect(page.locator(".kv-head .kv-state")).to_have_text("running", timeout=UPDATE_MS)
     latest = page.locator(".kv-latest")
     expect(latest).to_contain_text(f"Start VM {vmid}", timeout=UPDATE_MS)
-    polled = "/cluster/(problems|ha/status)"  # these have no events
+    polled = "/cluster/(problems|ha/status|backups)"  # events don't carry these
     assert [url for url in urls if "/cluster/" in url and not re.search(polled, url)] == [], (
         "events must update the lists"
     )

@@ -155,6 +155,7 @@ def application(world: World) -> web.Application:
         (f"{guest}/status/current", fake_vms.guest_status),
         (f"{guest}/config", fake_vms.guest_config),
         (f"{guest}/migrate", fake_vms.migrate_check),
+        (f"{guest}/agent/network-get-interfaces", fake_vms.interfaces),
         (f"{guest}/cloudinit", fake_vms.cloud_init),
         (f"{guest}/pending", fake_vms.guest_pending),
         (f"{guest}/snapshot", fake_vms.snapshots),

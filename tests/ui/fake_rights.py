@@ -13,7 +13,7 @@ Granted = dict[str, dict[str, int]]
 _GUEST = (
     "Allocate Audit Backup Clone Config.CDROM Config.CPU Config.Cloudinit Config.Disk Config.HWType "
     "Config.Memory Config.Network Config.Options Console Migrate PowerMgmt Replicate Snapshot "
-    "Snapshot.Rollback"
+    "Snapshot.Rollback GuestAgent.Audit"
 )
 _SYSTEM = "Sys.Audit Sys.Console Sys.Modify Sys.PowerMgmt Datastore.Audit Datastore.AllocateSpace "
 _SYSTEM += "Datastore.Allocate Datastore.AllocateTemplate Sys.AccessNetwork Realm.AllocateUser User.Modify"
@@ -24,7 +24,7 @@ VM_USER = ("VM.Audit", "VM.Backup", "VM.Console", "VM.PowerMgmt", "VM.Config.CDR
 """The privileges of the role PVEVMUser."""
 
 _NEEDED = [
-    (r"GET /(cluster/(status|config/.*)|kvorum/(quorum|links|cluster/.*))", "/", "Sys.Audit"),
+    (r"GET /(cluster/(status|config/.*)|kvorum/(quorum|links|cluster/(?!backups).*))", "/", "Sys.Audit"),
     (r"GET /cluster/ha/.*", "/", "Sys.Audit"),
     (r"(POST|PUT|DELETE) /cluster/ha/.*", "/", "Sys.Console"),
     (r"GET /nodes/(?P<node>\w+)/status", "/nodes/{node}", "Sys.Audit"),

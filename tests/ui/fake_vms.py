@@ -46,6 +46,18 @@ async def guest_config(request: web.Request) -> web.Response:
     )
 
 
+async def interfaces(request: web.Request) -> web.Response:
+    vmid, guest = guest_of(request)
+    if guest.get("has_no_agent"):
+        return refuse(500, "QEMU guest agent is not running")
+    addresses = {"lo": ["127.0.0.1", "::1"], "eth0": ["fe80::1", f"2001:db8::{vmid}", f"192.0.2.{vmid}"]}
+    rows = [
+        {"name": name, "ip-addresses": [{"ip-address": address} for address in own]}
+        for name, own in addresses.items()
+    ]
+    return data({"result": rows})
+
+
 async def guest_pending(request: web.Request) -> web.Response:
     return data(details_of(request).pending())
 
@@ -229,7 +241,7 @@ async def migrate_check(request: web.Request) -> web.Response:
         for text in values
         if text.startswith("local:")
     ]
-    return data({"running": running, "local_disks": local, "local_resources": []})
+    return data({"running": running, "local_disks": local, "local_resources": []} | guest.get("findings", {}))
 
 
 async def power(request: web.Request) -> web.Response:

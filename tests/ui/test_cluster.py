@@ -10,6 +10,8 @@ from typing import Any
 import pytest
 from playwright.sync_api import Locator, Page, expect
 
+from kvorum.cluster.admission import HostFacts, join_refusals
+
 FINGERPRINT = ":".join(["A1"] * 32)
 INFORMATION = base64.b64encode(
     json.dumps(
@@ -244,6 +246,17 @@ class TestJoin:
         submit(dialog, "Join “home”")
         expect(dialog).to_contain_text("The node has joined the cluster.")
         assert changes(server)[0][2]["keep-guests"] == "1"
+
+    def test_a_refusal_names_the_check_box_and_no_option_of_a_command(self, standalone: Page) -> None:
+        (refusal,) = join_refusals(HostFacts("pve", (), False, False, False, guests=("VM 100",)), {})
+        standalone.route(
+            "**/cluster/config/join", lambda route: route.fulfill(status=500, json={"message": refusal})
+        )
+        dialog = press(standalone, "Join Cluster")
+        dialog.get_by_label("Join Information or token").fill(INFORMATION)
+        dialog.get_by_label("Password", exact=True).fill("secret")
+        submit(dialog, "Join “home”")
+        expect(dialog.get_by_role("alert")).to_contain_text("This node has VMs: VM 100. Select “Keep")
 
     def test_the_session_outlives_the_change_of_keys(self, standalone: Page, server: Any) -> None:
         server.world.hold_at = 2

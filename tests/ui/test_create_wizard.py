@@ -14,14 +14,15 @@ class TestWizard:
         expect(page.locator("#vmid")).to_have_value("103")
         page.locator("#name").fill("new")
         press(page, "Next")
-        page.locator("#storage-iso").select_option("local")
-        expect(page.get_by_role("dialog").get_by_role("button", name="Next")).to_be_disabled()
         page.locator("#image").select_option("local:iso/debian-13.iso")
         press(page, "Next")
         page.locator("#scsi0-storage").select_option("shared")
         page.locator("#scsi0-gib").fill("8")
         for _ in range(4):
             press(page, "Next")
+        summary = page.get_by_role("dialog").locator(".kv-facts")
+        expect(summary).to_contain_text("Memory2 GiB")
+        expect(summary).to_contain_text("Disk scsi0shared, 8 GiB")
         page.get_by_label("Start after creation").check()
         press(page, "Create")
         expect(page.locator("#main h1")).to_contain_text("new")
@@ -61,6 +62,20 @@ class TestWizard:
         page.keyboard.type("new")
         page.keyboard.press("Escape")
         expect(page.locator("#name")).to_have_value("new")
+
+    def test_a_missing_iso_image_is_uploaded_and_next_stays_in_its_place(self, page: Page) -> None:
+        page.get_by_role("button", name="Create VM").click()
+        expect(page.locator("#vmid")).to_have_value("103")
+        next_button = page.get_by_role("button", name="Next")
+        place = next_button.bounding_box()
+        next_button.click()
+        with page.expect_file_chooser() as chooser:
+            page.get_by_role("button", name="Upload an ISO image to local").click()
+        chooser.value.set_files({"name": "new os.iso", "mimeType": "text/plain", "buffer": b"CD001"})
+        expect(page.locator("#image")).to_have_value("local:iso/new_os.iso")
+        next_button.click()
+        expect(page.locator("#scsi0-storage")).to_be_visible()
+        assert next_button.bounding_box() == place
 
     def test_a_server_error_is_shown_in_its_wizard_step(self, page: Page, server: Any) -> None:
         server.world.refuse_settings = {"cores": "'0' is not a whole number from 1 to 4096"}

@@ -50,6 +50,24 @@ def test_a_migration_prefers_a_replica(page: Page, server: Any) -> None:
     expect(dialog).to_contain_text("Local disks are copied")
 
 
+def test_a_migration_shows_what_the_server_has_found_on_each_node(page: Page, server: Any) -> None:
+    def finding(code: str, message: str) -> list[dict[str, str]]:
+        return [{"code": code, "message": message, "remedy": "mend it"}]
+
+    server.world.guests[100]["findings"] = {
+        "allowed_nodes": ["pve3"],
+        "not_allowed_nodes": {"pve2": {"obstacles": finding("bridge", "vmbr1 is missing")}},
+        "warnings": {"pve3": finding("accelerator", "the VM runs slowly")},
+        "unknown": {"pve3": finding("new-code", "the node is silent")},
+    }
+    dialog = migrate(page)
+    expect(dialog.get_by_label("pve2", exact=True)).to_be_disabled()
+    expect(dialog).to_contain_text("vmbr1 is missing; mend it.")
+    expect(dialog).to_contain_text("the VM runs slowly; mend it.")
+    expect(dialog).to_contain_text("could not be checked for pve3the node is silent")
+    expect(dialog.get_by_role("button", name="Migrate", exact=True)).to_be_enabled()
+
+
 def test_a_vm_gets_ha_and_a_group_by_clicks_and_migrates_only_within_it(page: Page, server: Any) -> None:
     server.world.ha.agents = set()
     details(server).settings |= {"scsi0": LOCAL_DISK, "ide2": LOCAL_CD}

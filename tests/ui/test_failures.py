@@ -79,6 +79,20 @@ def test_the_page_promises_running_vms_only_where_no_watchdog_is_armed(page: Pag
     expect(page.get_by_role("main")).not_to_contain_text("keep running")
 
 
+def test_the_forecast_says_what_another_node_lacks(page: Page) -> None:
+    fates = [
+        {"vmid": 100, "cause": "fit", "reason": "pve2 has no bridge vmbr1."},
+        {"vmid": 101, "target": "pve2", "remarks": ["Its CD is ejected."]},
+    ]
+    common = {"quorate": 1, "shutdown": "recover", "reboot": "wait"}
+    rows = [{"node": "pve", "guests": fates, **common}, {"node": "pve2", "guests": [], **common}]
+    page.route("**/ha/outlook", lambda route: route.fulfill(json={"data": rows}))
+    page.reload()
+    forecast = page.get_by_role("region", name="If a node fails")
+    expect(forecast).to_contain_text("lack something that it needspve2 has no bridge vmbr1.")
+    expect(forecast).to_contain_text("starts on pve2Its CD is ejected.")
+
+
 def test_a_vm_on_a_dead_node_is_not_shown_as_running(page: Page, server: Any) -> None:
     world = server.world
     visit(page, "110")

@@ -139,7 +139,6 @@ class TestHardware:
     def test_an_image_is_put_into_the_cd_drive(self, page: Page, server: Any) -> None:
         visit(page, "100/hardware")
         choose(page, "CD drive ide2", "Edit")
-        page.locator("#storage-iso").select_option("local")
         page.locator("#image").select_option("local:iso/debian-13.iso")
         press(page, "OK")
         expect(row(page, "CD drive ide2")).to_contain_text("local:iso/debian-13.iso")

@@ -228,6 +228,27 @@ class TestGuest:
         expect(config).to_contain_text("virtio=BC:24:11:5A:10:4F,bridge=vmbr0")
         expect(page.get_by_role("region", name="Notes")).to_contain_text("family's photos")
 
+    def test_it_shows_its_addresses_and_its_protection(self, page: Page, server: Any) -> None:
+        server.world.notifications.last = [{"vmid": 100, "overdue": 0, "failed": 1_773_435_604}]
+        server.world.replication.append({"id": "100-0", "target": "pve3", "last_sync": 1_773_435_604})
+        server.world.guests[101]["has_no_agent"] = True
+        choose_guest(page, "web")
+        status = page.get_by_role("region", name="Status")
+        expect(status.locator(".kv-mono")).to_have_text("192.0.2.100 2001:db8::100")
+        expect(page.get_by_role("region", name="Protection").locator("dd")).to_contain_text(
+            ["failed Mar 1", "on pve3, as of Mar 1", "not under HA"]
+        )
+        choose_guest(page, "database")
+        expect(status).to_contain_text("the guest agent does not answer")
+
+    def test_the_log_of_a_success_folds_at_the_next_click(self, page: Page) -> None:
+        choose_guest(page, "mail")
+        press(page, "Start")
+        drawer = page.get_by_role("region", name="Tasks", exact=True)
+        expect(drawer.locator("tr[aria-selected=true] .kv-result")).to_have_text("OK")
+        choose_guest(page, "web")
+        expect(drawer).to_have_attribute("data-open", "false")
+
     def test_start_runs_a_task_whose_log_is_shown(self, page: Page, server: Any) -> None:
         choose_guest(page, "mail")
         press(page, "Start")
@@ -358,6 +379,8 @@ class TestLooks:
         choose_guest(page, "database")
         expect(tree).to_be_hidden()
         expect(page.get_by_role("region", name="Configuration")).to_contain_text("scsi0")
+        buttons = page.get_by_role("toolbar").get_by_role("button")
+        expect(buttons).to_have_text(["Shutdown", "Migrate…", "More"])
         assert page.evaluate("document.documentElement.scrollWidth") <= 390
         assert page.evaluate("document.getElementById('main').scrollWidth") <= 390
 

@@ -68,7 +68,17 @@ test("a membership event updates the quorum and which nodes are online", () => {
   expect(updated).toMatchObject([{ quorate: 0 }, { online: 1 }, { online: 0 }]);
 });
 
-const CLUSTER = [["status"], ["quorum"], ["votes"], ["migrate"], ["join"], ["device"], ["forecast"], ["problems"], ["ha"]];
+const CLUSTER = [
+  ["status"],
+  ["quorum"],
+  ["votes"],
+  ["migrate"],
+  ["join"],
+  ["device"],
+  ["forecast"],
+  ["problems"],
+  ["ha"],
+];
 
 describe("the data that a change makes stale", () => {
   test.each<[string, Change, unknown]>([

@@ -190,9 +190,20 @@ export function translateError(status: number, head: string, path: string): stri
   const { errors } = words();
   if (status === 401 && /invalid (PVE ticket|csrf token)|^no ticket/i.test(head)) return errors.expired;
   if (OUTDATED_DIGEST.test(head)) return errors.edited;
+  const known = translateRefusal(head);
+  if (known !== undefined) return known;
   if (!UNREACHABLE_STATUSES.has(status)) return undefined;
   const node = /^\/nodes\/([^/]+)/.exec(path)?.[1];
   return node === undefined ? errors.silent : errors.silentNode(decodeURIComponent(node));
+}
+
+/** Replaces the refusals that name a command's option with sentences that name the page's control. */
+function translateRefusal(head: string): string | undefined {
+  const { errors } = words();
+  const guests = /contains virtual guests, whose ids may exist in the cluster: ([^;]+);/.exec(head)?.[1];
+  if (guests !== undefined) return errors.joinWithGuests(guests);
+  const running = /VM ([\d, ]+) is running\. Shut it down before you join/.exec(head)?.[1];
+  return running === undefined ? undefined : errors.joinWhileRunning(running);
 }
 
 /**

@@ -1,5 +1,6 @@
 /** The requests of a guest's tabs and of the wizard: devices, options, snapshots, consoles, new guests. */
 
+import { useQueries } from "@tanstack/react-query";
 import { call, type Parameters } from "./client";
 import { callAndRefresh, digestOf, refreshAll, useGuest, useLive } from "./live";
 import { guestPath, nodePath } from "./paths";
@@ -84,6 +85,23 @@ export const useVolumes = (node: string, storage: string, content: string) =>
     `${nodePath(node)}/storage/${encodeURIComponent(storage)}/content?content=${content}`,
     { missing: [] },
   );
+
+/** Returns the ISO images on these storages of a node, and the first error. */
+export function useIsoImages(node: string, storages: readonly string[]) {
+  const answers = useQueries({
+    queries: storages.map((storage) => ({
+      queryKey: ["volumes", node, storage, "iso"],
+      queryFn: () =>
+        call<VolumeRow[]>("GET", `${nodePath(node)}/storage/${encodeURIComponent(storage)}/content`, {
+          content: "iso",
+        }),
+    })),
+  });
+  return {
+    images: answers.flatMap(({ data }) => data ?? []),
+    failure: answers.find(({ error }) => error)?.error?.message,
+  };
+}
 
 export const useBridges = (node: string) =>
   useLive<(NetworkRow & { type?: string })[]>(["bridges", node], `${nodePath(node)}/network`, {

@@ -95,6 +95,10 @@ export interface GuestFate {
   target?: string;
   /** Why the guest stays off, or what it would lack on its target. */
   cause?: string;
+  /** The cause as an English sentence. */
+  reason?: string;
+  /** What the guest would lose on its target, and what is not known about that node. */
+  remarks?: string[];
 }
 
 /** What happens to a node's HA guests when the node shuts down or reboots cleanly. */

@@ -76,9 +76,16 @@ export const useReplication = (node: string, guest: number) =>
     refetchInterval: POLL_MS,
   });
 
-/** Returns a guest's enabled jobs; undefined while they are unknown. Unlike `useReplication`, it does not poll. */
-export function useGuestJobs({ node, vmid }: { node: string; vmid: number }): ReplicationRow[] | undefined {
+const SLOW_POLL_MS = 30_000;
+
+/** Returns a guest's enabled jobs; undefined while they are unknown. It polls only if there are jobs. */
+export function useGuestJobs(
+  { node, vmid }: { node: string; vmid: number },
+  enabled = true,
+): ReplicationRow[] | undefined {
   const { data } = useQuery({
+    enabled,
+    refetchInterval: ({ state }) => (state.data?.length ? SLOW_POLL_MS : false),
     queryKey: ["replication", node, vmid],
     queryFn: () =>
       call<ReplicationRow[]>("GET", `/nodes/${encodeURIComponent(node)}/replication`, { guest: vmid }),

@@ -242,14 +242,22 @@ export interface GuestStatus {
 /** The answer of GET /nodes/N/qemu/ID/config: all settings in the file, and its digest. */
 export type GuestConfig = Record<string, string | number>;
 
+/** One fact about a guest on another node. `message` and `remedy` are English clauses. */
+export interface Finding {
+  code: string;
+  message: string;
+  remedy: string;
+}
+
 /** The answer of GET /nodes/N/qemu/ID/migrate: the possible targets, and the obstacles. */
 export interface MigrationCheck {
   running?: Flag | boolean;
   allowed_nodes?: string[];
-  not_allowed_nodes?: Record<
-    string,
-    { unavailable_storages?: string[]; cpu_obstacles?: string[] } | undefined
-  >;
+  not_allowed_nodes?: Record<string, { unavailable_storages?: string[]; obstacles?: Finding[] } | undefined>;
+  /** By node: what would trouble a later start there. */
+  warnings?: Record<string, Finding[] | undefined>;
+  /** By node: what could not be checked. */
+  unknown?: Record<string, Finding[] | undefined>;
   local_disks?: { volid: string; size?: number; cdrom?: Flag | boolean; is_unused?: Flag | boolean }[];
   local_resources?: string[];
 }

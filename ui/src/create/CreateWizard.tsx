@@ -5,11 +5,13 @@
 
 import { useEffect, useState } from "react";
 import { Alert, Button, Form, Modal, ModalBody, ModalFooter, ModalHeader } from "@patternfly/react-core";
-import { createGuest, nextId, type Settings } from "../api/guest";
+import { createGuest, nextId } from "../api/guest";
+import { DeviceFacts } from "../hardware/DeviceFacts";
 import { diskValue, DEFAULT_DISK } from "../hardware/disk";
 import { cdValue } from "../hardware/drives";
 import { DEFAULT_NIC } from "../hardware/fields";
 import { useText } from "../i18n/text";
+import { systemNames } from "../options/systems";
 import { CheckField } from "../shell/fields";
 import { DialogFailure, hasUnparsableField, useAttempt } from "../shell/form";
 import { goTo } from "../shell/route";
@@ -69,7 +71,9 @@ export default function CreateWizard({
   }
   const stepIndex = STEPS.indexOf(step);
   const settings = settingsOf(draft, diskValue, cdValue);
-  const summary: Settings = { node: draft.node, ...settings };
+  const config = Object.fromEntries(
+    Object.entries(settings).flatMap(([key, value]) => (value === undefined ? [] : [[key, value] as const])),
+  );
   // Escape also closes a dropdown, so it must not discard what the user has entered.
   const isTouched = stepIndex > 0 || draft.name !== "";
   const usedIds = cluster.guests.map(({ vmid }) => vmid);
@@ -84,6 +88,7 @@ export default function CreateWizard({
   return (
     <Modal
       isOpen
+      className="kv-wizard-box"
       variant="medium"
       aria-labelledby="create-title"
       elementToFocus="#name"
@@ -127,19 +132,18 @@ export default function CreateWizard({
           >
             {step === "confirm" ? (
               <>
-                <table className="kv-table kv-config">
-                  <tbody>
-                    {Object.entries(summary).map(
-                      ([key, value]) =>
-                        value !== undefined && (
-                          <tr key={key}>
-                            <th scope="row">{key}</th>
-                            <td className="kv-mono">{value}</td>
-                          </tr>
-                        ),
-                    )}
-                  </tbody>
-                </table>
+                <DeviceFacts
+                  config={config}
+                  first={[
+                    [t.node, draft.node],
+                    [t.backup.vmid, draft.vmid],
+                    [t.options.names.name, draft.name],
+                    [
+                      t.options.names.ostype,
+                      systemNames(t).find(({ value }) => value === draft.ostype)?.label,
+                    ],
+                  ]}
+                />
                 <CheckField id="start" label={t.wizard.start} checked={start} onChange={setStart} />
               </>
             ) : (
@@ -185,8 +189,8 @@ function initialDraft(node: string): Draft {
     name: "",
     onboot: false,
     ostype: "l26",
-    cd: { storage: "", volume: "" },
-    drivers: { storage: "", volume: "" },
+    cd: "",
+    drivers: "",
     agent: true,
     serial: false,
     disks: [DEFAULT_DISK],

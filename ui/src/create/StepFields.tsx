@@ -29,7 +29,6 @@ interface Props {
 }
 
 const MAX_DISKS = 4;
-const NO_CD = { storage: "", volume: "" };
 
 export function StepFields({ step, draft, cluster, errors, onChange }: Props) {
   const t = useText();
@@ -51,8 +50,8 @@ export function StepFields({ step, draft, cluster, errors, onChange }: Props) {
             onChange={(next) =>
               set({
                 node: next,
-                cd: NO_CD,
-                drivers: NO_CD,
+                cd: "",
+                drivers: "",
                 disks: draft.disks.map((disk) => ({ ...disk, storage: "", image: "" })),
               })
             }

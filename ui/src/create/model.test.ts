@@ -16,8 +16,8 @@ const DRAFT: Draft = {
   name: "",
   onboot: false,
   ostype: "l26",
-  cd: { storage: "", volume: "" },
-  drivers: { storage: "", volume: "" },
+  cd: "",
+  drivers: "",
   agent: true,
   serial: false,
   disks: [{ file: "", storage: "local", gib: "8", format: "", options: { ssd: "1" } }],
@@ -32,7 +32,7 @@ const parametersOf = (draft: Partial<Draft>) =>
       settingsOf(
         { ...DRAFT, ...draft },
         ({ storage, gib }) => `${storage}:${gib}`,
-        ({ volume }) => `${volume},media=cdrom`,
+        (volume: string) => `${volume},media=cdrom`,
       ),
     ).filter(([, value]) => value !== undefined),
   );
@@ -52,7 +52,7 @@ test("a draft is converted to API parameters", () => {
 });
 
 test.each<[string, Partial<Draft>]>([
-  ["an image", { cd: { storage: "local", volume: "local:iso/x.iso" } }],
+  ["an image", { cd: "local:iso/x.iso" }],
   ["no disk", { disks: [] }],
   ["no disk and no card", { disks: [], nic: undefined }],
 ])("the server chooses the boot order of a guest with %s", (_, draft) =>
@@ -61,7 +61,7 @@ test.each<[string, Partial<Draft>]>([
 
 const image = "local:import/a.qcow2";
 test.each<[string, Partial<Draft>, string]>([
-  ["a CD", { cd: { storage: "local", volume: "local:iso/x.iso" } }, "order=scsi1;ide2;net0"],
+  ["a CD", { cd: "local:iso/x.iso" }, "order=scsi1;ide2;net0"],
   ["no card", { nic: undefined }, "order=scsi1"],
 ])("a guest with %s boots from the imported disk behind an empty one", (_, draft, order) => {
   const disks = [...DRAFT.disks, ...DRAFT.disks.map((disk) => ({ ...disk, image }))];
@@ -72,7 +72,7 @@ test.each<[string, Partial<Draft>, string]>([
 test("Windows gets SATA and an E1000 card unless it has the VirtIO driver CD", () => {
   const draft = withSystem(DRAFT, "win10");
   expect(parametersOf(draft)).toMatchObject({ sata0: "local:8", net0: "e1000,bridge=vmbr0" });
-  const drivers = { storage: "local", volume: "local:iso/virtio-win.iso" };
+  const drivers = "local:iso/virtio-win.iso";
   const withVirtio = withDrivers(draft, drivers);
   expect(parametersOf(withVirtio)).toMatchObject({
     scsi0: "local:8",
@@ -125,7 +125,6 @@ test("each step reports its missing or invalid field", () => {
   expect(
     stepProblem("disks", { ...DRAFT, disks: [{ file: "", storage: "", gib: "8", format: "", options: {} }] }),
   ).toBe("storage");
-  expect(stepProblem("system", { ...DRAFT, cd: { storage: "local", volume: "" } })).toBe("image");
   expect(stepProblem("memory", { ...DRAFT, memory: "much" })).toBe("memory");
   expect(stepProblem("confirm", DRAFT)).toBeUndefined();
 });

@@ -5,7 +5,6 @@
 import type { Settings } from "../api/guest";
 import { printNic, type Nic } from "../guest/properties";
 import type { DiskForm } from "../hardware/disk";
-import type { CdForm } from "../hardware/drives";
 import type { CpuForm } from "../hardware/fields";
 
 /** Windows 11 can only be installed with UEFI, a TPM 2.0, 4 GiB of memory and a disk of 64 GB. */
@@ -24,9 +23,10 @@ export interface Draft {
   name: string;
   onboot: boolean;
   ostype: string;
-  cd: CdForm;
+  /** The volume in the CD drive; empty for none. */
+  cd: string;
   /** The CD with drivers for Windows. */
-  drivers: CdForm;
+  drivers: string;
   agent: boolean;
   serial: boolean;
   disks: DiskForm[];
@@ -38,7 +38,7 @@ export interface Draft {
 
 /** Returns the bus for the disks. It is SCSI, except that Windows without a driver CD gets SATA. */
 export const busOf = ({ ostype, drivers }: Draft): "sata" | "scsi" =>
-  needsDrivers(ostype) && drivers.volume === "" ? "sata" : "scsi";
+  needsDrivers(ostype) && drivers === "" ? "sata" : "scsi";
 
 /**
  * Returns the API parameters that create the guest.
@@ -50,12 +50,12 @@ export const busOf = ({ ostype, drivers }: Draft): "sata" | "scsi" =>
 export function settingsOf(
   draft: Draft,
   printDisk: (disk: DiskForm) => string,
-  printCd: (cd: CdForm) => string,
+  printCd: (cd: string) => string,
 ): Settings {
   const bus = busOf(draft);
   const disks = Object.fromEntries(draft.disks.map((disk, number) => [`${bus}${number}`, printDisk(disk)]));
   const imported = draft.disks.findIndex(({ image }) => image);
-  const order = [`${bus}${imported}`, draft.cd.volume && "ide2", draft.nic && "net0"].filter(Boolean);
+  const order = [`${bus}${imported}`, draft.cd && "ide2", draft.nic && "net0"].filter(Boolean);
   return {
     vmid: draft.vmid,
     name: draft.name === "" ? undefined : draft.name,
@@ -64,8 +64,8 @@ export function settingsOf(
     agent: draft.agent ? 1 : undefined,
     serial0: draft.serial ? "socket" : undefined,
     scsihw: "virtio-scsi-single",
-    ide2: draft.cd.volume === "" ? undefined : printCd(draft.cd),
-    ide0: needsDrivers(draft.ostype) && draft.drivers.volume !== "" ? printCd(draft.drivers) : undefined,
+    ide2: draft.cd === "" ? undefined : printCd(draft.cd),
+    ide0: needsDrivers(draft.ostype) && draft.drivers !== "" ? printCd(draft.drivers) : undefined,
     boot: imported > 0 ? `order=${order.join(";")}` : undefined,
     ...disks,
     sockets: draft.cpu.sockets,
@@ -107,7 +107,7 @@ export function withSystem(draft: Draft, ostype: string): Draft {
 }
 
 /** Returns the draft with a different driver CD, and with a network card that suits it. */
-export const withDrivers = (draft: Draft, drivers: CdForm): Draft => withSupportedNic({ ...draft, drivers });
+export const withDrivers = (draft: Draft, drivers: string): Draft => withSupportedNic({ ...draft, drivers });
 
 function withSupportedNic(draft: Draft): Draft {
   const [unsuitable, suitable] = busOf(draft) === "sata" ? ["virtio", "e1000"] : ["e1000", "virtio"];
@@ -148,17 +148,12 @@ export function stepProblem(
   step: Step,
   draft: Draft,
   usedIds: readonly number[] = [],
-): "vmid" | "name" | "storage" | "image" | "memory" | "cpu" | undefined {
+): "vmid" | "name" | "storage" | "memory" | "cpu" | undefined {
   if (step === "general" && !/^\d+$/.test(draft.vmid)) return "vmid";
   if (step === "general") {
     const problems = generalProblems(draft, usedIds);
     return problems.vmid ? "vmid" : problems.name && "name";
   }
-  if (
-    step === "system" &&
-    [draft.cd, draft.drivers].some(({ storage, volume }) => storage !== "" && volume === "")
-  )
-    return "image";
   if (
     step === "disks" &&
     draft.disks.some(({ storage, gib, image }) => storage === "" || (!image && !(Number(gib) > 0)))

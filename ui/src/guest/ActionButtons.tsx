@@ -3,8 +3,9 @@
 import { Button, DropdownItem, Tooltip } from "@patternfly/react-core";
 import { useText } from "../i18n/text";
 import { Menu } from "../shell/Menu";
+import { useIsPhone } from "../shell/phone";
 import type { Cluster, Guest } from "../tree/model";
-import { choicesFor, type Choice } from "./choices";
+import { choicesFor, forPhone, type Choice } from "./choices";
 import { useGuestActions } from "./GuestActions";
 import { useRefusal, type Refusal } from "./refusal";
 
@@ -12,7 +13,8 @@ export function ActionButtons({ guest, cluster }: { guest: Guest; cluster: Clust
   const t = useText();
   const { begin } = useGuestActions();
   const refusal = useRefusal(guest, cluster);
-  const choices = choicesFor(guest, cluster);
+  const allChoices = choicesFor(guest, cluster);
+  const choices = useIsPhone() ? forPhone(allChoices) : allChoices;
   return (
     <div className="kv-actions" role="toolbar" aria-label={t.guest.actions}>
       {choices

@@ -2,12 +2,14 @@
 
 import type { ReactNode } from "react";
 import { Alert } from "@patternfly/react-core";
+import { hasAgent, useAddresses } from "../api/addresses";
 import { useHistory, type TaskScope } from "../api/history";
 import { useGuestConfig, useGuestStatus, type Live } from "../api/live";
 import { useRights } from "../api/rights";
 import type { GuestConfig, GuestStatus } from "../api/types";
 import { Failures } from "../ha/Failures";
 import { stateLabel } from "../ha/model";
+import { DeviceFacts } from "../hardware/DeviceFacts";
 import { useText } from "../i18n/text";
 import { duration } from "../i18n/units";
 import { ProblemsOf } from "../problems/ProblemsPanel";
@@ -20,7 +22,7 @@ import { TasksPanel } from "../tasks/TasksPanel";
 import { GuestIcon, guestState, StateText } from "../tree/icons";
 import { isOffline, stateOf, type Cluster, type Guest } from "../tree/model";
 import { ActionButtons } from "./ActionButtons";
-import { ConfigTable } from "./ConfigTable";
+import { Protection } from "./Protection";
 import { HARDWARE_RIGHTS, useRefusal } from "./refusal";
 
 const RECENT_TASKS = 6;
@@ -133,7 +135,7 @@ function Summary({ guest, cluster, status, config, scope }: SummaryProps) {
       <div className="kv-stack">
         <ProblemsOf object={{ type: "guest", id: String(guest.vmid) }} cluster={cluster} />
         <Panel title={t.guest.status}>
-          <StatusFacts guest={guest} status={status} />
+          <StatusFacts guest={guest} status={status} config={config.data} />
         </Panel>
         {notes !== undefined && notes !== "" && (
           <Panel title={t.guest.notes}>
@@ -154,14 +156,17 @@ function Summary({ guest, cluster, status, config, scope }: SummaryProps) {
           )}
         </Panel>
       </div>
-      <Panel title={t.guest.configuration}>
-        {config.data && <ConfigTable config={config.data} />}
-        {isOffline(cluster, guest.node) ? (
-          <p className="kv-quiet">{t.outage.offline(guest.node)}</p>
-        ) : (
-          config.error && <p className="kv-quiet">{config.error.message}</p>
-        )}
-      </Panel>
+      <div className="kv-stack">
+        <Protection guest={guest} cluster={cluster} />
+        <Panel title={t.guest.configuration}>
+          {config.data && <DeviceFacts config={config.data} />}
+          {isOffline(cluster, guest.node) ? (
+            <p className="kv-quiet">{t.outage.offline(guest.node)}</p>
+          ) : (
+            config.error && <p className="kv-quiet">{config.error.message}</p>
+          )}
+        </Panel>
+      </div>
     </div>
   );
 }
@@ -175,13 +180,38 @@ function withLiveState(guest: Guest, status: GuestStatus | undefined): Guest {
   return { ...guest, state: stateOf(status) };
 }
 
-function StatusFacts({ guest, status }: { guest: Guest; status: GuestStatus | undefined }) {
+/** Returns a running guest's IP addresses, or the reason why they are unknown. */
+function useAddressFact(guest: Guest, config: GuestConfig | undefined): ReactNode {
   const t = useText();
+  const mayAsk = useRights()(`/vms/${guest.vmid}`, "VM.GuestAgent.Audit", "VM.GuestAgent.Unrestricted");
+  const isShown = mayAsk && guest.state === "running" && config !== undefined;
+  const { data, isError } = useAddresses(guest.node, guest.vmid, isShown && hasAgent(config));
+  const quiet = (text: string) => <span className="kv-quiet">{text}</span>;
+  if (!isShown) return undefined;
+  if (!hasAgent(config)) return quiet(t.guest.noAgent);
+  if (isError) return quiet(t.guest.agentSilent);
+  if (data === undefined) return quiet(t.loading);
+  return data.length === 0 ? (
+    quiet(t.guest.noAddress)
+  ) : (
+    <span className="kv-mono kv-notes">{data.join("\n")}</span>
+  );
+}
+
+function StatusFacts({
+  guest,
+  status,
+  config,
+}: Pick<SummaryProps, "guest" | "status"> & { config: GuestConfig | undefined }) {
+  const t = useText();
+  const addresses = useAddressFact(guest, config);
   const running = guest.state === "running";
   const haState = status?.ha?.managed ? (status.ha.state ?? "-") : guest.resource.hastate;
   const figures = { ...status, ...guest.resource };
   const differingQmpStatus =
-    status?.qmpstatus !== undefined && status.qmpstatus !== guest.state ? status.qmpstatus : undefined;
+    running && status?.qmpstatus !== undefined && status.qmpstatus !== guest.state
+      ? status.qmpstatus
+      : undefined;
   return (
     <Facts
       facts={[
@@ -189,6 +219,7 @@ function StatusFacts({ guest, status }: { guest: Guest; status: GuestStatus | un
           t.fact.state,
           [t.state[guest.state], differingQmpStatus && `(${differingQmpStatus})`].filter(Boolean).join(" "),
         ],
+        [t.guest.addresses, addresses],
         [t.fact.node, <a href={hrefOf({ view: "node", node: guest.node })}>{guest.node}</a>],
         [t.fact.ha, haState && stateLabel(haState, t)],
         [t.fact.lock, guest.lock],

@@ -7,7 +7,8 @@ import { useSnapshots } from "../api/guest";
 import { useHaRules } from "../api/ha";
 import { useGuestConfig, useMigrationCheck } from "../api/live";
 import { useGuestJobs } from "../api/replication";
-import { useLanguage } from "../i18n/text";
+import type { Finding } from "../api/types";
+import { useLanguage, useText } from "../i18n/text";
 import { bytes } from "../i18n/units";
 import { Dialog } from "../shell/Dialog";
 import { useAttempt } from "../shell/form";
@@ -17,7 +18,7 @@ import { CURRENT } from "../snapshots/model";
 import { useTaskFocus } from "../tasks/focus";
 import { labelOf, type Cluster, type Guest } from "../tree/model";
 import { LocalCds } from "./LocalCds";
-import { hasOnlyLocalDisks, localCds, localDisks, targetsFor, type Target } from "./migration";
+import { findingText, hasOnlyLocalDisks, localCds, localDisks, targetsFor, type Target } from "./migration";
 
 interface Props {
   guest: Guest;
@@ -64,6 +65,10 @@ export function MigrateDialog({ guest, cluster, onClose }: Props) {
     ]
       .filter(Boolean)
       .join(", ");
+  // The alerts above the list already explain these obstacles, and have the remedies.
+  const explained = [localCds(check, config).length > 0 && "cd", snapshots.length > 0 && "snapshot"];
+  const obstaclesAt = (node: string) =>
+    (check?.not_allowed_nodes?.[node]?.obstacles ?? []).filter(({ code }) => !explained.includes(code));
   const openTab = (tab: Tab<"guest">) => {
     onClose();
     goTo({ view: "guest", vmid: guest.vmid, tab });
@@ -101,7 +106,16 @@ export function MigrateDialog({ guest, cluster, onClose }: Props) {
             id={`target-${candidate.name}`}
             name="target"
             label={candidate.name}
-            description={describe(candidate)}
+            description={
+              <>
+                {describe(candidate)}
+                {obstaclesAt(candidate.name).map((finding) => (
+                  <span className="kv-line" key={finding.message}>
+                    {findingText(finding, t)}
+                  </span>
+                ))}
+              </>
+            }
             isDisabled={candidate.obstacle !== undefined}
             isChecked={candidate.name === target?.name}
             onChange={() => setPickedName(candidate.name)}
@@ -109,6 +123,20 @@ export function MigrateDialog({ guest, cluster, onClose }: Props) {
         ))}
         {targets.length === 0 && <p className="kv-quiet">{t.migrate.noTarget}</p>}
       </FormGroup>
+      {target && (
+        <>
+          <Findings
+            variant="warning"
+            title={t.migrate.warnings(target.name)}
+            findings={check?.warnings?.[target.name]}
+          />
+          <Findings
+            variant="info"
+            title={t.migrate.unchecked(target.name)}
+            findings={check?.unknown?.[target.name]}
+          />
+        </>
+      )}
       <FormGroup role="radiogroup" fieldId="mode" label={t.migrate.mode} isStack>
         <Radio
           id="mode-online"
@@ -142,5 +170,22 @@ export function MigrateDialog({ guest, cluster, onClose }: Props) {
         />
       )}
     </Dialog>
+  );
+}
+
+interface FindingsProps {
+  variant: "warning" | "info";
+  title: string;
+  findings: readonly Finding[] | undefined;
+}
+
+function Findings({ variant, title, findings = [] }: FindingsProps) {
+  const t = useText();
+  return findings.length === 0 ? null : (
+    <Alert isInline variant={variant} title={title}>
+      {findings.map((finding) => (
+        <p key={finding.message}>{findingText(finding, t)}</p>
+      ))}
+    </Alert>
   );
 }

@@ -51,6 +51,12 @@ export function choicesFor(guest: Guest, cluster: Cluster): Choice[] {
   ];
 }
 
+/** Moves actions into the menu until the buttons fit one row: the first possible power action, and Migrate. */
+export function forPhone(choices: readonly Choice[]): Choice[] {
+  const first = choices.find(({ possible, inMenu }) => possible && !inMenu);
+  return choices.map((choice) => ({ ...choice, inMenu: choice !== first && choice.action !== "migrate" }));
+}
+
 /** Returns whether the action runs without a confirmation or dialog. */
 export function runsAtOnce(action: GuestAction): action is ImmediateAction {
   return IMMEDIATE_ACTIONS.some((listed) => listed === action);

@@ -1,7 +1,7 @@
 /** The possible targets of a migration, and the obstacles. */
 
 import type { HaRule } from "../api/ha";
-import type { GuestConfig, MigrationCheck } from "../api/types";
+import type { Finding, GuestConfig, MigrationCheck } from "../api/types";
 import { byPriority, splitList } from "../ha/model";
 import type { Dictionary } from "../i18n/en";
 import type { Guest, Node } from "../tree/model";
@@ -54,7 +54,7 @@ function obstacleAt(node: Node, check: MigrationCheck | null | undefined, t: Dic
   if (refusal) {
     const storages = refusal.unavailable_storages ?? [];
     if (storages.length > 0) return t.migrate.lacksStorage(storages.join(", "));
-    return [t.migrate.notAllowed, ...(refusal.cpu_obstacles ?? [])].join(": ");
+    return t.migrate.notAllowed;
   }
   const allowedNodes = check?.allowed_nodes;
   return allowedNodes && !allowedNodes.includes(node.name) ? t.migrate.notAllowed : undefined;
@@ -113,4 +113,11 @@ function forbiddingRule(guest: Guest, node: string, rules: readonly HaRule[]): s
       splitList(rule.resources).includes(`vm:${guest.vmid}`) &&
       !byPriority(rule.nodes).flat().includes(node),
   )?.rule;
+}
+
+/** Returns a finding's topic in the user's language, followed by the server's message and remedy. */
+export function findingText({ code, message, remedy }: Finding, t: Dictionary): string {
+  const topics: Readonly<Record<string, string>> = t.migrate.topics;
+  const text = `${message}; ${remedy}.`;
+  return Object.hasOwn(topics, code) ? `${topics[code] ?? ""} – ${text}` : text;
 }

@@ -149,6 +149,7 @@ function Resources({ ha, receivedAt, guests, refused, onOpen }: ResourcesProps) 
               {waitText(waitReason(managed, ha, t, elapsed)) ?? (
                 <span className="kv-bad">{riskOf(managed, t)}</span>
               )}
+              {managed.lack && <span className="kv-line kv-quiet">{managed.lack}</span>}
             </td>
             <td className="kv-wide">{managed.comment}</td>
             <td className="kv-acts">

@@ -8,7 +8,7 @@ import { useText } from "../i18n/text";
 import { Facts, Panel } from "../shell/parts";
 import { hrefOf } from "../shell/route";
 import { isOffline, labelsOf, type Cluster, type Guest, type Node } from "../tree/model";
-import { outcomeText, nameOf, withoutQuorumText } from "./model";
+import { outcomeText, nameOf, remarksOf, withoutQuorumText } from "./model";
 import { useArmedNodes } from "./status";
 
 /** A table with a row for each node. Renders nothing if there is only one node. */
@@ -81,7 +81,18 @@ export function NoMajority({ node, armed }: { node: string; armed: readonly Node
 
 const MAX_LISTED = 5;
 
-/** Lists what would happen to the first few guests, and says how many more there are. `quiet` leaves out the word "none". */
+function Remarks({ outcome }: { outcome: GuestFate }) {
+  return remarksOf(outcome).map((remark) => (
+    <small key={remark} className="kv-line kv-late">
+      {remark}
+    </small>
+  ));
+}
+
+/**
+ * Lists what would happen to the first few guests, and says how many more there are.
+ * `quiet` leaves out the word "none".
+ */
 function OutcomeList({
   outcomes,
   guests,
@@ -98,6 +109,7 @@ function OutcomeList({
       {outcomes.slice(0, MAX_LISTED).map((outcome) => (
         <div key={outcome.vmid}>
           {nameOf(`vm:${outcome.vmid}`, guests)} <span className="kv-quiet">{outcomeText(outcome, t)}</span>
+          <Remarks outcome={outcome} />
         </div>
       ))}
       {more > 0 && <div className="kv-quiet">{t.ha.outlook.more(more)}</div>}
@@ -132,7 +144,16 @@ export function NodeOutlookPanel({ node, cluster }: { node: string; cluster: Clu
 function factsOf(row: NodeOutlook, guests: readonly Guest[], t: ReturnType<typeof useText>) {
   const { then, shutdown, reboot } = t.ha.outlook;
   return [
-    ...row.guests.map((outcome) => [nameOf(`vm:${outcome.vmid}`, guests), outcomeText(outcome, t)] as const),
+    ...row.guests.map(
+      (outcome) =>
+        [
+          nameOf(`vm:${outcome.vmid}`, guests),
+          <>
+            {outcomeText(outcome, t)}
+            <Remarks outcome={outcome} />
+          </>,
+        ] as const,
+    ),
     [shutdown, then[row.shutdown]] as const,
     [reboot, then[row.reboot]] as const,
   ];

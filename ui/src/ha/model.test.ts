@@ -155,6 +155,8 @@ test.each<[string, string, Partial<HaRow>, boolean]>([
 test.each<[string, Partial<HaRow>, string | undefined]>([
   ["nothing", {}, undefined],
   ["no room", { "kvorum-lacks": "memory" }, en.ha.risks.room],
+  ["no bridge", { "kvorum-lacks": "fit" }, en.ha.risks.other(en.ha.outlook.causes.fit)],
+  ["no allowed node", { "kvorum-lacks": "rules" }, en.ha.risks.other(en.ha.outlook.causes.rules)],
   ["no replica", { "kvorum-lacks": "replica" }, en.ha.risks.replica],
   [
     "a failover",

@@ -36,6 +36,8 @@ export interface ManagedGuest extends Settings {
   state: string;
   /** What the guest would lack on the other nodes if its own node failed, such as memory or a replica. */
   shortage: string | undefined;
+  /** The server's sentence about what the other nodes lack, such as a bridge. */
+  lack: string | undefined;
   failover: Failover | undefined;
   fencing: Fencing | undefined;
   waits: HaRow["kvorum-waits"];
@@ -78,6 +80,9 @@ function readManaged(row: HaRow): ManagedGuest {
     node: row.node ?? "",
     state: row.state ?? "",
     shortage: row["kvorum-lacks"],
+    lack: [row["kvorum-lacks"], row["kvorum-waits"]?.cause].includes("fit")
+      ? row["kvorum-trouble"]
+      : undefined,
     failover: row["kvorum-failover"],
     fencing: row["kvorum-fencing"],
     waits: row["kvorum-waits"],
@@ -102,7 +107,9 @@ export function riskOf({ shortage, failover }: ManagedGuest, t: Dictionary): str
   const { risks } = t.ha;
   if (failover) return risks.failover(failover.node, duration(failover.lost));
   if (shortage === undefined) return undefined;
-  return shortage === "replica" ? risks.replica : risks.room;
+  if (shortage === "memory") return risks.room;
+  if (shortage === "replica") return risks.replica;
+  return risks.other(causeText(shortage, t));
 }
 
 const isRunning = ({ state }: Agent): boolean => state !== "missing" && state !== "offline";
@@ -220,10 +227,18 @@ function logSentence(message: string, { outage: { log } }: Dictionary): string {
   return message;
 }
 
+function causeText(cause: string, t: Dictionary): string {
+  const causes: Readonly<Record<string, string>> = t.ha.outlook.causes;
+  return Object.hasOwn(causes, cause) ? (causes[cause] ?? cause) : cause;
+}
+
+/** Returns the server's sentences about what a guest would lack or lose on another node. */
+export const remarksOf = ({ cause, reason, remarks = [] }: GuestFate): string[] =>
+  cause === "fit" && reason ? [reason, ...remarks] : remarks;
+
 /** Returns a text that says what would happen to a guest if its node failed. */
 export function outcomeText({ target, cause = "" }: GuestFate, t: Dictionary): string {
-  const causes: Readonly<Record<string, string>> = t.ha.outlook.causes;
-  const reason = Object.hasOwn(causes, cause) ? causes[cause] : cause;
+  const reason = causeText(cause, t);
   const placement = target === undefined ? t.ha.outlook.staysOff : t.ha.outlook.startsOn(target);
   return reason ? `${placement}: ${reason}` : placement;
 }

@@ -12,7 +12,7 @@ import { useTaskFocus } from "../tasks/focus";
 import type { Guest } from "../tree/model";
 import { driveFile } from "./describe";
 import { diskValue, DEFAULT_DISK, readDisk } from "./disk";
-import { BUSES, CdFields, cdValue, DiskFields, readCd } from "./drives";
+import { BUSES, CdFields, cdValue, DiskFields } from "./drives";
 import {
   CpuFields,
   cpuSettings,
@@ -170,7 +170,8 @@ function CdDialog({
 }: GuestProps & { device: Device | undefined; usedKeys: string[] }) {
   const t = useText();
   const key = device?.key ?? (usedKeys.includes("ide2") ? freeKey("ide", usedKeys) : "ide2");
-  const [cd, setCd] = useState(readCd(driveFile(device?.next?.[key] ?? "none")));
+  const file = driveFile(device?.next?.[key] ?? "none");
+  const [cd, setCd] = useState(file === "none" ? "" : file);
   return (
     <SettingsDialog
       guest={guest}

@@ -73,7 +73,11 @@ function describeDisk(value: string): string {
   const rest = Object.entries(options)
     .filter(([key]) => key !== "media")
     .map(([key, option]) => (option === "1" || option === "on" ? key : `${key} ${option}`));
-  return [file, size && formatSize(size), ...rest].filter(Boolean).join(", ");
+  // STORAGE:SIZE asks for a new disk. With the size 0, the disk is imported.
+  const [, storage, gib] = /^([^:]+):([\d.]+)$/.exec(file) ?? [];
+  return [storage ?? file, Number(gib) > 0 && `${gib ?? ""} GiB`, size && formatSize(size), ...rest]
+    .filter(Boolean)
+    .join(", ");
 }
 
 /** Converts `8G` to `8 GiB`. */

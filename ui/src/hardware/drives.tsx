@@ -1,12 +1,14 @@
 /** The fields of disks and CD drives, for the hardware's dialogs and the wizard. */
 
 import { useEffect, useState } from "react";
-import { useStorages, useVolumes } from "../api/guest";
+import { useIsoImages, useStorages, useVolumes } from "../api/guest";
 import { useLanguage } from "../i18n/text";
 import { bytes } from "../i18n/units";
 import { CheckField, plain, SelectField, type Option } from "../shell/fields";
 import { Field } from "../shell/form";
+import { fileName } from "../storage/model";
 import { defaultFormatOn, storagesFor, type DiskForm } from "./disk";
+import { IsoUpload } from "./IsoUpload";
 
 export const BUSES: readonly Option[] = [
   { value: "scsi", label: "SCSI" },
@@ -169,17 +171,8 @@ export function StorageField({
   );
 }
 
-export interface CdForm {
-  storage: string;
-  volume: string;
-}
-
-export function readCd(file: string): CdForm {
-  const [storage = "", name] = file.split(":");
-  return name === undefined ? { storage: "", volume: "" } : { storage, volume: file };
-}
-
-export function cdValue({ volume }: CdForm): string {
+/** Returns the value of a CD drive that holds this volume. An empty `volume` means no CD. */
+export function cdValue(volume: string): string {
   return `${volume === "" ? "none" : volume},media=cdrom`;
 }
 
@@ -189,54 +182,40 @@ interface CdProps {
   prefix?: string;
   label?: string;
   hint?: string;
-  cd: CdForm;
-  onChange: (cd: CdForm) => void;
+  cd: string;
+  onChange: (cd: string) => void;
   error?: string | undefined;
 }
 
+/** Selects an ISO image from any storage of the node, and offers to upload one. */
 export function CdFields({ node, prefix = "", label, hint, cd, onChange, error }: CdProps) {
-  const { t } = useLanguage();
-  return (
-    <>
-      <StorageField
-        id={`${prefix}storage-iso`}
-        node={node}
-        label={label}
-        hint={hint}
-        content="iso"
-        value={cd.storage}
-        emptyLabel={t.hardware.emptyDrive}
-        onChange={(storage) => onChange({ storage, volume: "" })}
-      />
-      {cd.storage !== "" && (
-        <IsoField node={node} prefix={prefix} cd={cd} onChange={onChange} error={error} />
-      )}
-    </>
-  );
-}
-
-function IsoField({ node, prefix = "", cd, onChange, error }: CdProps) {
   const { t, language } = useLanguage();
-  const volumes = useVolumes(node, cd.storage, "iso");
-  const options = (volumes.data ?? []).map(({ volid, size }) => ({
+  const listed = useStorages(node);
+  const storages = storagesFor(listed.data, "iso").map(({ storage }) => storage);
+  const { images, failure } = useIsoImages(node, storages);
+  const options = images.map(({ volid, size }) => ({
     value: volid,
-    label: [volid.replace(/^[^:]*:(iso\/)?/, ""), size !== undefined && bytes(size, language)]
+    label: [
+      fileName(volid),
+      size !== undefined && bytes(size, language),
+      storages.length > 1 && volid.split(":")[0],
+    ]
       .filter(Boolean)
       .join(", "),
   }));
   return (
-    <SelectField
-      id={`${prefix}image`}
-      label={t.hardware.image}
-      value={cd.volume}
-      options={[{ value: "", label: t.hardware.choose }, ...options]}
-      onChange={(volume) => onChange({ ...cd, volume })}
-      error={
-        error ??
-        volumes.error?.message ??
-        (volumes.data?.length === 0 ? t.hardware.noImage(cd.storage) : undefined)
-      }
-    />
+    <div>
+      <SelectField
+        id={`${prefix}image`}
+        label={label ?? t.hardware.image}
+        hint={hint}
+        value={cd}
+        options={[{ value: "", label: t.hardware.emptyDrive }, ...options]}
+        onChange={onChange}
+        error={error ?? listed.error?.message ?? failure}
+      />
+      <IsoUpload node={node} storages={storages} images={images} onStored={onChange} />
+    </div>
   );
 }
 

@@ -92,7 +92,7 @@ export const deGuest: Shape<typeof enGuest> = {
     withRoom: (name, room) => `${name} (${room} frei)`,
     noStorage: (node) => `Kein Storage auf ${node} nimmt diesen Inhalt an.`,
     image: "Image",
-    noImage: (storage) => `Auf ${storage} gibt es kein Image. Laden Sie zuerst eines hoch.`,
+    uploadImage: (storage) => `ISO-Image nach ${storage} hochladen…`,
     gib: "Größe (GiB)",
     format: "Format",
     storagesOwn: "automatisch",

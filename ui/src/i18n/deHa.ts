@@ -63,6 +63,7 @@ export const deHa: Shape<typeof enHa> = {
       away: (node) => `die Rückkehr von ${node} in den Cluster`,
       retry: (left) => `einen neuen Versuch, sie zu verschieben, in ${left}`,
       causes: {
+        fit: "einen Knoten, der alles hat, was sie zum Start braucht",
         returning: "einen Knoten, der startet und neuere Daten haben könnte",
         rules: "einen Knoten, den ihre Regeln erlauben",
         replica: "einen Knoten mit einem vollständigen Replikat ihrer Festplatten",
@@ -89,6 +90,7 @@ export const deHa: Shape<typeof enHa> = {
       error: "Fehler",
     },
     risks: {
+      other: (reason) => `Fällt ihr Knoten aus, bleibt sie aus: ${reason}.`,
       room: "Fällt ihr Knoten aus, hat kein anderer Platz für sie.",
       replica: "Fällt ihr Knoten aus, bleibt sie aus: Kein anderer Knoten hat ein vollständiges Replikat.",
       failover: (node, lost) =>
@@ -113,6 +115,7 @@ export const deHa: Shape<typeof enHa> = {
         apart: "eine Regel trennt sie von VMs auf den anderen Knoten",
         memory: "kein anderer Knoten hat genug freien Arbeitsspeicher",
         replica: "kein anderer Knoten hat ein vollständiges Replikat",
+        fit: "den anderen Knoten fehlt etwas, das sie braucht",
         unmanaged: "nicht unter HA",
         ignored: "HA ignoriert sie",
         error: "HA hat sie nach einem Fehler aufgegeben",

@@ -17,6 +17,10 @@ export const deTrouble: Shape<typeof enTrouble> = {
   errors: {
     silent: "Der Server antwortet nicht.",
     silentNode: (node) => `Knoten ${node} antwortet nicht.`,
+    joinWithGuests: (vms) =>
+      `Dieser Knoten hat VMs: ${vms}. Wählen Sie „VMs und Storages dieses Knotens behalten“, um sie mitzunehmen.`,
+    joinWhileRunning: (vms) =>
+      `VM ${vms} läuft. Fahren Sie vor dem Beitritt alle VMs dieses Knotens herunter.`,
     expired: "Ihre Sitzung ist abgelaufen. Melden Sie sich neu an.",
     unanswered: (what) => `${what}: keine Antwort`,
     unansweredText:

@@ -88,7 +88,7 @@ export const enGuest = {
     withRoom: (name: string, room: string) => `${name} (${room} free)`,
     noStorage: (node: string) => `No storage on ${node} accepts this content.`,
     image: "Image",
-    noImage: (storage: string) => `There is no image on ${storage}. Upload one first.`,
+    uploadImage: (storage: string) => `Upload an ISO image to ${storage}…`,
     gib: "Size (GiB)",
     format: "Format",
     storagesOwn: "automatic",

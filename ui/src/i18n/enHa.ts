@@ -62,6 +62,7 @@ export const enHa = {
         returning: "a node that is starting and may have newer data",
         rules: "a node that its rules allow",
         replica: "a node with a complete replica of its disks",
+        fit: "a node that has everything that it needs to start",
         maintenance: "a node that may run it during the maintenance",
       },
     },
@@ -85,6 +86,7 @@ export const enHa = {
       error: "error",
     },
     risks: {
+      other: (reason: string) => `If its node fails, it stays off: ${reason}.`,
       room: "If its node fails, no other has room for it.",
       replica: "If its node fails, it stays off: no other node has a complete replica.",
       failover: (node: string, lost: string) =>
@@ -109,6 +111,7 @@ export const enHa = {
         apart: "a rule keeps it apart from VMs on the other nodes",
         memory: "no other node has enough free memory",
         replica: "no other node has a complete replica",
+        fit: "the other nodes lack something that it needs",
         unmanaged: "not under HA",
         ignored: "HA ignores it",
         error: "HA gave up after an error",

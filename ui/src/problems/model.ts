@@ -61,8 +61,14 @@ function haProblems(ha: HaStatus, cluster: Cluster, t: Dictionary): Problem[] {
       add("ha-error", "error", guest.vmid, t.problems.haError(labelOf(guest)), t.problems.haErrorRemedy);
     else if (risk !== undefined && lacksReplica)
       add("ha-no-replica", "warning", guest.vmid, `${labelOf(guest)}: ${risk}`, t.problems.replicate);
-    else if (risk !== undefined)
-      add("ha-no-room", "warning", guest.vmid, `${labelOf(guest)}: ${risk}`, t.problems.makeRoom);
+    else if (risk !== undefined && managed.shortage !== "alone")
+      add(
+        "ha-no-room",
+        "warning",
+        guest.vmid,
+        `${labelOf(guest)}: ${risk}`,
+        managed.lack ?? t.problems.makeRoom,
+      );
   }
   return problems;
 }

@@ -6,7 +6,7 @@
 import { useEffect, useMemo, useState } from "react";
 import { Spinner } from "@patternfly/react-core";
 import { isUnanswered } from "../api/client";
-import { keepFresh, useClusterStatus, useResources } from "../api/live";
+import { keepFresh, useClusterStatus, useResources, useTasks } from "../api/live";
 import { useGranted } from "../api/rights";
 import { useSilent } from "../api/stream";
 import { Datacenter } from "../datacenter/Datacenter";
@@ -17,7 +17,8 @@ import { useText } from "../i18n/text";
 import { NodeView } from "../node/NodeView";
 import { StorageView } from "../node/StorageView";
 import { TaskDrawer } from "../tasks/TaskDrawer";
-import { TaskFocusProvider } from "../tasks/focus";
+import { TaskFocusProvider, useTaskFocus } from "../tasks/focus";
+import { readUpid, taskState } from "../tasks/model";
 import { labelOf, readCluster, type Cluster } from "../tree/model";
 import { Tree } from "../tree/Tree";
 import { Banners } from "./Banners";
@@ -116,8 +117,17 @@ function CurrentView({ route, cluster }: { route: Route; cluster: Cluster }) {
   return guest ? (
     <GuestView key={guest.vmid} guest={guest} cluster={cluster} tab={route.tab} />
   ) : (
-    <p>{t.gone.guest(route.vmid)}</p>
+    <MissingGuest vmid={route.vmid} />
   );
+}
+
+/** Says that a guest does not exist, unless the user's last task is just creating it. */
+function MissingGuest({ vmid }: { vmid: number }) {
+  const t = useText();
+  const { upid = "" } = useTaskFocus();
+  const task = useTasks().data?.find((listed) => listed.upid === upid) ?? readUpid(upid);
+  const isComing = task?.type === "qmcreate" && task.id === String(vmid) && taskState(task) !== "failed";
+  return isComing ? <Spinner aria-label={t.loading} /> : <p>{t.gone.guest(vmid)}</p>;
 }
 
 /**

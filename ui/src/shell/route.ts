@@ -10,7 +10,7 @@ import { useSyncExternalStore } from "react";
  * A new tab also needs a label under `tab` in the dictionaries, and a component in its view.
  */
 export const TABS = {
-  datacenter: ["summary", "cluster", "storage", "backups", "ha", "notifications", "realms", "guests"],
+  datacenter: ["summary", "guests", "cluster", "storage", "backups", "ha", "notifications", "realms"],
   node: ["summary", "network", "shell", "tasks"],
   guest: [
     "summary",

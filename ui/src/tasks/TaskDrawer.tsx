@@ -1,5 +1,6 @@
 /** The drawer at the bottom: the running and ended tasks, or one task's log. */
 
+import { useEffect } from "react";
 import { Button } from "@patternfly/react-core";
 import AngleDownIcon from "@patternfly/react-icons/dist/esm/icons/angle-down-icon";
 import AngleUpIcon from "@patternfly/react-icons/dist/esm/icons/angle-up-icon";
@@ -13,14 +14,24 @@ import { StateMark } from "./StateMark";
 
 export function TaskDrawer() {
   const t = useText();
-  const { upid, open, setOpen } = useTaskFocus();
+  const { upid, open, isBrief, setOpen } = useTaskFocus();
   const tasks = sortTasks((useTasks().data ?? []).filter((task) => !isConsole(task)));
   const runningCount = tasks.filter((task) => taskState(task) === "running").length;
   const latest = tasks[0];
   const focusedTask =
     upid === undefined ? undefined : (tasks.find((task) => task.upid === upid) ?? readUpid(upid));
+  const hasSucceeded = isBrief && focusedTask !== undefined && taskState(focusedTask) === "ok";
+  // The log of a success gives way as soon as the user turns to something else. The log of a failure stays.
+  useEffect(() => {
+    if (!hasSucceeded) return;
+    const fold = ({ target }: MouseEvent) => {
+      if (target instanceof Element && target.closest(".kv-main, .kv-side, .kv-masthead")) setOpen(false);
+    };
+    window.addEventListener("click", fold, { capture: true });
+    return () => window.removeEventListener("click", fold, { capture: true });
+  }, [hasSucceeded, setOpen]);
   return (
-    <section className="kv-tasks" data-open={open} aria-label={t.tasks.title}>
+    <section className="kv-tasks" data-open={open} data-brief={isBrief} aria-label={t.tasks.title}>
       <header onClick={() => setOpen(!open)}>
         <Button
           variant="plain"

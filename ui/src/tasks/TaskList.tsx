@@ -9,7 +9,7 @@ import { StateMark } from "./StateMark";
 
 export function TaskList({ tasks, compact = false }: { tasks: TaskRow[]; compact?: boolean }) {
   const { t, language } = useLanguage();
-  const { upid, follow } = useTaskFocus();
+  const { upid, show } = useTaskFocus();
   const now = new Date();
   return (
     <table className="kv-table kv-dense">
@@ -35,7 +35,7 @@ export function TaskList({ tasks, compact = false }: { tasks: TaskRow[]; compact
       </thead>
       <tbody>
         {tasks.map((task) => (
-          <tr key={task.upid} aria-selected={task.upid === upid} onClick={() => follow(task.upid)}>
+          <tr key={task.upid} aria-selected={task.upid === upid} onClick={() => show(task.upid)}>
             <th scope="row">
               <button type="button" className="kv-link">
                 {taskTitle(task, t)}

@@ -5,8 +5,12 @@ import { createContext, useContext, useMemo, useState, type ReactNode } from "re
 interface TaskFocus {
   upid: string | undefined;
   open: boolean;
-  /** Opens the drawer and shows this task's log. */
+  /** Whether an action has opened the drawer, and not the user. Such a drawer is low, and folds by itself. */
+  isBrief: boolean;
+  /** Shows the log of a task that the user has just started. */
   follow: (upid: string) => void;
+  /** Shows the log of a task that the user has chosen from a list. */
+  show: (upid: string) => void;
   /** Closes the log and shows the task list again. */
   closeLog: () => void;
   setOpen: (open: boolean) => void;
@@ -16,19 +20,24 @@ const Focus = createContext<TaskFocus | null>(null);
 
 export function TaskFocusProvider({ children }: { children: ReactNode }) {
   const [upid, setUpid] = useState<string>();
-  const [open, setOpen] = useState(false);
+  const [size, setSize] = useState<"closed" | "brief" | "full">("closed");
   const focus = useMemo<TaskFocus>(
     () => ({
       upid,
-      open,
+      open: size !== "closed",
+      isBrief: size === "brief",
       follow: (next) => {
         setUpid(next);
-        setOpen(true);
+        setSize((before) => (before === "full" ? before : "brief"));
+      },
+      show: (next) => {
+        setUpid(next);
+        setSize("full");
       },
       closeLog: () => setUpid(undefined),
-      setOpen,
+      setOpen: (open) => setSize(open ? "full" : "closed"),
     }),
-    [upid, open],
+    [upid, size],
   );
   return <Focus value={focus}>{children}</Focus>;
 }

@@ -43,7 +43,7 @@ test("running tasks come first, then the newest", () => {
 
 test("titles: known types by name, others as they are, in both languages", () => {
   expect(taskTitle({ type: "qmigrate", id: "100" }, en)).toBe("Migrate VM 100");
-  expect(taskTitle({ type: "qmigrate", id: "100" }, de)).toBe("VM migrieren 100");
+  expect(taskTitle({ type: "qmigrate", id: "100" }, de)).toBe("VM 100 migrieren");
   expect(taskTitle({ type: "toString" }, en)).toBe("toString");
 });
 

@@ -27,11 +27,12 @@ export function sortTasks(tasks: TaskRow[]): TaskRow[] {
   );
 }
 
-/** Returns a name such as "Migrate VM 100". An unknown type is shown as it is. */
+/** Returns a name such as "Migrate VM 100". The id comes last, unless the text has "{id}". An unknown type is shown as it is. */
 export function taskTitle(task: Pick<TaskRow, "type" | "id">, t: Dictionary): string {
   const titles = t.tasks.types as Readonly<Record<string, string>>;
   const name = Object.hasOwn(titles, task.type) ? titles[task.type] : task.type;
-  return [name, task.id].filter(Boolean).join(" ");
+  const pattern = name?.includes("{id}") ? name : `${name ?? ""} {id}`;
+  return pattern.replace(" {id}", () => (task.id ? ` ${task.id}` : ""));
 }
 
 /** Parses a UPID, `UPID:node:pid:pstart:starttime:type:id:user:`; undefined if it is invalid. */

@@ -30,7 +30,7 @@ export function Tree({ cluster, route, onChosen }: Props) {
   const list = useRef<HTMLUListElement>(null);
   const [folded, setFolded] = useState<ReadonlySet<string>>(new Set());
   const rows = useMemo(() => visibleRows(cluster, folded), [cluster, folded]);
-  const selectedKey = keyOf(route);
+  const selectedKey = keyOf(route, cluster);
   const [focusedKey, setFocusedKey] = useState<string>();
   const [menu, setMenu] = useState<MenuAnchor>();
   const menuKey = menu && guestKey(menu.guest.vmid);
@@ -192,9 +192,13 @@ function RowLabel({ row, name }: { row: Row; name: string }) {
   );
 }
 
-function keyOf(route: Route): string {
+function keyOf(route: Route, cluster: Cluster): string {
   if (route.view === "node") return nodeKey(route.node);
-  if (route.view === "storage") return storageKey(route.node, route.storage);
+  if (route.view === "storage") {
+    const node = cluster.nodes.find(({ name }) => name === route.node);
+    const storage = node?.storages.find(({ name }) => name === route.storage);
+    return storage ? storageKey(storage) : "";
+  }
   return route.view === "guest" ? guestKey(route.vmid) : DATACENTER_KEY;
 }
 

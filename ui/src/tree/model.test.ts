@@ -74,6 +74,25 @@ describe("arrow keys", () => {
   });
 });
 
+test("a shared storage is listed once, from a node that can use it", () => {
+  const storages = ["n2", "n10"].flatMap((node) =>
+    ["local", "nas"].map((storage): Resource => ({
+      id: `storage/${node}/${storage}`,
+      type: "storage",
+      node,
+      storage,
+      status: "available",
+      shared: storage === "nas" ? 1 : 0,
+    })),
+  );
+  const rows = visibleRows(readCluster(status, storages), new Set());
+  expect(rows.flatMap((row) => (row.kind === "storage" ? [[row.key, row.storage.node]] : []))).toEqual([
+    ["storage/n2/local", "n2"],
+    ["storage/n10/local", "n10"],
+    ["storage/nas", "n2"],
+  ]);
+});
+
 describe("search", () => {
   const search = (text: string, limit = 9) => matchGuests(cluster.guests, text, limit).map((g) => g.vmid);
   test("by id, name, node, tag; all words must match", () => {

@@ -50,7 +50,7 @@ export type Row =
   | { kind: "datacenter"; key: string; level: 1; expanded: boolean }
   | { kind: "node"; key: string; level: 2; expanded: boolean; node: Node }
   | { kind: "guest"; key: string; level: 3; guest: Guest }
-  | { kind: "storage"; key: string; level: 3; storage: Storage };
+  | { kind: "storage"; key: string; level: 2 | 3; storage: Storage };
 
 export const DATACENTER_KEY = "datacenter";
 
@@ -152,7 +152,7 @@ function guestState(resource: Pick<Resource, "status" | "template">): GuestState
   return GUEST_STATES.has(status) ? (status as GuestState) : "unknown";
 }
 
-/** Returns the visible rows. `folded` has the keys of the collapsed rows. */
+/** Returns the visible rows. Shared storages follow the nodes. `folded` has the keys of the collapsed rows. */
 export function visibleRows(cluster: Cluster, folded: ReadonlySet<string>): Row[] {
   const expanded = !folded.has(DATACENTER_KEY);
   const rows: Row[] = [{ kind: "datacenter", key: DATACENTER_KEY, level: 1, expanded }];
@@ -165,17 +165,30 @@ export function visibleRows(cluster: Cluster, folded: ReadonlySet<string>): Row[
     for (const guest of node.guests) {
       rows.push({ kind: "guest", key: guestKey(guest.vmid), level: 3, guest });
     }
-    for (const storage of node.storages) {
-      rows.push({ kind: "storage", key: storageKey(storage.node, storage.name), level: 3, storage });
+    for (const storage of node.storages.filter(({ resource }) => !resource.shared)) {
+      rows.push({ kind: "storage", key: storageKey(storage), level: 3, storage });
     }
   }
+  for (const storage of sharedStorages(cluster)) {
+    rows.push({ kind: "storage", key: storageKey(storage), level: 2, storage });
+  }
   return rows;
+}
+
+/** Returns each shared storage once, as a node reports it that can use it. */
+export function sharedStorages({ nodes }: Pick<Cluster, "nodes">): Storage[] {
+  const byName = new Map<string, Storage>();
+  for (const storage of nodes.flatMap(({ storages }) => storages)) {
+    if (storage.resource.shared && !byName.get(storage.name)?.available) byName.set(storage.name, storage);
+  }
+  return [...byName.values()].sort((a, b) => a.name.localeCompare(b.name));
 }
 
 export const nodeKey = (name: string): string => `node/${name}`;
 export const guestKey = (vmid: number): string => `guest/${vmid}`;
 
-export const storageKey = (node: string, name: string): string => `storage/${node}/${name}`;
+export const storageKey = ({ node, name, resource }: Storage): string =>
+  resource.shared ? `storage/${name}` : `storage/${node}/${name}`;
 
 export type Step = { focus: string } | { fold: string } | { unfold: string } | null;
 

@@ -1,0 +1,52 @@
+/** Says how a guest is protected: its last backup, its replicas, and HA. Each fact links to its view. */
+
+import type { ReactNode } from "react";
+import { useLastBackups } from "../api/backup";
+import { useGuestJobs, type ReplicationRow } from "../api/replication";
+import { stateLabel } from "../ha/model";
+import { useLanguage } from "../i18n/text";
+import { dateAndTime } from "../i18n/units";
+import { Facts, Panel } from "../shell/parts";
+import { hrefOf } from "../shell/route";
+import type { Cluster, Guest } from "../tree/model";
+
+export function Protection({ guest, cluster }: { guest: Guest; cluster: Cluster }) {
+  const { t, language } = useLanguage();
+  const { vmid, state, resource } = guest;
+  const backup = useLastBackups().data?.find((row) => row.vmid === vmid);
+  const canMove = cluster.nodes.length > 1;
+  const jobs = useGuestJobs(guest, canMove && state !== "unknown");
+  const link = (tab: "backup" | "replication", text: string, look?: string): ReactNode => (
+    <a key={text} className={`kv-line ${look ?? ""}`} href={hrefOf({ view: "guest", vmid, tab })}>
+      {text}
+    </a>
+  );
+  const backupFact = () => {
+    if (backup === undefined) return undefined;
+    if (backup.failed)
+      return link("backup", t.guest.backupFailed(dateAndTime(backup.failed, language)), "kv-bad");
+    const last = backup.last ? dateAndTime(backup.last, language) : t.guest.noBackup;
+    return backup.overdue ? link("backup", t.guest.backupOverdue(last), "kv-late") : link("backup", last);
+  };
+  const replicaFact = ({ target, error, last_sync }: ReplicationRow) => {
+    if (error) return link("replication", t.guest.replicaFailed(target), "kv-bad");
+    if (!last_sync) return link("replication", t.guest.replicaPending(target), "kv-late");
+    return link("replication", t.guest.replicaOn(target, dateAndTime(last_sync, language)));
+  };
+  if (backup === undefined && !canMove) return null;
+  const ha = resource.hastate === undefined ? t.guest.notManaged : stateLabel(resource.hastate, t);
+  return (
+    <Panel title={t.guest.protection}>
+      <Facts
+        facts={[
+          [t.tab.backup, backupFact()],
+          [
+            t.tab.replication,
+            jobs?.length === 0 ? link("replication", t.guest.notReplicated) : jobs?.map(replicaFact),
+          ],
+          [t.tab.ha, canMove ? ha : undefined],
+        ]}
+      />
+    </Panel>
+  );
+}
