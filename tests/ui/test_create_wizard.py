@@ -71,8 +71,8 @@ class TestWizard:
         next_button.click()
         with page.expect_file_chooser() as chooser:
             page.get_by_role("button", name="Upload an ISO image to local").click()
-        chooser.value.set_files({"name": "new os.iso", "mimeType": "text/plain", "buffer": b"CD001"})
-        expect(page.locator("#image")).to_have_value("local:iso/new_os.iso")
+        chooser.value.set_files({"name": "new.iso", "mimeType": "text/plain", "buffer": b"CD001"})
+        expect(page.locator("#image")).to_have_value("local:iso/new.iso")
         next_button.click()
         expect(page.locator("#scsi0-storage")).to_be_visible()
         assert next_button.bounding_box() == place

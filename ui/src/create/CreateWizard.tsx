@@ -91,7 +91,6 @@ export default function CreateWizard({
       className="kv-wizard-box"
       variant="medium"
       aria-labelledby="create-title"
-      elementToFocus="#name"
       onEscapePress={() => isTouched || onClose()}
       onClose={onClose}
     >

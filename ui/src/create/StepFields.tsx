@@ -66,6 +66,7 @@ export function StepFields({ step, draft, cluster, errors, onChange }: Props) {
           />
           <Field
             id="name"
+            autoFocus
             label={t.options.names.name}
             value={draft.name}
             onChange={(name) => set({ name })}

@@ -90,6 +90,7 @@ interface FieldProps {
   error?: string | undefined;
   isDisabled?: boolean;
   placeholder?: string;
+  autoFocus?: boolean;
 }
 
 /**
