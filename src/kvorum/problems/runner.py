@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import time
 from dataclasses import dataclass, field
 
 from kvorum.core.errors import KvorumError
@@ -50,7 +51,7 @@ class Runner:
         self._progress = asyncio.Condition()
         self._changed = asyncio.Event()
         self._running = False
-        self._settled_at = asyncio.get_running_loop().time() + SETTLE_S
+        self._settled_at = time.monotonic() + SETTLE_S
 
     async def run(self) -> None:
         """Run the checks and publish the report, until cancelled."""
@@ -95,7 +96,7 @@ class Runner:
 
     async def _wait_for_quorum(self) -> None:
         with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout_at(self._settled_at):
+            async with asyncio.timeout(self._settled_at - time.monotonic()):
                 async for membership in self._store.watch_membership():
                     if membership.quorate:
                         return
