@@ -29,6 +29,7 @@ from kvorum.guests.clone.plan import CloneOptions
 from kvorum.guests.disk_move.move import Mover
 from kvorum.guests.disk_move.options import DiskMoveOptions
 from kvorum.guests.lifecycle.recalls import Recalls
+from kvorum.guests.migration.copies import Copies
 from kvorum.guests.migration.departure import until_gone
 from kvorum.guests.migration.options import MigrationOptions
 from kvorum.guests.migration.source import Migration, Services
@@ -174,7 +175,8 @@ class Cluster:
 
     async def migrate(self, vmid: int, source: Client, target: Client) -> None:
         peers = guests_world.DirectPeers(self.nodes)
-        services = Services(source.manager, source.storages, peers, source.unfinished)
+        copies = source.services.get(Copies)
+        services = Services(source.manager, source.storages, peers, source.unfinished, copies)
         await Migration(services, MigrationOptions(vmid=vmid, target=target.name, online=True), LOG).run()
         await until_gone(source.manager, vmid)
         await source.publish()
