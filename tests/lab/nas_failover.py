@@ -28,6 +28,7 @@ from kvorum.guests.change import Changes, ConfigChange
 from kvorum.guests.clone.plan import CloneOptions
 from kvorum.guests.disk_move.move import Mover
 from kvorum.guests.disk_move.options import DiskMoveOptions
+from kvorum.guests.fit import Verdict
 from kvorum.guests.lifecycle.recalls import Recalls
 from kvorum.guests.migration.copies import Copies
 from kvorum.guests.migration.departure import until_gone
@@ -168,7 +169,8 @@ class Cluster:
         file = self.store.read(config_path(source.name, vmid))
         assert file is not None
         decision = Takeover(f"vm:{vmid}", source.name, target.name, Lock.NONE)
-        await self.store.transact([*takeover.operations(file, decision), takeover.permit(decision)])
+        verdict = Verdict(source.manager.registry.config(vmid))
+        await self.store.transact([*takeover.operations(file, decision, verdict), takeover.permit(decision)])
 
     async def move_by_hand(self, vmid: int, source: Client, target: Client) -> None:
         await self.store.transact([Rename(config_path(source.name, vmid), config_path(target.name, vmid))])
