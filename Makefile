@@ -22,6 +22,8 @@ MANUAL := README.md CONTRIBUTING.md $(shell find docs -name '*.md')
 UI := $(if $(wildcard ui/package.json),$(shell find ui -type f -not -path 'ui/node_modules/*'),)
 PAGE := $(if $(wildcard ui/package.json),src/kvorum/server/page/index.html,)
 TESTS := $(wildcard tests/unit tests/sim tests/lab tests/ui)
+# These call the product inside lab machines, some only in `make soak`. mypy finds their outdated calls sooner.
+MACHINE_SCRIPTS := $(addprefix tests/lab/,held_guests.py nas_failover.py storage_walk.py)
 
 # A second lab beside the first: make lab LAB_DIR=/var/tmp/lab PAGE_PORT=8106
 PAGE_PORT ?= 8006
@@ -86,6 +88,7 @@ lint: build/venv $(if $(PAGE),ui/node_modules/.stamp)
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
 	$(BIN)/mypy
+	MYPYPATH=tests/shared $(BIN)/mypy --follow-imports=silent $(MACHINE_SCRIPTS)
 	$(BIN)/lint-imports
 	$(if $(PAGE),cd ui && PATH="$(CURDIR)/$(BIN):$$PATH" npm run check)
 
