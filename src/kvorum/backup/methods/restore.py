@@ -17,10 +17,10 @@ from kvorum.guests import GuestManager
 from kvorum.guests.methods.cluster_options import mac_prefix
 from kvorum.guests.methods.configuration import check_may_create
 from kvorum.guests.methods.parameters import GuestPath
-from kvorum.guests.methods.rate import rate_kib_s
 from kvorum.guests.methods.setting_rights import check_change, check_host_resources, is_root
 from kvorum.guests.methods.settings import LIVE_RESTORE
 from kvorum.guests.methods.volume_rights import check_drive_rights
+from kvorum.guests.rate import rate_kib_s
 from kvorum.guests.restoring import RestoreOptions, Restoring
 from kvorum.interface import Boolean, Command, Context, RootOnly, StorageName, TaskLog, Where, Work, method
 from kvorum.storage import Storages

@@ -12,7 +12,7 @@ from kvorum.backup.restore_test.isolation import next_backup
 from kvorum.backup.restore_test.runner import RestoreTests
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.ids import VolumeId
-from kvorum.guests.methods.rate import rate_kib_s
+from kvorum.guests.rate import rate_kib_s
 from kvorum.interface import (
     Command,
     Context,

@@ -19,8 +19,8 @@ from kvorum.guests.lifecycle.ordered import (
     walk,
 )
 from kvorum.guests.methods.migrate import migration_of, migration_rate
-from kvorum.guests.methods.transport import transport
 from kvorum.guests.migration.options import MigrationOptions
+from kvorum.guests.migration.transport import transport
 from kvorum.interface import (
     Boolean,
     Command,

@@ -18,10 +18,10 @@ from kvorum.guests.high_availability import high_availability
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.methods.cluster_options import mac_prefix
 from kvorum.guests.methods.parameters import GuestPath
-from kvorum.guests.methods.rate import rate_kib_s
 from kvorum.guests.methods.setting_rights import check_cloned
 from kvorum.guests.methods.volume_rights import check_copied
 from kvorum.guests.preconditions import check_volumes
+from kvorum.guests.rate import rate_kib_s
 from kvorum.guests.snapshots import tree
 from kvorum.guests.snapshots.disks import Disks
 from kvorum.guests.volumes.references import own_volumes

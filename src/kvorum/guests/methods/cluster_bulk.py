@@ -24,8 +24,8 @@ from kvorum.guests.lifecycle.ordered import walk
 from kvorum.guests.methods.bulk import SelectedGuests, check_online, require_all_named
 from kvorum.guests.methods.migrate import migration_of, migration_rate
 from kvorum.guests.methods.parameters import GuestPath
-from kvorum.guests.methods.transport import transport
 from kvorum.guests.migration.options import MigrationOptions
+from kvorum.guests.migration.transport import transport
 from kvorum.guests.registry import owners
 from kvorum.guests.status.statistics import GuestRecord, read_records
 from kvorum.interface import (

@@ -20,7 +20,6 @@ from kvorum.guests.lifecycle.destroy import Removal
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.methods.cluster_options import mac_prefix
 from kvorum.guests.methods.parameters import GuestPath, SkipLock, emptied, settings_of, words
-from kvorum.guests.methods.rate import import_rates_kib_s
 from kvorum.guests.methods.setting_rights import check_change, check_host_resources
 from kvorum.guests.methods.settings import (
     CONFIG_OWN,
@@ -34,6 +33,7 @@ from kvorum.guests.preconditions import check_drives
 from kvorum.guests.qemu.commandline import Wiring, command_line, socket_names
 from kvorum.guests.qemu.disks import Drive
 from kvorum.guests.qemu.nic.arguments import Link
+from kvorum.guests.rate import import_rates_kib_s
 from kvorum.guests.registry import Registry
 from kvorum.guests.replicated import guest_replication
 from kvorum.guests.restoring import RestoreOptions, Restoring

@@ -17,9 +17,9 @@ from kvorum.guests.config.drives import is_disk_key
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.methods.configuration import changes_of
 from kvorum.guests.methods.parameters import GuestPath, SkipLock, words
-from kvorum.guests.methods.rate import rate_kib_s
 from kvorum.guests.methods.setting_rights import check_change
 from kvorum.guests.methods.volume_rights import check_resized
+from kvorum.guests.rate import rate_kib_s
 from kvorum.guests.replicated import guest_replication
 from kvorum.guests.volumes.unfinished import Unfinished
 from kvorum.interface import (

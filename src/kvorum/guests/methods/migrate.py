@@ -16,11 +16,11 @@ from kvorum.guests.fit import Code, Finding
 from kvorum.guests.high_availability import HaRequest, high_availability
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.methods.parameters import GuestPath, storage_map
-from kvorum.guests.methods.rate import copied_storages, rate_kib_s
-from kvorum.guests.methods.transport import transport
 from kvorum.guests.migration.copies import Copies
 from kvorum.guests.migration.fit import verdicts
 from kvorum.guests.migration.options import MigrationOptions
+from kvorum.guests.migration.transport import transport
+from kvorum.guests.rate import copied_storages, rate_kib_s
 from kvorum.guests.volumes.references import volume_references
 from kvorum.guests.volumes.unfinished import Unfinished
 from kvorum.interface import (

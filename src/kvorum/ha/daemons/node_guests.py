@@ -10,11 +10,11 @@ from kvorum.backup.vzdump.hold import Holds
 from kvorum.core.errors import KvorumError
 from kvorum.guests.hibernate.state import SUSPENDED
 from kvorum.guests.lifecycle.host_boot import HostGuests
-from kvorum.guests.methods.rate import copied_storages
-from kvorum.guests.methods.transport import transport
 from kvorum.guests.migration.departure import until_gone
 from kvorum.guests.migration.options import MigrationOptions
 from kvorum.guests.migration.source import Migration, Services
+from kvorum.guests.migration.transport import transport
+from kvorum.guests.rate import copied_storages
 from kvorum.ha.daemons import takeover
 from kvorum.interface import TaskLog
 from kvorum.replication.failover_disks import Failovers
