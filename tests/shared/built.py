@@ -15,6 +15,7 @@ from kvorum.access import GeneratedPassword
 from kvorum.core.errors import Unreachable
 from kvorum.core.paths import Paths
 from kvorum.guests import GuestManager
+from kvorum.guests.gate import Participant
 from kvorum.guests.qemu.accelerator import Accelerator
 from kvorum.guests.qemu.commandline import NodeFacts
 from kvorum.guests.qemu.host_resources import PlainHostResources
@@ -81,3 +82,10 @@ def substitute(services: Services, kind: type[S], fake: S) -> S:
     services.get(kind)
     services._by_type[kind] = fake
     return fake
+
+
+def add_participant(services: Services, participant: Participant) -> None:
+    """Give ``participant`` the first say in the operations on guests."""
+    gate = services.get(GuestManager).gate
+    others = gate._participants()
+    gate._participants = lambda: [participant, *others]

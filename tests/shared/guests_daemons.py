@@ -9,14 +9,12 @@ from pathlib import Path
 from typing import Any
 
 import guests_world
-from built import substitute
+from built import add_participant, substitute
 
 from kvorum.core.errors import Unreachable
-from kvorum.guests.high_availability import HaRequest, HighAvailability
-from kvorum.ha.managed import ManagedGuests
+from kvorum.guests.gate import Operation, Participant
 from kvorum.interface import Caller, Identity, Peers, Router, Work
 from kvorum.server import packages
-from kvorum.store.memory import MemoryStore
 from kvorum.tasks import TaskRunner
 
 SMALL = "memory: 32\nvga: none\n"
@@ -37,18 +35,20 @@ class Rights:
         return frozenset()
 
 
-class Ha(ManagedGuests):
+class Ha(Participant):
     """Records the requests for the guests in ``managed``, and carries none of them out."""
 
     def __init__(self) -> None:
-        super().__init__(MemoryStore())
         self.managed, self.asked = set[int](), list[tuple[str, int, str]]()
 
-    def work(self, request: HaRequest) -> Work | None:
-        async def run(log: object) -> None:
-            self.asked.append((request.action, request.vmid, request.target))
+    def take_over(self, operation: Operation) -> Work | None:
+        action, vmid = operation.kind.name.lower(), operation.vmid
 
-        return Work(f"ha{request.action}", str(request.vmid), run) if request.vmid in self.managed else None
+        async def run(log: object) -> None:
+            self.asked.append((action, vmid, operation.target))
+
+        takes = vmid in self.managed and action in ("start", "stop", "shutdown", "migrate")
+        return Work(f"ha{action}", str(vmid), run) if takes else None
 
 
 class Daemons(Peers):
@@ -64,7 +64,7 @@ class Daemons(Peers):
             self.runners[name] = services.get(TaskRunner)
             self.runners[name].recover()
             substitute(services, Peers, self)
-            substitute(services, HighAvailability, self.ha)
+            add_participant(services, self.ha)
             self.callers[name] = Caller(node.store, services, Rights(), self.runners[name])
 
     async def call(

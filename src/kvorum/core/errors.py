@@ -18,18 +18,38 @@ the HTTP reason phrase, and the body contains the whole message.
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
+from enum import StrEnum
+from typing import Self
+
+
+class Failure(StrEnum):
+    """Says whether a failed operation could succeed at another time or on another node."""
+
+    TRY_AGAIN = "try-again"
+    """The cause passes by itself. Examples are another operation and a lost race."""
+    NOT_HERE = "not-here"
+    """The operation may succeed with another node. An error whose cause is unknown counts as this."""
+    NEVER = "never"
+    """The operation fails on every node until somebody changes the guest or the request."""
 
 
 class KvorumError(Exception):
     """A request failed. ``str(error)`` is the message for the user."""
 
     code: int = 500
+    failure: Failure = Failure.NOT_HERE
+
+    def meaning(self, failure: Failure) -> Self:
+        """Set the kind of failure, and return the error."""
+        self.failure = failure
+        return self
 
 
 class ParameterError(KvorumError):
     """One or more parameters are wrong. ``errors`` maps each parameter's name to its error message."""
 
     code = 400
+    failure = Failure.NEVER
 
     def __init__(self, errors: Mapping[str, str], message: str = "Parameter verification failed.") -> None:
         super().__init__(message)
@@ -50,6 +70,7 @@ class PermissionDenied(KvorumError):
     """The caller lacks a privilege. The message is like ``Permission check failed (/path, Priv)``."""
 
     code = 403
+    failure = Failure.NEVER
 
 
 class NotImplementedHere(KvorumError):
@@ -61,19 +82,26 @@ class NotImplementedHere(KvorumError):
 class NoQuorum(KvorumError):
     """The node is not in a quorate partition, so nothing can be changed."""
 
+    failure = Failure.TRY_AGAIN
+
 
 class OutcomeUnknown(KvorumError):
     """A change was sent, but it is unknown whether it took effect. Check before trying again."""
 
+    failure = Failure.TRY_AGAIN
+
 
 class Conflict(KvorumError):
     """The object is locked, exists already, or is not in the state that the caller expected."""
+
+    failure = Failure.TRY_AGAIN
 
 
 class Unreachable(KvorumError):
     """Another node could not be reached."""
 
     code = 595
+    failure = Failure.TRY_AGAIN
 
 
 class DeadlineExceeded(KvorumError):

@@ -26,7 +26,8 @@ from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.boot import boot_order_for_new_disk
 from kvorum.guests.config.devices import STATE_DISKS, parse_size, render_size
 from kvorum.guests.config.drives import is_cloudinit, is_disk_key, owned
-from kvorum.guests.errors import GuestError, QmpRefused, RemovalRequested
+from kvorum.guests.errors import GuestError, GuestLocked, QmpRefused, RemovalRequested
+from kvorum.guests.gate import Kind, Operation, Origin, locked
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.qemu import block_nodes
 from kvorum.guests.qemu.disks import blockdev
@@ -94,11 +95,9 @@ class Changes:
         An invalid request raises ``ParameterError`` and changes nothing. A failed hotplug raises
         ``ParameterError`` too. The error then names the failed settings, and their changes stay pending.
         """
-        async with self._manager.exclusive(vmid, "config"):
-            self._manager.check_quorum()
+        async with self._manager.gate.hold(Operation(Kind.CONFIGURE, vmid, Origin.USER, skiplock=skiplock)):
             self._registry.check_digest(vmid, digest or None)
             config = self._registry.config(vmid)
-            self._manager.check_unlocked(config, skiplock)
             options.check()
             _check_protection(config, options)
             guest = self._manager.running(vmid)
@@ -133,10 +132,9 @@ class Changes:
 
         Returns the guest's configuration and the planned growth. Raises ``KvorumError`` if the check fails.
         """
-        self._manager.check_quorum()
+        self._manager.gate.check(Operation(Kind.RESIZE, vmid, Origin.USER, skiplock=skiplock))
         self._registry.check_digest(vmid, digest or None)
         config = self._registry.config(vmid)
-        self._manager.check_unlocked(config, skiplock)
         disk = config.disks.get(key)
         if disk is None:
             keys = ", ".join(config.disks) or "none"
@@ -161,7 +159,7 @@ class Changes:
 
         Raises ``KvorumError`` in the same cases as ``check_growth``.
         """
-        async with self._manager.exclusive(vmid, "resize"):
+        async with self._manager.gate.hold(Operation(Kind.RESIZE, vmid, Origin.USER, skiplock=skiplock)):
             config, growth = await self.check_growth(vmid, key, size, digest=digest, skiplock=skiplock)
             volume, new_size = growth.volume, growth.new_bytes
             kind, guest = self._storages.of(volume), self._manager.running(vmid)
@@ -191,10 +189,8 @@ class Changes:
 
         Raises ``GuestError`` if the guest has no cloud-init drive.
         """
-        async with self._manager.exclusive(vmid, "cloudinit"):
-            self._manager.check_quorum()
+        async with self._manager.gate.hold(Operation(Kind.CLOUDINIT, vmid, Origin.USER)):
             config = self._registry.config(vmid)
-            self._manager.check_unlocked(config)
             if (key := drive_of(config)) is None:
                 raise GuestError(f"VM {vmid} has no cloud-init drive; add one with --ide2 STORAGE:cloudinit")
             guest, empty = self._manager.running(vmid), {key: "none,media=cdrom"}
@@ -219,7 +215,8 @@ class Changes:
         """
         if not _pending_or_unplugging(self._registry.config(guest.vmid), guest):
             return
-        async with self._manager.exclusive(guest.vmid, "removal of a device"):
+        operation = Operation(Kind.CLEAN_UP, guest.vmid, Origin.RECOVERY, "removal of a device")
+        async with self._manager.gate.hold(operation):
             config = self._registry.config(guest.vmid)
             if self._manager.running(guest.vmid) is not guest or guest.record.incoming:
                 return
@@ -228,7 +225,8 @@ class Changes:
                 await hotplug.remove_backend(key)
             released = await hotplug.missing_devices(config)
             for key in sorted(released & _pending_or_unplugging(config, guest)):
-                self._manager.check_unlocked(config)
+                if config.lock:
+                    raise GuestLocked(locked(guest.vmid, config.lock))
                 after = await self._apply_setting(guest, config, key, late=True)
                 config = await self._save_hotplugged(guest, config, after, key, "root@pam")
                 log.info("VM %d: %s: the guest has released the device", guest.vmid, key)

@@ -19,7 +19,7 @@ Clean-up code should catch ``QmpError`` itself, because any QMP command can rais
 
 from __future__ import annotations
 
-from kvorum.core.errors import DeadlineExceeded, KvorumError
+from kvorum.core.errors import DeadlineExceeded, Failure, KvorumError
 
 
 class GuestError(KvorumError):
@@ -32,6 +32,8 @@ class GuestConfigError(GuestError):
 
 class GuestLocked(GuestError):
     """Another operation is working on the guest, or the guest's configuration has a lock."""
+
+    failure = Failure.TRY_AGAIN
 
 
 class DiskLocked(GuestError):

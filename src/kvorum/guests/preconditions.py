@@ -1,8 +1,6 @@
-"""Checks whether an operation on a guest is possible, before its task begins.
+"""Checks a request's drives and volumes before its task begins.
 
-Each function raises ``KvorumError`` if its check fails, and changes nothing. While another operation is
-working on the guest, checks of the guest's state are skipped, because that state may still change. The task
-makes those checks later.
+Each function raises ``KvorumError`` if its check fails, and changes nothing.
 """
 
 from __future__ import annotations
@@ -16,9 +14,6 @@ from kvorum.core.ids import VolumeId
 from kvorum.guests.cloudinit.drive import new_drive_storage
 from kvorum.guests.config import Disk
 from kvorum.guests.config.drives import is_disk_key
-from kvorum.guests.errors import GuestConfigError
-from kvorum.guests.hibernate.state import SUSPENDED
-from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.volumes.creation import source_of
 from kvorum.storage import Storages, check_importable
 
@@ -28,27 +23,6 @@ STORAGE_DEADLINE_S = 10.0
 If the storage takes longer, the check is skipped. The task that carries out the operation makes the check
 later.
 """
-
-
-def check_start(manager: GuestManager, vmid: int, *, skiplock: bool = False) -> None:
-    """Check whether a guest can be started."""
-    manager.check_known(vmid)
-    manager.check_quorum()
-    if manager.is_held(vmid):
-        return
-    manager.check_off(vmid)
-    manager.check_lock(vmid, skiplock or manager.registry.lock(vmid) == SUSPENDED)
-    config = manager.registry.config(vmid)
-    if config.template:
-        raise GuestConfigError(f"VM {vmid} is a template; clone it and start the clone")
-    config.applied().check_complete()
-
-
-def check_running(manager: GuestManager, vmid: int, *, skiplock: bool = False) -> None:
-    """Check that a guest is running and not locked. Skips both checks while another operation is active."""
-    if not manager.is_held(vmid):
-        manager.require_running(vmid)
-        manager.check_lock(vmid, skiplock)
 
 
 async def check_volumes(storages: Storages, volumes: Iterable[VolumeId]) -> None:

@@ -5,7 +5,7 @@ The result depends on the limit in the request, the limits of the storages, and 
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 
 from kvorum.core.errors import ParameterError
 from kvorum.core.ids import VolumeId
@@ -16,6 +16,7 @@ from kvorum.guests.volumes.references import volume_references
 from kvorum.interface import Context
 from kvorum.storage import StorageConfig, Storages, UsedStorage
 from kvorum.storage import rate_kib_s as rate_of
+from kvorum.store import Store
 from kvorum.store.options import cluster_option
 
 
@@ -29,14 +30,25 @@ def rate_kib_s(ctx: Context, operation: str, requested: int | None, storages: It
 
     Raises ``StorageError`` for a storage that does not exist.
     """
-    config = ctx.service(Storages).config()
+    return limit_kib_s(ctx.store, ctx.service(Storages).config(), operation, requested, storages, ctx.allowed)
+
+
+def limit_kib_s(
+    store: Store,
+    config: StorageConfig,
+    operation: str,
+    requested: int | None,
+    storages: Iterable[str],
+    allowed: Callable[[str, str], bool],
+) -> int:
+    """Like ``rate_kib_s``. ``allowed`` returns whether the user has a privilege on a path."""
     used = [
         UsedStorage(
-            config.get(name).options.get("bwlimit", ""), ctx.allowed(f"/storage/{name}", "Datastore.Allocate")
+            config.get(name).options.get("bwlimit", ""), allowed(f"/storage/{name}", "Datastore.Allocate")
         )
         for name in sorted(set(storages))
-    ] or [UsedStorage("", ctx.allowed("/", "Sys.Modify"))]
-    return rate_of(operation, requested, cluster_option(ctx.store, "bwlimit"), used)
+    ] or [UsedStorage("", allowed("/", "Sys.Modify"))]
+    return rate_of(operation, requested, cluster_option(store, "bwlimit"), used)
 
 
 def copied_storages(

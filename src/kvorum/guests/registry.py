@@ -20,6 +20,8 @@ from kvorum.store.cluster_files import ClusterFiles, RemovedGuest
 _NAME = re.compile(r"(\d+)\.conf")
 _PATH = re.compile(r"nodes/([^/]+)/qemu-server/(\d+)\.conf")
 
+SUSPENDED = "suspended"
+"""The lock of a hibernated guest."""
 _LOCK = re.compile(r"^lock:\s*(\S+)\s*$", re.MULTILINE)
 
 

@@ -24,6 +24,8 @@ from kvorum.ha.model import MOVING, ManagerStatus, Mode, NodeState, Resource, Re
 
 _IDLE_STATES = frozenset({State.STOPPED, State.FREEZE, State.ERROR, State.REQUEST_START})
 """In these states, the LRM has nothing to do for a resource."""
+FREE_RETRIES = 10
+"""How often in a row a start or stop may fail for a passing reason, before this counts as a failure."""
 
 
 class Policy(StrEnum):
@@ -84,6 +86,8 @@ class Agent:
     """The result of each order, by its ``uid``."""
     failures: Mapping[str, int] = field(default_factory=dict)
     """The number of failed starts of each resource on this node since its last successful start."""
+    retries: Mapping[str, int] = field(default_factory=dict)
+    """How many of the ``FREE_RETRIES`` each resource has used."""
 
 
 def leave(agent: Agent, reason: Leaving, policy: Policy) -> Agent:
@@ -169,11 +173,20 @@ def _next_step(agent: Agent, sid: str, status: Status, owner: str, runs: bool) -
     return None
 
 
-def finish(agent: Agent, job: Job, succeeded: bool, resources: Mapping[str, Resource]) -> Agent:
+def finish(
+    agent: Agent, job: Job, succeeded: bool, resources: Mapping[str, Resource], *, try_again: bool = False
+) -> Agent:
     """Returns the LRM's state with the result of a finished job.
 
     A failed start is retried on this node up to ``max_restart`` times before it is reported as failed.
+
+    ``try_again`` says that the cause of the failure passes by itself. A start or stop is then just repeated.
+    The HA manager repeats a move.
     """
+    retries = dict(agent.retries)
+    used = retries.pop(job.sid, 0)
+    if try_again and job.action in (Action.START, Action.STOP) and used < FREE_RETRIES:
+        return replace(agent, retries=retries | {job.sid: used + 1})
     results, failures = dict(agent.results), dict(agent.failures)
     if job.action is Action.START:
         failed = 0 if succeeded else failures.get(job.sid, 0) + 1
@@ -183,7 +196,7 @@ def finish(agent: Agent, job: Job, succeeded: bool, resources: Mapping[str, Reso
         failures.pop(job.sid, None)
     if job.uid:
         results[job.uid] = Result.OK if succeeded else Result.FAILED
-    return replace(agent, results=results, failures=failures)
+    return replace(agent, results=results, failures=failures, retries=retries)
 
 
 def needs_lease(agent: Agent, status: ManagerStatus, running: Collection[str]) -> bool:

@@ -2,18 +2,26 @@
 
 While HA daemons are running, only HA starts, stops and moves managed guests. If no HA daemon is running, the
 commands act on the guest directly.
+
+The request's task waits for HA. It shows the log of HA's own task, and ends with that task's result.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection, Mapping
+import contextlib
+import time
+from collections.abc import Callable, Collection, Mapping
 
-from kvorum.core.errors import Conflict, KvorumError
+from kvorum.cluster.fencing import Fencing
+from kvorum.core.background import cancelled_on_exit
+from kvorum.core.errors import Conflict, Failure, KvorumError
 from kvorum.core.memo import Memo
-from kvorum.guests.high_availability import HaRequest, HighAvailability
+from kvorum.guests.gate import Kind, Operation, Origin, Participant
 from kvorum.ha import config, status_file
+from kvorum.ha.agent import Action
 from kvorum.ha.changes import (
+    COMMANDS,
     Draft,
     change,
     is_arm_pending,
@@ -23,17 +31,29 @@ from kvorum.ha.changes import (
     require_armed,
 )
 from kvorum.ha.config import RESOURCES, HaFile
-from kvorum.ha.model import ManagerStatus, Move, Request, Resource, State, Stop, sid_of, vmid_of
+from kvorum.ha.followers import Follower, Followers
+from kvorum.ha.model import ManagerStatus, Move, Request, Resource, State, Status, Stop, sid_of, vmid_of
 from kvorum.ha.moves import ask_to_move
-from kvorum.ha.orders import ResourceOrder
+from kvorum.ha.orders import ResourceOrder, render_order
 from kvorum.ha.overview import shown_state
-from kvorum.ha.reports import TTL_S, daemons_run
+from kvorum.ha.reports import TTL_S, crm_reports, daemons_run, lrm_reports
+from kvorum.ha.requests import Progress, is_done
 from kvorum.interface import TaskLog, Work
 from kvorum.store import File, Store
 
 POLL_S = 0.25
 SHUTDOWN_S = 180
 """The default timeout of a shutdown, in seconds. After that, HA forces the guest off."""
+IDLE_S = 120.0
+"""How long a request's task waits while HA makes no progress."""
+_USERS = (Origin.USER, Origin.BULK)
+_REQUESTS = {
+    Kind.START: ("start", Action.START),
+    Kind.STOP: ("stop", Action.STOP),
+    Kind.SHUTDOWN: ("shutdown", Action.STOP),
+    Kind.MIGRATE: ("migrate", Action.MIGRATE),
+}
+"""The kinds that HA takes over, each with its command and the job that carries it out."""
 
 
 def is_ha_managed(resource: Resource, record: ManagerStatus) -> bool:
@@ -42,46 +62,71 @@ def is_ha_managed(resource: Resource, record: ManagerStatus) -> bool:
     return resource.request is not Request.IGNORED and not by_hand
 
 
-class ManagedGuests(HighAvailability):
-    """The guests that HA manages. Each call reads ha/resources.cfg."""
+class ManagedGuests(Participant, Fencing):
+    """HA's part in the gate. Each call reads ha/resources.cfg."""
 
-    def __init__(self, store: Store) -> None:
+    def __init__(self, store: Store, followers: Followers, runs_here: Callable[[int], bool]) -> None:
         self._store = store
+        self._followers = followers
+        self._runs_here = runs_here
         self._resources = Memo(_resources)
         self._states = GuestStates(store)
 
-    def work(self, request: HaRequest) -> Work | None:
-        """See ``HighAvailability``."""
-        store, sid = self._store, sid_of(request.vmid)
-        resource = self._resources.of(store.read(RESOURCES)).get(sid)
-        if resource is None or not daemons_run(store):
+    def check(self, operation: Operation) -> None:
+        """Refuse what would take a guest away from HA, or start it without HA."""
+        vmid, kind = operation.vmid, operation.kind
+        concerns_ha = kind in (Kind.DESTROY, Kind.TEMPLATE) or operation.starts_from
+        if not concerns_ha or operation.origin not in _USERS or self._resource(vmid) is None:
+            return
+        if kind is Kind.DESTROY and not operation.purge:
+            raise Conflict(
+                f"VM {vmid} is managed by HA. Remove it from HA first (ha-manager remove vm:{vmid}), or "
+                "destroy it with --purge."
+            )
+        if kind is Kind.TEMPLATE:
+            raise Conflict(
+                f"VM {vmid} is managed by HA, so it can't become a template; remove it from HA first "
+                f"(ha-manager remove vm:{vmid})"
+            )
+        if operation.starts_from and self._record_if_managed(vmid) is not None:
+            raise Conflict(
+                f"snapshot '{operation.starts_from}' includes memory, so a rollback would start VM {vmid}, "
+                f"which HA manages; start it first (qm start {vmid}), or set its HA state to 'ignored'"
+            )
+
+    def take_over(self, operation: Operation) -> Work | None:
+        """Returns the task that asks HA to carry out a user's operation, and waits for the result."""
+        vmid, sid, kind = operation.vmid, sid_of(operation.vmid), operation.kind
+        is_for_ha = kind in _REQUESTS or kind is Kind.REBOOT
+        if not is_for_ha or operation.origin not in _USERS or operation.without_quorum:
             return None
-        record = read_status(store)
-        if not is_ha_managed(resource, record):
+        if (record := self._record_if_managed(vmid)) is None:
             return None
-        if request.action != "start":  # a start needs no check, because it is kept until HA is armed
-            verb = "shut down" if request.action == "shutdown" else request.action
-            require_armed(store, f"{verb} VM {request.vmid}")
-        if (
-            request.action == "start"
-            and (status := record.resources.get(sid))
-            and status.state is State.ERROR
-        ):
+        status = record.resources.get(sid)
+        if kind is Kind.REBOOT:
+            self._check_restarts(vmid, status)
+            return None  # the guest shuts down as usual, and HA takes over the start that follows
+        command, action = _REQUESTS[kind]
+        if kind is not Kind.START:  # a start needs no check, because it is kept until HA is armed
+            require_armed(self._store, f"{'shut down' if kind is Kind.SHUTDOWN else command} VM {vmid}")
+        elif status is not None and status.state is State.ERROR:
             raise KvorumError(
                 f"HA stopped trying to run {sid} after an error. Find out why it failed, then disable it "
                 f"(ha-manager set {sid} --state disabled) and start it again."
-            )
+            ).meaning(Failure.NEVER)
 
         async def run(log: TaskLog) -> None:
-            log.line(f"Requesting HA {request.action} for VM {request.vmid}")
-            await self._submit_request(sid, request, log)
+            log.line(f"Requesting HA {command} for VM {vmid}")
+            with self._followers.follow(sid, log) as follower:
+                order = await self._submit_request(operation, log)
+                await self._wait(follower, action, operation, order)
 
-        return Work(f"ha{request.action}", str(request.vmid), run)
+        return Work(f"ha{command}", str(vmid), run)
 
-    def status(self, vmid: int) -> dict[str, object]:
-        """See ``HighAvailability``."""
+    def describe(self, vmid: int) -> dict[str, object]:
+        """Returns the field ``ha`` of a guest's status."""
         state = self._states.all().get(vmid)
-        return {"managed": 0} if state is None else {"managed": 1, "state": state}
+        return {"ha": {"managed": 0} if state is None else {"managed": 1, "state": state}}
 
     def armed(self) -> bool:
         """Returns whether HA has resources and is switched on (armed).
@@ -97,7 +142,7 @@ class ManagedGuests(HighAvailability):
             return True
         return disarm is None or not disarm.complete or is_arm_pending(self._store)
 
-    async def starting_at_boot(self, vmids: Collection[int]) -> frozenset[int]:
+    async def starts_at_boot(self, vmids: Collection[int]) -> frozenset[int]:
         """Returns the guests in ``vmids`` that this node must not start at boot, because HA manages them.
 
         These are the guests that appear both in ha/resources.cfg and in the HA manager's status. HA may be
@@ -118,34 +163,103 @@ class ManagedGuests(HighAvailability):
             await asyncio.sleep(POLL_S)  # poll, because the store has no event for new reports
         return frozenset()
 
-    def check_destroy(self, vmid: int, *, purge: bool) -> None:
-        """See ``HighAvailability``."""
-        if not purge and sid_of(vmid) in self._resources.of(self._store.read(RESOURCES)):
+    def _resource(self, vmid: int) -> Resource | None:
+        return self._resources.of(self._store.read(RESOURCES)).get(sid_of(vmid))
+
+    def _record_if_managed(self, vmid: int) -> ManagerStatus | None:
+        """Returns the HA manager's record if commands for the guest must go through HA."""
+        if (resource := self._resource(vmid)) is None or not daemons_run(self._store):
+            return None
+        record = read_status(self._store)
+        return record if is_ha_managed(resource, record) else None
+
+    def _check_restarts(self, vmid: int, status: Status | None) -> None:
+        """Raise ``KvorumError`` unless HA would start the running guest again after a shutdown."""
+        require_armed(self._store, f"reboot VM {vmid}")
+        is_started = status is not None and status.state is State.STARTED
+        if self._runs_here(vmid) and not (is_started and self._store.node in lrm_reports(self._store)):
             raise Conflict(
-                f"VM {vmid} is managed by HA. Remove it from HA first (ha-manager remove vm:{vmid}), or "
-                "destroy it with --purge."
+                f"Can't reboot VM {vmid} now, because HA would not start it; see 'ha-manager status'."
             )
 
-    async def _submit_request(self, sid: str, request: HaRequest, log: TaskLog) -> None:
-        store, who = self._store, request.who
-        match request.action:
-            case "start":
+    async def _submit_request(self, operation: Operation, log: TaskLog) -> ResourceOrder | None:
+        """Pass a request to the HA manager. Returns its order, or ``None`` for a start, which needs none."""
+        store, sid, who = self._store, sid_of(operation.vmid), operation.who
+        if operation.kind is Kind.START:
 
-                def edit(files: Draft) -> None:
-                    files.resources = files.resources.changed(sid, {"state": str(Request.STARTED)})
+            def edit(files: Draft) -> None:
+                files.resources = files.resources.changed(sid, {"state": str(Request.STARTED)})
 
+            if not operation.ends_reboot:  # a reboot must not undo a stop that was ordered meanwhile
                 await change(store, edit, who=who)
-            case "migrate":
-                move = await ask_to_move(store, sid, Move(State.MIGRATE, request.target), who=who)
-                if move.blocking:
-                    raise KvorumError(move.refusal)
-                for partner in move.companions:
-                    log.line(f"{partner} moves to {request.target} too, because a rule keeps them together.")
-            case "stop":
-                await queue_order(store, ResourceOrder(sid, Stop(0)), who=who)
-            case "shutdown":
-                timeout = SHUTDOWN_S if request.timeout is None else request.timeout
-                await queue_order(store, ResourceOrder(sid, Stop(timeout)), who=who)
+            return None
+        if operation.kind is Kind.MIGRATE:
+            order = Move(State.MIGRATE, operation.target)
+            move = await ask_to_move(store, sid, order, who=who)
+            if move.blocking:
+                raise KvorumError(move.refusal)
+            for partner in move.companions:
+                log.line(f"{partner} moves to {operation.target} too, because a rule keeps them together.")
+            return ResourceOrder(sid, order)
+        timeout = SHUTDOWN_S if operation.timeout is None else int(operation.timeout)
+        stop = ResourceOrder(sid, Stop(0 if operation.kind is Kind.STOP else timeout))
+        await queue_order(store, stop, who=who)
+        return stop
+
+    async def _wait(
+        self, follower: Follower, action: Action, operation: Operation, order: ResourceOrder | None
+    ) -> None:
+        """Wait until HA has carried out a request. Raises ``KvorumError`` if HA fails or is stuck."""
+
+        async def watch() -> None:
+            async for _ in self._store.watch("ha"):
+                follower.changed.set()
+
+        before, since = None, time.monotonic()
+        async with cancelled_on_exit(asyncio.create_task(watch())):
+            while True:
+                follower.changed.clear()
+                record = read_status(self._store)
+                progress = self._progress(follower, record, order)
+                if is_done(action, operation.target, progress):
+                    break
+                if record.disarm is not None and action is Action.START and not is_arm_pending(self._store):
+                    follower.log.warn(f"HA is disarmed, so VM {operation.vmid} starts only when HA is armed")
+                    return
+                if progress.is_working or progress != before:
+                    before, since = progress, time.monotonic()
+                elif time.monotonic() - since > IDLE_S + (operation.timeout or 0):
+                    raise self._no_progress(follower.sid)
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout(1.0):  # no event signals that a guest has started
+                        await follower.changed.wait()
+        if action is Action.START and progress.status and progress.status.node != self._store.node:
+            follower.log.line(f"HA has started VM {operation.vmid} on node '{progress.status.node}'")
+
+    def _progress(self, follower: Follower, record: ManagerStatus, order: ResourceOrder | None) -> Progress:
+        store, sid = self._store, follower.sid
+        resource, status = self._resource(vmid_of(sid)), record.resources.get(sid)
+        queue, report = store.read(COMMANDS), lrm_reports(store).get(status.node) if status else None
+        return Progress(
+            sid,
+            store.node,
+            Request.IGNORED if resource is None else resource.request,
+            status,
+            is_queued=order is not None
+            and queue is not None
+            and render_order(order) in queue.text.splitlines(),
+            runs_here=self._runs_here(vmid_of(sid)),
+            is_working=self._followers.is_working(sid),
+            ended=tuple(follower.ended),
+            reported=report.failed.get(sid) if report else None,
+        )
+
+    def _no_progress(self, sid: str) -> KvorumError:
+        waits = [report.waiting[sid] for report in crm_reports(self._store).values() if sid in report.waiting]
+        reason = waits[0].sentence if waits else "See 'ha-manager status'."
+        return KvorumError(
+            f"HA has not carried out the request for {sid} yet, but may still do so. {reason}"
+        ).meaning(Failure.TRY_AGAIN)
 
 
 def _resources(file: File | None) -> dict[str, Resource]:

@@ -15,6 +15,7 @@ from kvorum.ha.admission import Shortage
 from kvorum.ha.model import Disarm, ManagerStatus, Mode, Request, Resource, State, Status
 from kvorum.ha.reports import ENABLE, CrmReport, LateReset, LrmReport
 from kvorum.ha.timing import Timing
+from kvorum.ha.waits import Cause
 from kvorum.replication.failover import Failover
 
 Row = dict[str, object]
@@ -184,6 +185,9 @@ def _add_wait(row: Row, sid: str, status: Status, facts: Facts) -> None:
     if wait := manager.waiting.get(sid):
         countdown = {} if wait.until is None else {"left": max(0, int(wait.until - now))}
         row["kvorum-trouble"], row["kvorum-waits"] = wait.sentence, {"cause": str(wait.cause), **countdown}
+        lrm = facts.lrms.get(status.node)
+        if wait.cause in (Cause.RETRY, Cause.ERROR) and lrm and (failed := lrm.failed.get(sid)):
+            row["kvorum-trouble"] = f"{wait.sentence} The last error was: {failed.reason}"
     if status.state is not State.FENCE:
         return
     lost = manager.lost.get(status.node)

@@ -33,6 +33,7 @@ MAX_WAITING = 50
 The store would refuse a large report. The CRM (cluster resource manager) that sent it would then look stopped
 to the other nodes.
 """
+MAX_FAILED, MAX_REASON = 20, 400
 
 
 class Lost(msgspec.Struct, frozen=True):
@@ -80,6 +81,14 @@ class LateReset(msgspec.Struct, frozen=True):
     """Why the reset is late, as sentences."""
 
 
+class FailedJob(msgspec.Struct, frozen=True):
+    """Says why an LRM could not start, stop or move a guest."""
+
+    failure: str
+    """A ``Failure``, or an unknown value from a later version of Kvorum."""
+    reason: str
+
+
 class LrmReport(msgspec.Struct, frozen=True):
     """The report of a node's LRM."""
 
@@ -97,6 +106,8 @@ class LrmReport(msgspec.Struct, frozen=True):
     slow_reason: str = msgspec.field(default="", name="slow")
     """Why the node can't use the short timeouts of ``timing=fast``, as a sentence (otherwise empty)."""
     watchdog: WatchdogReport = WatchdogReport()
+    failed: Mapping[str, FailedJob] = {}
+    """The resources whose latest job on this node has failed (see ``truncate_failed``)."""
 
 
 _Report = TypeVar("_Report", CrmReport, LrmReport)
@@ -105,6 +116,12 @@ _Report = TypeVar("_Report", CrmReport, LrmReport)
 def truncate_waiting(waiting: Mapping[str, Wait]) -> Mapping[str, Wait]:
     """Returns the first ``MAX_WAITING`` waiting resources. A CRM's report has no room for more."""
     return dict(itertools.islice(waiting.items(), MAX_WAITING))
+
+
+def truncate_failed(failed: Mapping[str, FailedJob]) -> dict[str, FailedJob]:
+    """Returns the last ``MAX_FAILED`` failures, with short reasons. An LRM's report has no room for more."""
+    latest = list(failed.items())[-MAX_FAILED:]
+    return {sid: FailedJob(job.failure, job.reason[:MAX_REASON]) for sid, job in latest}
 
 
 def encode(report: CrmReport | LrmReport) -> bytes:

@@ -24,6 +24,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.intents import SUFFIX, Intent, read_all
 from kvorum.core.recovery import DaemonLog
 from kvorum.guests import GuestConfig, GuestManager
+from kvorum.guests.gate import Origin
 from kvorum.guests.lifecycle.destroy import Removal
 from kvorum.guests.volumes.unfinished import Unfinished
 from kvorum.interface import TaskLog
@@ -108,7 +109,9 @@ class BootTests:
         self._manager, self._storages, self._unfinished = manager, storages, unfinished
         self._replicas = replicas
         self._folder = folder / "results"
-        self._vms = boot.TestVms(manager, Removal(manager, storages, unfinished), folder / "vms")
+        self._vms = boot.TestVms(
+            manager, Removal(manager, storages, unfinished), folder / "vms", Origin.REPLICATION
+        )
         self.finisher = self._vms.finisher
         self._free_memory = free_memory
         self._test_lock = asyncio.Lock()
@@ -205,7 +208,7 @@ class BootTests:
         async def create() -> None:
             await clone(
                 self._manager, self._storages, self._unfinished, self._replicas, job, "", vmid,
-                name=name, who="root@pam", log=task_log,
+                name=name, origin=Origin.REPLICATION, who="root@pam", log=task_log,
             )  # fmt: skip
 
         return await self._vms.boot(vmid, name, create, task_log)

@@ -15,6 +15,7 @@ from kvorum.guests import GuestConfig, GuestManager
 from kvorum.guests.clone import plan
 from kvorum.guests.clone.plan import CloneOptions
 from kvorum.guests.config.devices import boot_order
+from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.volumes.unfinished import Unfinished
 from kvorum.interface import TaskLog
 from kvorum.replication.replicas import Replicas
@@ -32,6 +33,7 @@ async def clone(
     id: str,
     newid: int,
     *,
+    origin: Origin = Origin.USER,
     name: str = "",
     who: str,
     log: TaskLog,
@@ -41,12 +43,13 @@ async def clone(
     An empty ``id`` selects the newest restore point. A failed call undoes its work and raises
     ``KvorumError``.
     """
-    manager.check_quorum()
+    manager.gate.check_quorum()
     manager.check_unused(newid)
     replica, point = await asyncio.to_thread(replicas.point, job, id)
+    creation = Operation(Kind.CREATE, newid, origin, f"clone of a restore point of {replica.vmid}")
     with replicas.holding(job, point.id):
         async with (
-            manager.exclusive(newid, f"clone of a restore point of {replica.vmid}"),
+            manager.gate.hold(creation),
             unfinished.operation(newid, "clone", creates_guest=True, log=log) as operation,
         ):
             original = GuestConfig.parse(replica.vmid, point.config)

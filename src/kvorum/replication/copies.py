@@ -13,6 +13,7 @@ import msgspec
 from kvorum.core.errors import KvorumError
 from kvorum.guests import GuestConfig, GuestManager
 from kvorum.guests.config.devices import STATE_DISKS
+from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.migration.copies import Copies, Copy
 from kvorum.guests.point_in_time import PointsInTime
 from kvorum.guests.snapshots.disks import Disks
@@ -77,7 +78,7 @@ class ReplicaCopies(Copies):
             return None
 
     async def _renew(self, job: Job, log: TaskLog) -> Copy | None:
-        uses, guest = self._points.use_count(job.vmid), self._manager.running(job.vmid)
+        uses, guest = self._manager.gate.use_count(job.vmid), self._manager.running(job.vmid)
         written, point_time, copy = 0, 0.0, None
         for _ in range(RUNS):
             await self._run(job.id, log.line)
@@ -108,7 +109,7 @@ class ReplicaCopies(Copies):
     async def is_current(self, vmid: int, copy: Copy) -> bool:
         if self._manager.running(vmid) is None:
             current = (
-                self._points.use_count(vmid) == copy.use_count + 1
+                self._manager.gate.use_count(vmid) == copy.use_count + 1
             )  # the migration itself counts as one use
         else:
             current = await self._points.dirty_bytes(vmid, copy.record, copy.volumes) is not None
@@ -141,7 +142,8 @@ async def clean_up_arrived(manager: GuestManager, storages: Storages, receiver: 
     """
     replica, vmid = receiver.replicas.read(job.id), job.vmid
     if replica is not None:
-        async with manager.exclusive(vmid, "remove restore points"):
+        operation = Operation(Kind.CLEAN_UP, vmid, Origin.REPLICATION, "remove restore points")
+        async with manager.gate.hold(operation):
             config = manager.registry.config(vmid)
             replica_disks = {
                 key: disk for key, disk in config.disks.items() if disk.file in replica.all_volumes

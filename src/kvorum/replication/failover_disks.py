@@ -15,6 +15,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.memo import MemoEach
 from kvorum.core.recovery import DaemonLog, Finisher, Pending
 from kvorum.guests import GuestConfig, GuestManager, config_path
+from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.snapshots import tree
 from kvorum.guests.snapshots.disks import Disks
 from kvorum.guests.volumes.references import replaced
@@ -108,7 +109,7 @@ class Failovers:
         return [
             Pending(f"the failover of VM {record.vmid} to its replica was not completed", record.vmid)
             for record in self._own_records()
-            if not record.settled and not self._manager.is_held(record.vmid)
+            if not record.settled and not self._manager.gate.busy(record.vmid)
         ]
 
     async def _settle_all(self, task_log: TaskLog | None) -> None:
@@ -130,7 +131,9 @@ class Failovers:
         """Switch a guest with a pending failover to its replica's disks. Raises ``KvorumError``."""
         if not failover.pending(self._store, vmid):
             return
-        async with self._manager.exclusive(vmid, "start from replica"):
+        async with self._manager.gate.hold(
+            Operation(Kind.TAKE_OVER, vmid, Origin.RECOVERY, "start from replica")
+        ):
             record, node = failover.read(self._store, vmid), self._store.node
             file = self._store.read(config_path(node, vmid))
             if record is None or record.settled or record.target != node or file is None:
@@ -151,8 +154,9 @@ class Failovers:
             return True
         if replicas.is_held(record.job):
             return False
+        operation = Operation(Kind.CLEAN_UP, record.vmid, Origin.REPLICATION, "remove restore points")
         async with (
-            self._manager.exclusive(record.vmid, "remove restore points"),
+            self._manager.gate.hold(operation),
             self._receiver.exclusive(record.job),
         ):
             return await self._remove_replica(record, DaemonLog())

@@ -23,6 +23,7 @@ from kvorum.core import durable
 from kvorum.core.ids import VolumeId
 from kvorum.core.intents import SUFFIX, Intent, read_all
 from kvorum.guests import GuestConfig, GuestManager, config_path
+from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.snapshots.disks import Disks
 from kvorum.guests.volumes.leftovers import Keeper, Leftover
 from kvorum.interface import TaskLog
@@ -263,8 +264,9 @@ class LastStates(Keeper):
         """
         for state in await asyncio.to_thread(self._read):
             if state.vmid == vmid:
+                operation = Operation(Kind.CLEAN_UP, vmid, Origin.USER, "removal of its last state")
                 async with (
-                    self._manager.exclusive(vmid, "removal of its last state"),
+                    self._manager.gate.hold(operation),
                     self._receiver.exclusive(state.job),
                 ):
                     await self._remove(state, log)

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.guests.config import Disk
-from kvorum.guests.replicated import GuestReplication
+from kvorum.guests.gate import Kind, Operation, Origin, Participant
 from kvorum.replication.jobs import Job, jobs
 from kvorum.replication.replicas import ReplicationError
 from kvorum.replication.storages import snapshot_format
@@ -31,14 +31,22 @@ def check_storage(storages: Storages, key: str, storage: str, target: str) -> No
     snapshot_format(storages.open(entry))
 
 
-class Requirements(GuestReplication):
+class Requirements(Participant):
     """Refuses any change that would break a guest's replication jobs."""
 
     def __init__(self, store: Store, storages: Storages) -> None:
         self._store = store
         self._storages = storages
 
+    def check(self, operation: Operation) -> None:
+        """Refuse drives that the guest's jobs can't replicate, and a destruction that leaves jobs behind."""
+        if operation.drives:
+            self.check_drives(operation.vmid, operation.drives)
+        if operation.kind is Kind.DESTROY and operation.origin is Origin.USER and not operation.purge:
+            self._check_no_jobs(operation.vmid)
+
     def check_drives(self, vmid: int, drives: Mapping[str, str]) -> None:
+        """Raise ``ParameterError`` for drives that the guest's jobs can't replicate."""
         local = {entry.id for entry in self._storages.config().entries if not entry.shared}
         errors = {}
         for job in self._jobs(vmid):
@@ -54,9 +62,8 @@ class Requirements(GuestReplication):
         if errors:
             raise ParameterError(errors)
 
-    def check_destroy(self, vmid: int, *, purge: bool) -> None:
-        guest_jobs = self._jobs(vmid)
-        if guest_jobs and not purge:
+    def _check_no_jobs(self, vmid: int) -> None:
+        if guest_jobs := self._jobs(vmid):
             raise ReplicationError(
                 f"VM {vmid} has replication job '{guest_jobs[0].id}'; remove the job first (pvesr delete "
                 f"{guest_jobs[0].id}), or destroy the VM with --purge"

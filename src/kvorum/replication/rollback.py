@@ -21,6 +21,8 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.recovery import DaemonLog, Finisher, Pending, Urgency
 from kvorum.guests import GuestConfig, GuestManager
 from kvorum.guests.config.devices import render_size
+from kvorum.guests.errors import GuestLocked
+from kvorum.guests.gate import Kind, Operation, Origin, locked
 from kvorum.guests.point_in_time import Extent, PointDisk, storage_daemon
 from kvorum.guests.snapshots import tree
 from kvorum.interface import TaskLog
@@ -49,8 +51,6 @@ class Rollback:
         A marker exists from the start of a rollback until the guest's current disks are saved as a restore
         point.
         """
-        self._running: list[int] = []
-        """The guests that are being rolled back. A rollback doesn't hold its guest's mutex all the time."""
         self.finisher = Finisher(
             "rollbacks to restore points",
             self._unlock_unchanged,
@@ -64,15 +64,15 @@ class Rollback:
 
         Raises ``KvorumError`` if it can't. Changes nothing.
         """
-        self._manager.check_quorum()
+        self._manager.gate.check(Operation(Kind.ROLLBACK_TO_POINT, vmid, Origin.USER))
         config = self._manager.registry.config(vmid)
         if config.template:
             raise ReplicationError(
                 f"VM {vmid} is a template and can't be rolled back; make a new VM from the restore point "
                 "with 'pvesr clone'"
             )
-        if not self._has_own_lock(config):
-            self._manager.check_unlocked(config)
+        if config.lock and not self._has_own_lock(config):
+            raise GuestLocked(locked(vmid, config.lock))
         if self._manager.running(vmid) is not None:
             raise ReplicationError(f"VM {vmid} is running; shut it down first: 'qm shutdown {vmid}'")
         return config
@@ -85,20 +85,34 @@ class Rollback:
 
     async def run(self, job: Job, id: str, *, who: str, log: TaskLog) -> None:
         """Roll the guest's disks back to a restore point. Raises ``KvorumError``."""
-        self._running.append(job.vmid)
+        vmid, gate = job.vmid, self._manager.gate
+        operation = Operation(
+            Kind.ROLLBACK_TO_POINT, vmid, Origin.USER, f"rollback to restore point {id}", who
+        )
+        with contextlib.ExitStack() as stack:
+            async with gate.hold(operation):
+                config = self.check(vmid)
+                stack.enter_context(gate.job(operation))
+                if config.lock != LOCK:
+                    await self._set_unsaved_marker(vmid, unsaved=True)
+                    await self._manager.registry.edit(vmid, {"lock": LOCK}, who=who)
+            saved = await self._restore_disks(operation, job, id, config, log)
+        log.line(f"the disks of VM {vmid} are rolled back to restore point {id}")
+        # Replicate at once, so that a failover would use the restored disks.
         try:
-            await self._roll_back(job, id, who, log)
-        finally:
-            self._running.remove(job.vmid)
+            await self._sender.run(job, log, keep_point=saved)
+        except KvorumError as error:
+            log.warn(
+                f"the rolled-back disks could not be replicated: {error}; until the job's next run, a "
+                "failover would use the disks from before the rollback"
+            )
 
-    async def _roll_back(self, job: Job, id: str, who: str, log: TaskLog) -> None:
-        vmid, registry, purpose = job.vmid, self._manager.registry, f"rollback to restore point {id}"
-        async with self._manager.exclusive(vmid, purpose):
-            config = self.check(vmid)
-            if config.lock != LOCK:
-                await self._set_unsaved_marker(vmid, unsaved=True)
-                await registry.edit(vmid, {"lock": LOCK}, who=who)
-            maybe_modified = not await self._is_unchanged(vmid)
+    async def _restore_disks(
+        self, operation: Operation, job: Job, id: str, config: GuestConfig, log: TaskLog
+    ) -> str:
+        """Save the locked guest's disks, roll them back, and unlock it. Returns the id of the saved point."""
+        vmid, who, registry = job.vmid, operation.who, self._manager.registry
+        maybe_modified = not await self._is_unchanged(vmid)
         try:
             # If an earlier attempt has saved the disks, they are in the newest restore point, because the
             # guest's lock has blocked all runs since then.
@@ -108,7 +122,7 @@ class Rollback:
                 log.line("saving the current disks as a restore point")
                 saved = (await self._sender.run(job, log, keep_point=id)).id
                 await self._set_unsaved_marker(vmid, unsaved=False)
-            async with self._manager.exclusive(vmid, purpose):
+            async with self._manager.gate.hold(operation):
                 async with (
                     self._open_point_disks(job, id) as remote,
                     self._open_guest_disks(config, remote, log) as local,
@@ -136,20 +150,12 @@ class Rollback:
                     f"point {id}; run 'pvesr rollback {job.id} {id}' again: {error}"
                 ) from error
             raise
-        log.line(f"the disks of VM {vmid} are rolled back to restore point {id}")
-        # Replicate at once, so that a failover would use the restored disks.
-        try:
-            await self._sender.run(job, log, keep_point=saved)
-        except KvorumError as error:
-            log.warn(
-                f"the rolled-back disks could not be replicated: {error}; until the job's next run, a "
-                "failover would use the disks from before the rollback"
-            )
+        return saved
 
     def _is_interrupted(self, vmid: int) -> bool:
         registry = self._manager.registry
         with contextlib.suppress(KvorumError):  # the guest has left, or its configuration is invalid
-            if vmid not in self._running and registry.lock(vmid) == LOCK:
+            if not self._manager.gate.runs(vmid, Kind.ROLLBACK_TO_POINT) and registry.lock(vmid) == LOCK:
                 return self._has_own_lock(registry.config(vmid))
         return False
 
@@ -172,7 +178,8 @@ class Rollback:
     async def _unlock_unchanged(self, task_log: TaskLog | None) -> None:
         """Unlock the guests whose rollback was interrupted before it changed a disk."""
         for vmid in self._interrupted():
-            async with self._manager.exclusive(vmid, "clean up after a rollback"):
+            clean_up = Operation(Kind.CLEAN_UP, vmid, Origin.RECOVERY, "clean up after a rollback")
+            async with self._manager.gate.hold(clean_up):
                 if await self._is_unchanged(vmid) and self._is_interrupted(vmid):
                     await self._manager.registry.edit(vmid, {}, frozenset({"lock"}), who="root@pam")
                     (task_log or DaemonLog()).line(f"VM {vmid} was not rolled back; its disks are unchanged")

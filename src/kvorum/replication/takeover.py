@@ -19,6 +19,7 @@ from kvorum.core.ids import VolumeId
 from kvorum.guests import GuestConfig, GuestManager, config_path, owners
 from kvorum.guests.config import Disk
 from kvorum.guests.fit import Guest, Node, ReplicaDisk, Verdict, Way, judge, offers
+from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.hibernate.state import awake
 from kvorum.guests.registry import missing_folders
 from kvorum.guests.volumes.references import replaced
@@ -30,7 +31,8 @@ from kvorum.replication.replica import Point, Replica, same_guest
 from kvorum.replication.replicas import ReplicationError
 from kvorum.replication.target import Receiver
 from kvorum.storage import Storages, convert
-from kvorum.store import Expect, Operation, Rename, Store, Write
+from kvorum.store import Expect, Rename, Store, Write
+from kvorum.store import Operation as StoreOperation
 
 
 async def take_over(
@@ -49,7 +51,7 @@ async def take_over(
     """
     store, node = manager.store, manager.store.node
     vmid = int(job.partition("-")[0])
-    async with manager.exclusive(vmid, "take over from replica"), receiver.exclusive(job):
+    async with manager.gate.hold(Operation(Kind.TAKE_OVER, vmid, Origin.USER)), receiver.exclusive(job):
         replica = await receiver.replicas.current(job)
         point = replica.newest if replica is not None else None
         if replica is None or point is None:
@@ -85,7 +87,7 @@ async def take_over(
                 raw = await raw_tpm_state(storages, vmid, tpm_state.volume, operation)
                 after = replaced(after, tpm_state.volume, raw, tpm_state.size_bytes or 0)
             source, target = config_path(old_node, vmid), config_path(node, vmid)
-            operations: list[Operation] = [
+            operations: list[StoreOperation] = [
                 Rename(source, target),
                 Write.of(target, after.document.render()),
             ]

@@ -46,6 +46,7 @@ from kvorum.cluster import service as cluster_service
 from kvorum.cluster.config_followed import wait_until_applied
 from kvorum.cluster.config_sync import CorosyncConfiguration
 from kvorum.cluster.create_join import Cluster, cluster_on
+from kvorum.cluster.fencing import Fencing
 from kvorum.cluster.links.changer import Relinker
 from kvorum.cluster.local_corosync import running_version
 from kvorum.cluster.qdevice.changer import Changer
@@ -68,13 +69,14 @@ from kvorum.guests.clone.template import Templates
 from kvorum.guests.console import SerialPorts
 from kvorum.guests.console.spice import SpiceSessions
 from kvorum.guests.disk_move.reconcile import DiskReconciler
+from kvorum.guests.gate import Participant
 from kvorum.guests.hibernate.hibernation import Hibernator
-from kvorum.guests.high_availability import HighAvailability
 from kvorum.guests.lifecycle.destroy import Removal
 from kvorum.guests.lifecycle.host_boot import HostGuests
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.lifecycle.stray_qemus import StrayQemus
 from kvorum.guests.migration.copies import Copies
+from kvorum.guests.migration.migrations import Migrations
 from kvorum.guests.migration.recovery import stopped_finisher
 from kvorum.guests.migration.session import IncomingClaims
 from kvorum.guests.migration.source import Services as MigrationServices
@@ -83,7 +85,6 @@ from kvorum.guests.point_in_time import PointsInTime
 from kvorum.guests.qemu.late_removals import LateRemovals
 from kvorum.guests.qemu.runtime import RunFiles
 from kvorum.guests.qemu.starter import QemuStarter
-from kvorum.guests.replicated import GuestReplication
 from kvorum.guests.restoring import Restoring
 from kvorum.guests.snapshots.snapshots import Snapshots
 from kvorum.guests.volumes.claims import ConfigurationClaims
@@ -96,6 +97,7 @@ from kvorum.ha.daemons.agent import GuestAgent
 from kvorum.ha.daemons.link import SOCKET as LRM_SOCKET
 from kvorum.ha.daemons.measurements import Measurements
 from kvorum.ha.daemons.node_guests import NodeGuests
+from kvorum.ha.followers import Followers
 from kvorum.ha.managed import ManagedGuests
 from kvorum.ha.prospects import Prospects
 from kvorum.interface import Authority, Caller, Peers, Router, Services
@@ -219,13 +221,6 @@ class _Replication:
 
 
 @dataclass(frozen=True, slots=True)
-class _Backup:
-    holds: Holds
-    finishers: Sequence[Finisher]
-    part: Part
-
-
-@dataclass(frozen=True, slots=True)
 class _Package:
     finishers: Sequence[Finisher]
     part: Part
@@ -247,11 +242,13 @@ def build(
     services.add(ClusterFiles, CLUSTER_FILES)
     base = _Base(store, paths, services, tasks, cluster_log, peers, storages)
 
-    ha = services.add(HighAvailability, ManagedGuests(store))
-    guests = _guests(base, machine)
+    followers = Followers()
+    ha = ManagedGuests(store, followers, lambda vmid: vmid in node_guests.running())
+    services.add(Fencing, ha)
+    guests = _guests(base, machine, [ha, Requirements(store, storages)])
     notifications = _notifications(base, machine)
     replication = _replication(base, guests, notifications)
-    backup = _backup(base, guests, ha, notifications)
+    backup = _backup(base, guests, notifications)
     device = services.add(LocalDevice, LocalDevice(paths))
 
     manager = guests.manager
@@ -262,7 +259,13 @@ def build(
     recovery = services.add(Recovery, Recovery(store, [*finishers, *cluster.finishers, *node.finishers]))
     services.add(Leftovers, Leftovers(manager, storages, recovery, [replication.last_states]))
     settle = partial(recovery.catch_up, Urgency.BEFORE_GUESTS)
-    host = services.add(HostGuests, HostGuests(manager, tasks, paths.run / "guests-at-boot", settle, ha))
+    host = services.add(HostGuests, HostGuests(manager, tasks, paths.run / "guests-at-boot", settle))
+    migrations = Migrations(
+        MigrationServices(manager, storages, peers, guests.unfinished, replication.copies)
+    )
+    services.add(Migrations, migrations)
+    node_guests: NodeGuests = NodeGuests(manager, migrations, host, replication.runner, replication.failovers)
+    services.add(NodeGuests, node_guests)
 
     services.checks.add("mounts", lambda: unsafe_mounts(storages, store.node))
     parts = {
@@ -275,7 +278,7 @@ def build(
         "replication": replication.part,
         "backup": backup.part,
         "cluster": cluster.part,
-        "ha": _ha(base, guests, host, replication, backup, notifications),
+        "ha": _ha(base, node_guests, followers, notifications),
         "node": node.part,
         "problems": _problems(base, machine, services.checks, manager, device),
     }
@@ -317,7 +320,7 @@ def _claimants(store: Store, state: Path) -> list[Claimant]:
     ]
 
 
-def _guests(base: _Base, machine: Machine) -> _Guests:
+def _guests(base: _Base, machine: Machine, participants: Sequence[Participant]) -> _Guests:
     add, storages, state = base.services.add, base.storages, base.paths.state
     starter = QemuStarter(
         machine.resources,
@@ -333,7 +336,7 @@ def _guests(base: _Base, machine: Machine) -> _Guests:
         starter,
         CLUSTER_FILES,
         report_crash=lambda text: base.cluster_log.note(ROOT, text, Severity.ERROR),
-        before_operation=lambda vmid, purpose: points.release_disks(vmid, purpose),
+        participants=lambda: [*participants, points],
         wake=lambda config, log_line: hibernator.wake(config, log_line),
     )
     add(GuestManager, manager)
@@ -384,7 +387,7 @@ def _replication(base: _Base, guests: _Guests, notifications: _Notifications) ->
         storages,
         replicas,
         folder,
-        is_busy=manager.is_held,
+        is_busy=lambda vmid: manager.gate.busy(vmid) is not None,
         before_run=lambda request: last_states.begin(request),
         on_renamed=lambda old, new: last_states.record_rename(old, new),
     )
@@ -398,17 +401,16 @@ def _replication(base: _Base, guests: _Guests, notifications: _Notifications) ->
     tests = BootTests(manager, storages, guests.unfinished, replicas, state / "boot-tests", notify)
     add(BootTests, tests)
     rollback = add(Rollback, Rollback(manager, storages, sender, state / "unsaved-rollbacks"))
-    add(GuestReplication, Requirements(store, storages))
     base.services.checks.add("replication", lambda: failed_jobs(store, runner.status))
     part = replication_service.running(runner, failovers, tests, sender, receiver)
     finishers = [failovers.finisher, rollback.finisher, tests.finisher]
     return _Replication(runner, copies, failovers, last_states, finishers, part)
 
 
-def _backup(base: _Base, guests: _Guests, ha: HighAvailability, notifications: _Notifications) -> _Backup:
+def _backup(base: _Base, guests: _Guests, notifications: _Notifications) -> _Package:
     add, store, storages, state = base.services.add, base.store, base.storages, base.paths.state
     manager, unfinished = guests.manager, guests.unfinished
-    restores = add(Restores, Restores(manager, storages, unfinished, state / "scratch", ha))
+    restores = add(Restores, Restores(manager, storages, unfinished, state / "scratch"))
     add(Restoring, RestoreWork(restores))
     removal = Removal(manager, storages, unfinished)
     tests = add(RestoreTests, RestoreTests(manager, storages, restores, removal, state / "restore-tests"))
@@ -419,7 +421,7 @@ def _backup(base: _Base, guests: _Guests, ha: HighAvailability, notifications: _
     backup_watch.register(notifications.conditions, store)
     base.services.checks.add("backups", lambda: backup_watch.find_problems(store))
     part = backup_service.running(store, state / "backup-jobs.json", base.services, reporter)
-    return _Backup(holds, [holds.finisher, tests.finisher], part)
+    return _Package([holds.finisher, tests.finisher], part)
 
 
 def _cluster(base: _Base, authentication: Authentication, device: LocalDevice) -> _Package:
@@ -444,10 +446,8 @@ def _cluster(base: _Base, authentication: Authentication, device: LocalDevice) -
 
 def _ha(
     base: _Base,
-    guests: _Guests,
-    host: HostGuests,
-    replication: _Replication,
-    backup: _Backup,
+    node_guests: NodeGuests,
+    followers: Followers,
     notifications: _Notifications,
 ) -> Part:
     services, store = base.services, base.store
@@ -456,16 +456,12 @@ def _ha(
     services.checks.add("watchdog", partial(ha_problems.watchdog_problems, store))
     services.checks.add("fence-agents", partial(ha_problems.fence_problems, store), every_s=30)
     ha_notices.register(notifications.conditions, store)
-    migration = MigrationServices(
-        guests.manager, base.storages, base.peers, guests.unfinished, replication.copies
-    )
-    node_guests = NodeGuests(migration, host, backup.holds, replication.runner, replication.failovers)
-    services.add(NodeGuests, node_guests)
     agent = GuestAgent(
         store,
         node_guests,
         base.tasks,
         base.paths.run / LRM_SOCKET,
+        followers,
         cluster_log=lambda text, severity: base.cluster_log.note(ROOT, text, severity),
     )
     return ha_service.running(agent)

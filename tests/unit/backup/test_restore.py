@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from built import substitute
+from built import add_participant
 from guests_world import MemoryStore
 from images_world import ImagesWorld, config_path, copy_of, fails_at, image_io, moments_of, opened
 from sample_archives import write_archive
@@ -22,12 +22,11 @@ from kvorum.backup.methods.restore import RestoreWork
 from kvorum.backup.restore.restore import Restores
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
 from kvorum.guests.errors import GuestError
-from kvorum.guests.high_availability import HaRequest, HighAvailability
+from kvorum.guests.gate import Kind, Operation, Participant
 from kvorum.guests.methods.configuration import create
 from kvorum.guests.methods.settings import CreateParameters
 from kvorum.guests.restoring import RestoreOptions
 from kvorum.guests.volumes.unfinished import VolumeOperation
-from kvorum.ha.managed import ManagedGuests
 from kvorum.interface import Context, Identity, Work
 from kvorum.storage.images import operations
 
@@ -294,7 +293,7 @@ async def test_a_guest_is_created_from_a_backup_with_the_callers_settings(tmp_pa
 
 
 async def overwrite(
-    world: World, rights: set[tuple[str, str]], ha: HighAvailability | None = None, **options: Any
+    world: World, rights: set[tuple[str, str]], ha: Participant | None = None, **options: Any
 ) -> Work:
     """Request a restore that overwrites VM 100. The user may read the backup, and also has ``rights``."""
     name = "vzdump-qemu-104-2026_03_13-21_00_04.vma.zst"
@@ -305,7 +304,7 @@ async def overwrite(
     shutil.copy(world.root / "web.vma.zst", world.root / "vz/dump" / name)
     services = world.node.services
     if ha is not None:
-        world.restores._ha = substitute(services, HighAvailability, ha)
+        add_participant(services, ha)
     granted = NEEDED - {("/vms/100", "VM.Allocate")} | rights
     ctx = Context(world.node.store, services, Identity("owner@pve"), Rights(granted))
     restore_options = RestoreOptions(100, f"local:backup/{name}", storage="other", force=True, **options)
@@ -379,17 +378,17 @@ async def test_an_overwritten_guest_is_started_by_ha_if_ha_manages_it(
     world, started = World(tmp_path / "world"), []
     await world.setup(guest=True)
 
-    class ManagingHa(ManagedGuests):
-        def work(self, request: HaRequest) -> Work | None:
+    class ManagingHa(Participant):
+        def take_over(self, operation: Operation) -> Work | None:
             async def ask(log: object) -> None:
-                started.append(request)
+                started.append((operation.vmid, operation.who))
 
-            return Work("hastart", "100", ask) if managed else None
+            return Work("hastart", "100", ask) if managed and operation.kind is Kind.START else None
 
     async def start(vmid: int, **_: object) -> None:
-        started.append(HaRequest("start", vmid, "directly"))
+        started.append((vmid, "directly"))
 
     monkeypatch.setattr(world.node.manager, "start", start)
-    work = await overwrite(world, {("/vms/100", "VM.Allocate")}, ManagingHa(MemoryStore()), start=True)
+    work = await overwrite(world, {("/vms/100", "VM.Allocate")}, ManagingHa(), start=True)
     await work.run(world.log)
-    assert started == [HaRequest("start", 100, "owner@pve" if managed else "directly")]
+    assert started == [(100, "owner@pve" if managed else "directly")]

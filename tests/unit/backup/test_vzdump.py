@@ -35,6 +35,7 @@ from kvorum.core.errors import ParameterError
 from kvorum.core.features import Advertised, NodeVersion, NodeVersions, own_advertised
 from kvorum.core.sections import Section
 from kvorum.guests import GuestManager
+from kvorum.guests.gate import Operation
 from kvorum.interface import Authority, Services, Work
 from kvorum.storage import StorageError, Storages
 from kvorum.storage.kinds.network import directory
@@ -148,8 +149,8 @@ async def test_a_running_guest_is_saved_as_it_was_and_runs_on(
     manager, real = saved.node.manager, client.pack
     await manager.start(100)
 
-    async def switched_off(vmid: int, **_: object) -> None:
-        await manager.end(vmid, "the guest switches itself off")
+    async def switched_off(operation: Operation, *_: object) -> None:
+        await manager.end(operation.vmid, "the guest switches itself off")
 
     async def pack_while_it_writes(*arguments: Any) -> Any:
         guest = manager.require_running(100)

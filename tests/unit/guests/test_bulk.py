@@ -8,16 +8,14 @@ from pathlib import Path
 
 import guests_world
 import pytest
-from built import substitute
+from built import add_participant
 
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
 from kvorum.guests.config.hardware import Startup
-from kvorum.guests.high_availability import HaRequest, HighAvailability
+from kvorum.guests.gate import Operation, Participant
 from kvorum.guests.lifecycle.start_order import Group, backwards, groups
-from kvorum.ha.managed import ManagedGuests
 from kvorum.interface import Caller, Identity, Router, Work
 from kvorum.server import packages
-from kvorum.store.memory import MemoryStore
 
 pytestmark = pytest.mark.skipif(not shutil.which(guests_world.QEMU), reason="no qemu-system-x86_64 here")
 SMALL = "memory: 32\nvga: none\n"
@@ -124,24 +122,24 @@ async def test_a_guest_that_is_elsewhere_is_named(bulk: Bulk) -> None:
     assert caught.value.errors == {"vms": "VM 900 is not on node 'n1'"}
 
 
-class RefusingHa(ManagedGuests):
+class RefusingHa(Participant):
     """A fake HA that refuses every request for VM 100, and manages no other guest."""
 
-    def work(self, request: HaRequest) -> Work | None:
+    def take_over(self, request: Operation) -> Work | None:
         if request.vmid == 100:
-            raise KvorumError(f"HA refuses to {request.action} vm:100")
+            raise KvorumError(f"HA refuses to {request.purpose} vm:100")
         return None
 
 
 async def test_a_guest_that_ha_refuses_does_not_keep_the_others_from_starting(bulk: Bulk) -> None:
-    substitute(bulk.services, HighAvailability, RefusingHa(MemoryStore()))
+    add_participant(bulk.services, RefusingHa())
     lines = await bulk.call("startall", {"force": "1"})
     assert bulk.running_vmids == [101]
     assert "VM 100: HA refuses to start vm:100" in lines
 
 
 async def test_resuming_a_hibernated_guest_is_passed_to_ha_like_a_start(bulk: Bulk) -> None:
-    substitute(bulk.services, HighAvailability, RefusingHa(MemoryStore()))
+    add_participant(bulk.services, RefusingHa())
     store = bulk.node.store  # type: ignore[attr-defined]
     await store.write("nodes/n1/qemu-server/100.conf", f"{SMALL}lock: suspended\n")
     with pytest.raises(KvorumError, match="HA refuses to start vm:100"):

@@ -11,7 +11,7 @@ import pytest
 from guests_daemons import ROOT, ROUTER, SMALL, USER, Daemons, two_daemons
 
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
-from kvorum.guests.high_availability import HaRequest
+from kvorum.guests.gate import Operation
 from kvorum.guests.methods import cluster_bulk
 
 pytestmark = pytest.mark.skipif(not shutil.which(guests_world.QEMU), reason="no qemu-system-x86_64 here")
@@ -62,13 +62,13 @@ async def test_every_bulk_action_leaves_a_guest_under_ha_to_ha(
 async def test_a_guest_that_ha_refuses_does_not_keep_the_others_running(
     daemons: Daemons, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def refuse_100(request: HaRequest) -> None:
+    def refuse_100(request: Operation) -> None:
         if request.vmid == 100:
             raise KvorumError("HA is disarmed")
 
     await daemons.world.shared.write("nodes/n1/qemu-server/103.conf", SMALL)
     await daemons.bulk("start", {"vms": "100,103"})
-    monkeypatch.setattr(daemons.ha, "work", refuse_100)
+    monkeypatch.setattr(daemons.ha, "take_over", refuse_100)
     assert (await daemons.bulk("stopall", {"timeout": "0"}))[0].startswith("WARNINGS")
     assert [guest.vmid for guest in daemons.world.nodes["n1"].manager.all_running()] == [100]
 

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 import pytest
-from built import substitute
+from built import add_participant
 from guests_world import MemoryStore
 from method_world import World
 
@@ -19,7 +19,6 @@ from kvorum.guests.methods.configuration import ConfigParameters
 from kvorum.guests.methods.parameters import emptied, settings_of
 from kvorum.guests.preconditions import check_drives
 from kvorum.guests.registry import Registry
-from kvorum.guests.replicated import GuestReplication
 from kvorum.guests.snapshots import tree
 from kvorum.guests.volumes.creation import with_generated_values
 from kvorum.replication.requirements import Requirements
@@ -140,7 +139,7 @@ async def replicated(tmp_path: Path) -> World:
     for vmid, more in ((100, ",replicate=0"), (101, "")):
         volume = await world.node.storages.get("local").allocate(vmid, 1 << 20, "raw")
         await world.store.write(f"nodes/n1/qemu-server/{vmid}.conf", f"scsi0: {volume}{more}\n")
-    substitute(world.context.services, GuestReplication, Unreplicable(world.node.store, world.node.storages))
+    add_participant(world.context.services, Unreplicable(world.node.store, world.node.storages))
     return world
 
 

@@ -23,7 +23,7 @@ from stand_ins import Everything
 
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.guests.errors import GuestError, GuestLocked
-from kvorum.guests.lifecycle import holds
+from kvorum.guests.gate import gate as gate_module
 from kvorum.guests.methods import clone, configuration, disks, migrate, snapshots, status
 from kvorum.interface import Context, Identity, Work
 
@@ -110,7 +110,7 @@ async def guest(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterato
 async def test_commands_on_a_busy_guest_are_refused_with_the_name_of_the_running_one(
     guest: Guest, monkeypatch: pytest.MonkeyPatch, first: str
 ) -> None:
-    monkeypatch.setattr(holds, "BUSY_WAIT_S", 0.02)
+    monkeypatch.setattr(gate_module, "BUSY_WAIT_S", 0.02)
     gate = WriteGate(guest.node, monkeypatch)
     if first == "start":  # a start writes nothing, so it is paused where it launches QEMU
         _hold_starting(guest, monkeypatch, gate)

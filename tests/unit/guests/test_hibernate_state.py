@@ -7,7 +7,8 @@ import pytest
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.errors import GuestError
 from kvorum.guests.hibernate import state
-from kvorum.guests.hibernate.state import SUSPENDED, SUSPENDING, CleanupAction
+from kvorum.guests.hibernate.state import SUSPENDING, CleanupAction
+from kvorum.guests.registry import SUSPENDED
 
 SAVED = {"vmstate": "local:100/vm-100-state-suspend-2026-11-28.raw", "runningmachine": "pc-i440fx-10.0",
          "runningcpu": "qemu64"}  # fmt: skip

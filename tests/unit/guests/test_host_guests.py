@@ -17,11 +17,11 @@ from guests_world import Lines, MemoryStore, Node
 
 from kvorum.core.errors import NoQuorum
 from kvorum.guests.config import GuestConfig
-from kvorum.guests.hibernate import state
+from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.lifecycle import host_boot, ordered
 from kvorum.guests.lifecycle.host_boot import HostGuests
 from kvorum.guests.qemu.starter import QemuStarter
-from kvorum.ha.managed import ManagedGuests
+from kvorum.guests.registry import SUSPENDED
 from kvorum.interface import Work
 from kvorum.store import MakeDirectory, Rename
 
@@ -66,7 +66,7 @@ class World:
         self.ended: list[int] = []
 
     def daemon(self) -> HostGuests:
-        return HostGuests(self.manager, self.tasks, self.mark, self.settle, ManagedGuests(self.store))  # type: ignore[arg-type]
+        return HostGuests(self.manager, self.tasks, self.mark, self.settle)  # type: ignore[arg-type]
 
     async def settle(self) -> None:
         await self.node.unfinished.recover_interrupted()
@@ -289,13 +289,13 @@ async def test_shutdown_cancels_a_running_startup(world: World) -> None:
 async def test_shutdown_waits_for_a_running_operation_on_a_guest(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("kvorum.guests.lifecycle.holds.BUSY_WAIT_S", 0.01)
+    monkeypatch.setattr("kvorum.guests.gate.gate.BUSY_WAIT_S", 0.01)
     await world.guest(100, "onboot: 1\n")
     await world.up()
     released = asyncio.Event()
 
     async def holds() -> None:
-        async with world.manager.exclusive(100, "migration"):
+        async with world.manager.gate.hold(Operation(Kind.MIGRATE, 100, Origin.USER, "migration")):
             await released.wait()
 
     task = asyncio.create_task(holds())
@@ -317,8 +317,8 @@ async def test_a_guest_suspended_to_disk_wakes_at_boot(world: World, monkeypatch
         woken.append(config.vmid)
 
     monkeypatch.setattr(world.node.hibernator, "wake", wake)
-    await world.guest(100, f"onboot: 1\nlock: {state.SUSPENDED}\n")
-    await world.guest(101, f"lock: {state.SUSPENDED}\n")
+    await world.guest(100, f"onboot: 1\nlock: {SUSPENDED}\n")
+    await world.guest(101, f"lock: {SUSPENDED}\n")
     await world.up()
     assert woken == [100]
 

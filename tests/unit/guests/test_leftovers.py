@@ -15,6 +15,7 @@ from guests_world import Lines, MemoryStore, Node
 from kvorum.core.ids import VolumeId
 from kvorum.core.intents import Intent
 from kvorum.guests.disk_move.rescan import Rescan
+from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.volumes.leftovers import Leftovers, strays
 from kvorum.guests.volumes.unfinished import Note
 from kvorum.storage import IncompleteVolumes, StorageError, Volume
@@ -100,7 +101,7 @@ async def test_recorded_leftovers_are_listed_and_removed_on_request(
 
 async def test_a_running_operation_is_not_a_leftover(world: World) -> None:
     async with (
-        world.node.manager.exclusive(100, "clone"),
+        world.node.manager.gate.hold(Operation(Kind.CREATE, 100, Origin.USER)),
         world.node.unfinished.operation(100, "clone") as operation,
     ):
         volume = await world.node.storages.get("local").allocate(

@@ -17,6 +17,7 @@ from guests_world import MemoryStore, Node
 
 from kvorum.core.errors import NoQuorum
 from kvorum.guests.errors import GuestError, GuestLocked, StartFailed
+from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.lifecycle.attach import attach_all
 from kvorum.guests.qemu import usb
 from kvorum.guests.qemu.nic.arguments import Link
@@ -252,9 +253,9 @@ async def test_a_guest_that_ignores_the_power_button_is_stopped_only_by_force(no
     await configure(node, SMALL)
     await node.manager.start(100)
     with pytest.raises(GuestError, match="timeout"):
-        await node.manager.shutdown(100, timeout=0.1)
+        await node.manager.shutdown(Operation(Kind.SHUTDOWN, 100, Origin.USER, timeout=0.1))
     assert node.manager.record(100).status == "running"
-    await node.manager.shutdown(100, timeout=0.1, force=True)
+    await node.manager.shutdown(Operation(Kind.SHUTDOWN, 100, Origin.USER, timeout=0.1, force=True))
     assert node.manager.record(100).status == "stopped"
 
 

@@ -11,7 +11,7 @@ import guests_world
 import pytest
 from guests_daemons import ROOT, USER, Daemons, two_daemons
 
-from kvorum.guests.lifecycle import holds
+from kvorum.guests.gate import gate as gate_module
 from kvorum.interface import Identity
 
 pytestmark = pytest.mark.skipif(not shutil.which(guests_world.QEMU), reason="no qemu-system-x86_64 here")
@@ -29,7 +29,7 @@ async def start_hanging_shutdown(daemons: Daemons, action: str, identity: Identi
     await daemons.bulk("start", {"vms": "100,101"})
     upid = await daemons.post("n2", f"{VM}/{action}", {"timeout": "600"}, identity)
     async with asyncio.timeout(10):
-        while not daemons.world.nodes["n2"].manager.is_held(101):
+        while not daemons.world.nodes["n2"].manager.gate.busy(101):
             await asyncio.sleep(0.01)
     return upid
 
@@ -53,7 +53,7 @@ async def test_a_shutdown_goes_on_without_the_option_or_without_the_right_to_sto
     daemons: Daemons, monkeypatch: pytest.MonkeyPatch, params: dict[str, str], identity: Identity
 ) -> None:
     waiting = await start_hanging_shutdown(daemons, "shutdown", ROOT)
-    monkeypatch.setattr(holds, "BUSY_WAIT_S", 0.05)
+    monkeypatch.setattr(gate_module, "BUSY_WAIT_S", 0.05)
     stop = await daemons.post("n2", f"{VM}/stop", params, identity)
     assert "is busy (shutdown)" in (await daemons.runners["n2"].wait(stop, 30)).status
     assert daemons.runners["n2"].find(waiting).endtime is None

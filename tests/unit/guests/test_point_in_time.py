@@ -21,6 +21,7 @@ import pytest
 from guests_world import QEMU, Lines, Node, World
 
 from kvorum.guests.errors import GuestError, GuestLocked
+from kvorum.guests.gate import Kind, Operation, Origin, gate
 from kvorum.guests.point_in_time import NbdError, PointDisk, PointInTime, PointsInTime, points, running
 from kvorum.guests.qemu import block_nodes, firmware
 
@@ -378,14 +379,14 @@ async def test_readers_learn_at_once_that_qemu_was_killed(point_guest: PointGues
 async def test_an_operation_that_needs_the_disks_ends_the_point(
     point_guest: PointGuest, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(points, "READER_GRACE_S", 0.05)
+    monkeypatch.setattr(gate, "READER_GRACE_S", 0.05)
     await point_guest.node.manager.start(100)
     with pytest.raises(GuestError, match=r"needs them \(snapshot"):
         async with point_guest.points.take(100, "backup", point_guest.log) as point:
             with pytest.raises(GuestLocked, match=r"already reading its disks \(backup\)"):
                 async with point_guest.points.take(100, "replication", point_guest.log):
                     pass
-            async with point_guest.node.manager.exclusive(100, "snapshot 'a'"):
+            async with point_guest.node.manager.gate.hold(Operation(Kind.SNAPSHOT, 100, Origin.USER)):
                 await point_guest.assert_nothing_left()
                 assert point.ended.is_set()
 
@@ -395,7 +396,7 @@ async def test_no_other_reader_comes_between_a_backups_lock_and_its_point(point_
     with pytest.raises(GuestLocked, match=r"locked \(backup\)"):
         async with point_guest.points.take(100, "replication to n2", point_guest.log):
             pass
-    async with point_guest.points.take(100, "backup", point_guest.log) as point:
+    async with point_guest.points.take(100, "backup", point_guest.log, origin=Origin.BACKUP) as point:
         assert await point_guest.read(point.disks["scsi0"]) == 1
 
 

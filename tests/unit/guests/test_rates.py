@@ -10,9 +10,9 @@ from typing import Any
 import guests_world
 import pytest
 
-import kvorum.guests.methods.migrate as migrate_methods
 from kvorum.guests.clone.clone import Clones
 from kvorum.guests.disk_move.move import Mover
+from kvorum.guests.migration import source
 from kvorum.guests.qemu.commandline import NodeFacts
 from kvorum.guests.volumes.creation import with_generated_values
 from kvorum.interface import Caller, Identity, Router, Work
@@ -107,7 +107,7 @@ async def probe(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterato
         probe.options.append(options)
 
     class Noted:
-        def __init__(self, ctx: object, options: object, log: object) -> None:
+        def __init__(self, services: object, options: object, log: object) -> None:
             probe.options.append(options)
 
         async def run(self) -> None:
@@ -115,7 +115,7 @@ async def probe(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterato
 
     monkeypatch.setattr(Clones, "make", note)
     monkeypatch.setattr(Mover, "move", note)
-    monkeypatch.setattr(migrate_methods, "migration_of", Noted)
+    monkeypatch.setattr(source, "Migration", Noted)
     yield probe
     await world.close()
 

@@ -19,6 +19,7 @@ from kvorum.core.errors import Conflict
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.errors import AgentAbsent, GuestError, QmpError, QmpLost
+from kvorum.guests.gate import Operation
 from kvorum.guests.qemu.runtime import decode_record
 from kvorum.guests.snapshots import memory, quiesce, tree
 from kvorum.guests.snapshots.quiesce import resume_if_left_paused
@@ -386,10 +387,10 @@ async def test_retrying_a_thaw_does_not_resume_a_guest_that_the_user_pauses(
     await world.manager.suspend(100)
     retries: asyncio.Queue[str] = asyncio.Queue()
 
-    async def held(vmid: int, purpose: str) -> None:
-        retries.put_nowait(purpose)
+    async def held(operation: Operation) -> None:
+        retries.put_nowait(operation.purpose)
 
-    world.node.points.release_disks = held
+    world.node.points.prepare = held
     async with asyncio.timeout(10):
         for _ in range(2):  # the second retry begins after the first has ended
             await retries.get()

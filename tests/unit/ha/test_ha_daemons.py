@@ -37,6 +37,7 @@ from kvorum.ha.daemons.cluster import Cluster
 from kvorum.ha.daemons.crm import Crm
 from kvorum.ha.daemons.link import SOCKET
 from kvorum.ha.daemons.lrm import Lrm, listening
+from kvorum.ha.followers import Followers
 from kvorum.ha.heartbeat import Incarnation
 from kvorum.ha.lease import Lease
 from kvorum.ha.model import Disarm, ManagerStatus, Mode, State, Stop
@@ -171,6 +172,7 @@ class World:
             self.guests,
             TaskRunner(lambda: "n1", archive, lambda: None, lambda *entry: None),
             self.paths.run / SOCKET,
+            Followers(),
             cluster_log=lambda text, severity: self.log.append(text),
         )
         async with cancelled_at_the_end(crm.run(), agent.run()):

@@ -11,21 +11,19 @@ import declared_files
 import pytest
 from built import services_in
 from command_lines import FACTS
-from guests_world import Node
+from guests_world import Node, NodeView
 from stand_ins import Everything, Lines
 
 from kvorum.core.errors import Conflict, KvorumError
-from kvorum.guests import GuestManager, config_path
-from kvorum.guests.clone.template import Templates
-from kvorum.guests.high_availability import HaRequest, HighAvailability
+from kvorum.guests import config_path
+from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.methods import clone, configuration, snapshots, status
 from kvorum.guests.methods.parameters import GuestPath
 from kvorum.guests.methods.settings import ConfigParameters
-from kvorum.guests.snapshots.snapshots import Snapshots
+from kvorum.ha.followers import Followers
 from kvorum.ha.managed import ManagedGuests
 from kvorum.ha.reports import CRM, CrmReport, encode
-from kvorum.interface import Context, Identity, Services
-from kvorum.storage import Storages
+from kvorum.interface import Context, Identity
 from kvorum.store import Member, Membership
 from kvorum.store.memory import MemoryStore
 
@@ -39,7 +37,22 @@ async def store() -> MemoryStore:
     await store.write(config_path("n1", 100), "name: web\n")
     await store.write("ha/resources.cfg", "vm: 100\n\tstate stopped\n\nvm: 101\n\tstate ignored\n")
     await store.publish(CRM, encode(CrmReport(1_700_000_000)))
+    await NodeView("n1", store).publish(CRM, encode(CrmReport(1_700_000_000)))
     return store
+
+
+def ha(store: MemoryStore) -> ManagedGuests:
+    return ManagedGuests(store, Followers(), lambda vmid: False)
+
+
+def request(action: Action, vmid: int = 100, timeout: int | None = None) -> Operation:
+    return Operation(Kind[action.upper()], vmid, Origin.USER, timeout=timeout, target="n2")
+
+
+@pytest.fixture(autouse=True)
+def no_waiting(monkeypatch: pytest.MonkeyPatch) -> None:
+    """No HA manager runs here, so a request's task ends as soon as it has passed the request on."""
+    monkeypatch.setattr(ManagedGuests, "_wait", AsyncMock())
 
 
 def text(store: MemoryStore, path: str) -> str:
@@ -59,7 +72,7 @@ def text(store: MemoryStore, path: str) -> str:
 async def test_a_command_becomes_an_order(
     store: MemoryStore, action: Action, timeout: int | None, order: str
 ) -> None:
-    work = ManagedGuests(store).work(HaRequest(action, 100, "root@pam", timeout, "n2"))
+    work = ha(store).take_over(request(action, 100, timeout))
     assert work is not None
     assert (work.type, work.id) == (f"ha{action}", "100")
     await work.run(Lines())
@@ -67,7 +80,7 @@ async def test_a_command_becomes_an_order(
 
 
 async def test_a_start_is_a_requested_state(store: MemoryStore) -> None:
-    work = ManagedGuests(store).work(HaRequest("start", 100, "root@pam"))
+    work = ha(store).take_over(request("start"))
     assert work is not None
     await work.run(Lines())
     assert text(store, "ha/resources.cfg").startswith("vm: 100\n\tstate started\n")
@@ -77,7 +90,7 @@ async def test_a_resource_in_error_is_to_be_disabled_before_it_starts(store: Mem
     record = {"service_status": {"vm:100": {"state": "error", "node": "n1"}}}
     await store.write("ha/manager_status", json.dumps(record))
     with pytest.raises(KvorumError, match="ha-manager set vm:100 --state disabled"):
-        ManagedGuests(store).work(HaRequest("start", 100, "root@pam"))
+        ha(store).take_over(request("start"))
 
 
 async def test_a_move_is_refused_where_a_rule_keeps_guests_apart(store: MemoryStore) -> None:
@@ -86,7 +99,7 @@ async def test_a_move_is_refused_where_a_rule_keeps_guests_apart(store: MemorySt
     )
     record = {"service_status": {"vm:102": {"state": "started", "node": "n2"}}}
     await store.write("ha/manager_status", json.dumps(record))
-    work = ManagedGuests(store).work(HaRequest("migrate", 100, "root@pam", target="n2"))
+    work = ha(store).take_over(request("migrate"))
     assert work is not None
     with pytest.raises(KvorumError, match="keeps it apart from vm:102"):
         await work.run(Lines())
@@ -100,25 +113,25 @@ async def test_all_other_guests_are_started_by_hand(store: MemoryStore, case: st
     if case == "disarmed":
         await store.write("ha/manager_status", json.dumps({"disarm": {"mode": "ignore"}}))
     vmid = {"not a resource": 102, "ignored": 101}.get(case, 100)
-    assert ManagedGuests(store).work(HaRequest("start", vmid, "root@pam")) is None
+    assert ha(store).take_over(request("start", vmid)) is None
 
 
 @pytest.mark.parametrize("action", ["stop", "shutdown", "migrate"])
 async def test_a_frozen_guest_takes_no_order_until_ha_is_armed(store: MemoryStore, action: Action) -> None:
     await store.write("ha/manager_status", json.dumps({"disarm": {"mode": "freeze"}}))
-    expected = HaRequest(action, 100, "root@pam", target="n2")
+    expected = request(action)
     with pytest.raises(KvorumError, match=f"Can't {action.replace('shutdown', 'shut down')} VM 100 while HA"):
-        ManagedGuests(store).work(expected)
+        ha(store).take_over(expected)
     await store.write("ha/crm_commands", "arm-ha\n")
-    assert ManagedGuests(store).work(expected) is not None
+    assert ha(store).take_over(expected) is not None
 
 
 async def test_a_guest_leaves_ha_when_it_is_destroyed_and_only_then(store: MemoryStore) -> None:
-    guests = ManagedGuests(store)
+    guests = ha(store)
     with pytest.raises(Conflict, match="VM 100 is managed by HA"):
-        guests.check_destroy(100, purge=False)
-    guests.check_destroy(100, purge=True)
-    guests.check_destroy(102, purge=False)
+        guests.check(Operation(Kind.DESTROY, 100, Origin.USER, purge=False))
+    guests.check(Operation(Kind.DESTROY, 100, Origin.USER, purge=True))
+    guests.check(Operation(Kind.DESTROY, 102, Origin.USER, purge=False))
     await declared_files.purge(store, 100)
     await declared_files.purge(store, 102)
     assert text(store, "ha/resources.cfg") == "vm: 101\n\tstate ignored\n"
@@ -136,18 +149,12 @@ async def test_the_methods_ask_ha_first(store: MemoryStore, managed: bool, tmp_p
     assert row["ha"] == ({"managed": 1, "state": "queued"} if managed else {"managed": 0})
 
 
-def context(store: MemoryStore, node: Node) -> Context:
-    services = Services()
-    services.add(HighAvailability, ManagedGuests(store))
-    services.add(GuestManager, node.manager)
-    services.add(Storages, node.storages)
-    services.add(Snapshots, node.snapshots)
-    services.add(Templates, node.templates)
-    return Context(node.store, services, Identity("root@pam"), Everything())
+def context(node: Node) -> Context:
+    return Context(node.store, node.services, Identity("root@pam"), Everything())
 
 
 async def test_a_managed_guest_does_not_become_a_template(store: MemoryStore, tmp_path: Path) -> None:
-    ctx = context(store, Node("n1", tmp_path, store, FACTS))
+    ctx = context(Node("n1", tmp_path, store, FACTS))
     parameters = clone.TemplateParameters(node="n1", vmid=100)
     with pytest.raises(Conflict, match="ha-manager remove vm:100"):
         await clone.template(ctx, parameters)
@@ -168,7 +175,7 @@ async def test_the_start_after_a_rollback_is_left_to_ha(
     node, start = Node("n1", tmp_path, store, FACTS), AsyncMock()
     monkeypatch.setattr(node.manager, "start", start)
     parameters = snapshots.RollbackParameters(node="n1", vmid=100, snapname="one", start=True)
-    await (await snapshots.rollback(context(store, node), parameters)).run(Lines())
+    await (await snapshots.rollback(context(node), parameters)).run(Lines())
     assert node.manager.registry.config(100).text("name") == "old"
     assert start.called is not managed
     assert ("state started" in text(store, "ha/resources.cfg")) is managed
@@ -181,7 +188,7 @@ async def test_a_rollback_with_memory_does_not_start_a_managed_guest(
     await store.write(config_path("n1", 100), "name: web\n\n[one]\nvmstate: local:100/vm-100-state-one.raw\n")
     (tmp_path / "vz/images/100").mkdir(parents=True)
     (tmp_path / "vz/images/100/vm-100-state-one.raw").write_bytes(bytes(512))
-    ctx = context(store, Node("n1", tmp_path, store, FACTS))
+    ctx = context(Node("n1", tmp_path, store, FACTS))
     parameters = snapshots.RollbackParameters(node="n1", vmid=100, snapname="one")
     with pytest.raises(Conflict, match="qm start 100"):
         await snapshots.rollback(ctx, parameters)
@@ -195,7 +202,7 @@ async def test_a_stopped_guest_does_not_keep_another_one_off_its_node(store: Mem
     )
     record = {"service_status": {"vm:102": {"state": "stopped", "node": "n2"}}}
     await store.write("ha/manager_status", json.dumps(record))
-    work = ManagedGuests(store).work(HaRequest("migrate", 100, "root@pam", target="n2"))
+    work = ha(store).take_over(request("migrate"))
     assert work is not None
     await work.run(Lines())
     assert text(store, "ha/crm_commands") == "migrate vm:100 n2\n"

@@ -11,9 +11,12 @@ from stand_ins import Lines
 
 from kvorum.backup.vzdump.hold import Holds
 from kvorum.guests import GuestManager, config_path
+from kvorum.guests.gate import Kind, Operation, Origin
+from kvorum.guests.migration import source
 from kvorum.ha.daemons import node_guests
 from kvorum.ha.daemons.node_guests import NodeGuests
 from kvorum.replication.runner import Runner
+from kvorum.store import Member, Membership
 from kvorum.store.memory import MemoryStore
 
 
@@ -21,7 +24,8 @@ from kvorum.store.memory import MemoryStore
 async def test_a_migration_follows_the_options_of_the_cluster_and_the_storages(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, storage: str, rate: int
 ) -> None:
-    store = MemoryStore("n1")
+    members = tuple(Member(f"n{id}", id, f"192.0.2.{id}", True) for id in (1, 2))
+    store = MemoryStore("n1", Membership("home", members, True, 1))
     services = services_in(tmp_path, store)
     await store.write(
         "datacenter.cfg", "migration: insecure,network=198.51.100.0/24\nbwlimit: migration=5000\n"
@@ -32,7 +36,7 @@ async def test_a_migration_follows_the_options_of_the_cluster_and_the_storages(
     )
     await store.write(config_path("n1", 100), f"scsi0: {storage}:100/vm-100-disk-0.qcow2\n")
     migration = Mock(return_value=AsyncMock())
-    monkeypatch.setattr(node_guests, "Migration", migration)
+    monkeypatch.setattr(source, "Migration", migration)
     monkeypatch.setattr(node_guests, "until_gone", AsyncMock())
     await services.get(NodeGuests).migrate(100, "n2", Lines())
     options = migration.call_args.args[1]
@@ -46,7 +50,7 @@ async def test_a_guest_is_busy_during_an_operation_but_not_by_a_stale_lock(tmp_p
     await store.write(config_path("n1", 101), "lock: backup\n")
     manager, holds = services.get(GuestManager), services.get(Holds)
     guests = services.get(NodeGuests)
-    async with manager.exclusive(100, "rollback"):
+    async with manager.gate.hold(Operation(Kind.ROLLBACK, 100, Origin.USER)):
         assert guests.busy(100)
     async with holds.hold(100, "", "", "root@pam"):
         assert guests.busy(100) and not guests.busy(101)

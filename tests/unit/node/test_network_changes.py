@@ -13,8 +13,9 @@ from network_world import BRIDGE, BRIDGED, CARD, DHCP, MAC, ONE, PORT, SPARE, ST
 from node_world import Rights
 from stand_ins import Lines
 
+from kvorum.cluster.fencing import Fencing
 from kvorum.core.errors import Conflict, KvorumError, ParameterError
-from kvorum.guests.high_availability import HighAvailability
+from kvorum.ha.followers import Followers
 from kvorum.ha.managed import ManagedGuests
 from kvorum.interface import Context, Identity, Services
 from kvorum.node import network_config
@@ -32,7 +33,7 @@ from kvorum.store.api import Member, Membership
 from kvorum.store.memory import MemoryStore
 
 
-class Armed(ManagedGuests):
+class Armed(Fencing):
     def armed(self) -> bool:
         return True
 
@@ -49,7 +50,7 @@ class Node(NetworkHost):
         self.files.write(CURRENT, text)
         services.add(HostFiles, self.files)
         services.add(NetworkHost, self)
-        services.add(HighAvailability, ManagedGuests(MemoryStore()))
+        services.add(Fencing, ManagedGuests(MemoryStore(), Followers(), lambda vmid: False))
         services.add(NetworkChange, NetworkChange(self.files, self, self.probe, etc / "attempt.json"))
         self.ctx = Context(self.store, services, Identity("root@pam"), Rights())
 
@@ -80,7 +81,7 @@ class Node(NetworkHost):
         members = (Member("n1", 1, addresses[0], online=True), Member("n2", 2, "192.0.2.6", online=True))
         self.store.set_membership(Membership("lab", members, quorate=True, version=2))
         if armed:
-            substitute(self.ctx.services, HighAvailability, Armed(MemoryStore()))
+            substitute(self.ctx.services, Fencing, Armed())
 
 
 async def test_the_first_bridge_is_applied_at_once_and_only_once(tmp_path: Path) -> None:

@@ -31,7 +31,8 @@ from kvorum.guests.cloudinit import CloudInit
 from kvorum.guests.cluster_files import FIREWALL_FILE
 from kvorum.guests.config import Disk
 from kvorum.guests.config.drives import free_key
-from kvorum.guests.high_availability import HaRequest, HighAvailability
+from kvorum.guests.gate import Kind, Operation, Origin
+from kvorum.guests.lifecycle import power
 from kvorum.guests.lifecycle.destroy import Removal
 from kvorum.guests.point_in_time import storage_daemon
 from kvorum.guests.restoring import RestoreOptions
@@ -70,7 +71,6 @@ class Restores:
         storages: Storages,
         unfinished: Unfinished,
         scratch: Path,
-        ha: HighAvailability,
     ) -> None:
         """``scratch`` is the directory that holds a guest's writes during a live restore."""
         self._manager = manager
@@ -78,7 +78,6 @@ class Restores:
         self._registry = manager.registry
         self._storages = storages
         self._unfinished = unfinished
-        self._ha = ha
 
     async def prepare(
         self, options: RestoreOptions, archive: Archive, mac_prefix: str = MAC_PREFIX
@@ -99,6 +98,7 @@ class Restores:
         self,
         prepared: Prepared,
         *,
+        origin: Origin = Origin.USER,
         rate_kib_s: int = 0,
         who: str,
         log: TaskLog,
@@ -111,7 +111,7 @@ class Restores:
         options, vmid = prepared.options, prepared.options.vmid
         for warning in prepared.plan.warnings:
             log.warn(warning)
-        async with self._manager.exclusive(vmid, "restore"):
+        async with self._manager.gate.hold(Operation(Kind.RESTORE, vmid, origin)):
             existing = await self._check_target_vmid(options)
             old_volumes = own_volumes(existing) if existing is not None else []
             async with self._unfinished.operation(
@@ -139,10 +139,7 @@ class Restores:
         if options.pool and (pool is None or vmid not in pool.vms):
             await put_in_pool(self._registry.store, options.pool, vmid, who=who)
         if options.start and not options.live:
-            if (request := self._ha.work(HaRequest("start", vmid, who))) is not None:
-                await request.run(log)
-            else:
-                await self._manager.start(vmid, log_line=log.line)
+            await power.start(self._manager, vmid, who, log, origin)
 
     async def _check_target_vmid(self, options: RestoreOptions) -> GuestConfig | None:
         """Check that the restore may use the VM id. Raises ``KvorumError``.
@@ -150,7 +147,7 @@ class Restores:
         Returns the configuration of the guest that will be overwritten, or ``None`` if the id is free.
         """
         vmid = options.vmid
-        self._manager.check_quorum()
+        self._manager.gate.check_quorum()
         for name, pool in read_users(self._registry.store).pools.items():
             if vmid in pool.vms and options.pool not in ("", name):
                 raise GuestError(
@@ -169,7 +166,8 @@ class Restores:
                 f"unable to restore VM {vmid} - VM {vmid} already exists on node '{owner}'; "
                 "choose another id, or overwrite it with --force"
             )
-        return await Removal(self._manager, self._storages, self._unfinished).check(vmid)
+        removal = Removal(self._manager, self._storages, self._unfinished)
+        return await removal.check(Operation(Kind.RESTORE, vmid, Origin.USER))
 
     def _source_storage(self, archive: Archive) -> StorageKind | None:
         """Returns the storage that holds a backup, or ``None`` for a file outside all storages."""

@@ -20,6 +20,7 @@ from kvorum.core import durable
 from kvorum.core.intents import IntentLog
 from kvorum.core.recovery import DaemonLog, Pending
 from kvorum.guests import GuestError, GuestManager
+from kvorum.guests.gate import Origin
 from kvorum.guests.lifecycle.destroy import Removal
 from kvorum.interface import TaskLog
 
@@ -61,8 +62,9 @@ class TestVms:
     ``folder`` before it is created, so that it is removed even if the daemon dies.
     """
 
-    def __init__(self, manager: GuestManager, removal: Removal, folder: Path) -> None:
+    def __init__(self, manager: GuestManager, removal: Removal, folder: Path, origin: Origin) -> None:
         self._manager = manager
+        self._origin = origin
         self._removal = removal
         self._intents = IntentLog(folder, Record)
         self.finisher = self._intents.finisher("test VMs", self._remove, _describe)
@@ -78,7 +80,7 @@ class TestVms:
             await durable.in_thread(intent.write, record)
             try:
                 await create()
-                await self._manager.start(vmid, log_line=log.line)
+                await self._manager.start(vmid, origin=self._origin, log_line=log.line)
                 return await wait_for_boot(self._manager, vmid)
             finally:
                 await asyncio.shield(self._intents.finish_one(intent, record, self._remove, log.warn))
@@ -87,8 +89,10 @@ class TestVms:
         registry = self._manager.registry
         if not registry.exists(record.vmid) or registry.config(record.vmid).name != record.name:
             return
-        await self._manager.stop(record.vmid, skiplock=True)
-        await self._removal.destroy(record.vmid, skiplock=True, who="root@pam", log=DaemonLog())
+        await self._manager.stop(record.vmid, origin=self._origin, skiplock=True)
+        await self._removal.destroy(
+            record.vmid, origin=self._origin, skiplock=True, who="root@pam", log=DaemonLog()
+        )
 
 
 async def wait_for_boot(manager: GuestManager, vmid: int) -> str:

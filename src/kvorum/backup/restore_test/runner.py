@@ -17,6 +17,7 @@ from kvorum.backup.worker.jobs import Archive
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.guests import GuestError, GuestManager
+from kvorum.guests.gate import Origin
 from kvorum.guests.lifecycle.destroy import Removal
 from kvorum.guests.restoring import RestoreOptions
 from kvorum.interface import TaskLog
@@ -41,7 +42,7 @@ class RestoreTests:
         self._restores = restores
         self._free_memory = free_memory
         self._lock = asyncio.Lock()
-        self._vms = boot.TestVms(manager, removal, directory)
+        self._vms = boot.TestVms(manager, removal, directory, Origin.BACKUP)
         self.finisher = self._vms.finisher
 
     async def prepare(self, archive: Archive, storage: str = "") -> Prepared:
@@ -90,7 +91,9 @@ class RestoreTests:
 
         async def create() -> None:
             try:
-                await self._restores.restore(prepared, rate_kib_s=rate_kib_s, who=who, log=log)
+                await self._restores.restore(
+                    prepared, origin=Origin.BACKUP, rate_kib_s=rate_kib_s, who=who, log=log
+                )
             except GuestError as error:
                 # The node or the target disk has failed. A fault in the backup raises ``BackupError``.
                 raise KvorumError(

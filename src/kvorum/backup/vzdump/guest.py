@@ -24,7 +24,8 @@ from kvorum.guests.cluster_files import FIREWALL_FILE
 from kvorum.guests.config import Disk
 from kvorum.guests.config.devices import render_size
 from kvorum.guests.config.drives import is_cloudinit
-from kvorum.guests.point_in_time import BACKUP, PointInTime, PointsInTime
+from kvorum.guests.gate import Kind, Operation, Origin
+from kvorum.guests.point_in_time import PointInTime, PointsInTime
 from kvorum.storage import Storages, prune
 from kvorum.store.node_versions import node_versions
 
@@ -76,15 +77,24 @@ class GuestBackups:
             if stopped:
                 log.line("stopping virtual guest")
                 await hold.set_needs_start(True)
-                await self._manager.shutdown(
-                    vmid, timeout=options.stopwait_s, skiplock=True, log_line=log.line
+                shutdown = Operation(
+                    Kind.SHUTDOWN, vmid, Origin.BACKUP, skiplock=True, timeout=options.stopwait_s
                 )
+                await self._manager.shutdown(shutdown, log.line)
             log.line(f"creating vzdump archive '{target.name}'")
             await hook.run("pre-restart", *hook_args)
             if stopped:
-                await self._manager.start(vmid, skiplock=True, paused=True, log_line=log.line)
+                await self._manager.start(
+                    vmid, origin=Origin.BACKUP, skiplock=True, paused=True, log_line=log.line
+                )
             async with self._points.take(
-                vmid, BACKUP, log, wanted=_is_included, tracker=target.tracker, base=target.base
+                vmid,
+                "backup",
+                log,
+                origin=Origin.BACKUP,
+                wanted=_is_included,
+                tracker=target.tracker,
+                base=target.base,
             ) as point:
                 log.line(f"started backup task '{uuid.uuid4()}'")
                 if stopped:
@@ -175,7 +185,7 @@ class GuestBackups:
             log.warning("a backup may slow down guests: %s", error)
 
     async def _resume_guest(self, vmid: int, hold: Hold) -> None:
-        await self._manager.resume(vmid, skiplock=True)
+        await self._manager.resume(vmid, origin=Origin.BACKUP, skiplock=True)
         await hold.set_needs_start(False)
 
     def _content(self, point: PointInTime) -> tuple[dict[str, str], list[PackedDisk]]:

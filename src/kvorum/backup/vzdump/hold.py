@@ -19,7 +19,7 @@ from kvorum.core.errors import Conflict
 from kvorum.core.intents import Intent, IntentLog
 from kvorum.core.recovery import Pending, Urgency
 from kvorum.guests import GuestManager
-from kvorum.guests.point_in_time import BACKUP
+from kvorum.guests.gate import BACKUP_LOCK, Kind, Operation, Origin
 from kvorum.storage import Storages
 from kvorum.storage.host import programs
 
@@ -78,14 +78,14 @@ class Holds:
 
         Raises ``KvorumError`` if another operation is using the guest.
         """
-        registry = self._manager.registry
-        with self._intents.operation(f"{vmid}") as intent:
-            async with self._manager.exclusive(vmid, "begin a backup"):
-                self._manager.check_quorum()
-                self._manager.check_lock(vmid)
+        registry, gate = self._manager.registry, self._manager.gate
+        operation = Operation(Kind.BACKUP, vmid, Origin.BACKUP, who=who)
+        with self._intents.operation(f"{vmid}") as intent, contextlib.ExitStack() as stack:
+            async with gate.hold(operation):
+                stack.enter_context(gate.job(operation))
                 await durable.in_thread(intent.write, Record(vmid=vmid, file=file, storage=storage))
                 try:
-                    await registry.edit(vmid, {"lock": BACKUP}, who=who)
+                    await registry.edit(vmid, {"lock": BACKUP_LOCK}, who=who)
                 except BaseException:
                     await asyncio.shield(self._end(intent))
                     raise
@@ -93,10 +93,6 @@ class Holds:
                 yield Hold(intent)
             finally:
                 await asyncio.shield(self._end(intent))
-
-    def is_held(self, vmid: int) -> bool:
-        """Returns whether this daemon is backing up the guest ``vmid`` now."""
-        return any(record.vmid == vmid for record in self._intents.in_progress)
 
     async def _end(self, intent: Intent[Record]) -> None:
         if intent.record is not None:
@@ -106,9 +102,9 @@ class Holds:
         await self._unlock(record.vmid)
         if record.needs_start and self._manager.registry.exists(record.vmid):
             if self._manager.running(record.vmid) is None:
-                await self._manager.start(record.vmid)
+                await self._manager.start(record.vmid, origin=Origin.BACKUP)
             else:
-                await self._manager.resume(record.vmid)
+                await self._manager.resume(record.vmid, origin=Origin.BACKUP)
         if not record.file:
             return
         if record.storage in (entry.id for entry in self._storages.config().entries):
@@ -119,7 +115,7 @@ class Holds:
     async def _unlock(self, vmid: int) -> None:
         registry = self._manager.registry
         for tries_left in reversed(range(_TRIES)):
-            if not registry.exists(vmid) or registry.lock(vmid) != BACKUP:
+            if not registry.exists(vmid) or registry.lock(vmid) != BACKUP_LOCK:
                 return
             try:
                 await registry.edit(vmid, {}, frozenset({"lock"}), who="root@pam")

@@ -6,12 +6,12 @@ from pydantic import Field
 
 from kvorum.cluster.create_join import Cluster, check_no_cluster_change
 from kvorum.cluster.current import configuration_of
+from kvorum.cluster.fencing import Fencing
 from kvorum.cluster.rename.refusals import Facts, rename_refusals
 from kvorum.cluster.rename.restart_daemon import restart_daemon
 from kvorum.cluster.rename.steps import Renaming, rename_node
 from kvorum.cluster.rename.under_way import TASK
 from kvorum.core.errors import Conflict, NoQuorum
-from kvorum.guests.high_availability import high_availability
 from kvorum.interface import (
     Boolean,
     Command,
@@ -62,7 +62,7 @@ async def rename(ctx: Context, p: NewName) -> Work:
         store.membership.online,
         [f"{task.upid.type} {task.upid.id}".strip() for task in ctx.service(TaskRunner).running()],
         _migrating(store),
-        high_availability(ctx).armed(),
+        ctx.service(Fencing).armed(),
     )
     if refusals := rename_refusals(configuration_of(store), facts, p.name, force=p.force):
         raise Conflict("\n".join(refusals))

@@ -23,6 +23,7 @@ from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.devices import STATE_DISKS
 from kvorum.guests.config.drives import is_disk_key
 from kvorum.guests.errors import GuestError
+from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.qemu import block_nodes
 from kvorum.guests.qemu.firmware import guest_visible_bytes
@@ -31,7 +32,8 @@ from kvorum.guests.volumes.unfinished import Unfinished, VolumeOperation
 from kvorum.interface import TaskLog
 from kvorum.storage import StorageError, StorageKind, Storages, convert
 from kvorum.storage.disks import not_a_base_error
-from kvorum.store import Expect, Operation, Rename, Write
+from kvorum.store import Expect, Rename, Write
+from kvorum.store import Operation as StoreOperation
 
 SIZE_DEADLINE_S = 30.0
 
@@ -62,9 +64,8 @@ class Clones:
 
         Raises ``KvorumError`` if the guest can't be cloned with these options. Changes nothing.
         """
-        self._manager.check_quorum()
+        self._manager.gate.check(Operation(Kind.CLONE, options.vmid, Origin.USER))
         config = self._registry.config(options.vmid)
-        self._manager.check_unlocked(config)
         if self._manager.running(options.vmid) is None:
             config = config.applied()  # the clone also gets the pending changes
         options.check(config)
@@ -93,7 +94,9 @@ class Clones:
     async def make(self, options: CloneOptions, *, who: str, log: TaskLog) -> None:
         """Clone the guest. If this fails, removes everything created so far and raises ``KvorumError``."""
         async with (
-            self._manager.exclusive(options.newid, f"clone of {options.vmid}"),
+            self._manager.gate.hold(
+                Operation(Kind.CREATE, options.newid, Origin.USER, f"clone of {options.vmid}")
+            ),
             self._hold_original(options),
             self._unfinished.operation(options.newid, "clone", creates_guest=True, log=log) as operation,
         ):
@@ -123,7 +126,8 @@ class Clones:
         if config.template and not options.linked(config):
             yield
             return
-        async with self._manager.exclusive(options.vmid, f"clone to {options.newid}"):
+        operation = Operation(Kind.CLONE, options.vmid, Origin.USER, f"clone to {options.newid}")
+        async with self._manager.gate.hold(operation):
             yield
 
     def _plan_copy(self, options: CloneOptions, config: GuestConfig, key: str, disk: Disk) -> _DriveCopy:
@@ -304,7 +308,7 @@ class Clones:
             config_path(self._store.node, options.newid),
             config_path(options.node, options.newid),
         )
-        operations: list[Operation] = [*missing_folders(self._store, options.node)]
+        operations: list[StoreOperation] = [*missing_folders(self._store, options.node)]
         operations += [Rename(source_path, target_path), Write.of(target_path, final.document.render())]
         file = self._registry.file(options.newid)
         await self._store.transact(operations, [Expect(source_path, file.version)], who=who)

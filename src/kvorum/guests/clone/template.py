@@ -22,6 +22,7 @@ from kvorum.guests.clone import plan
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import is_foreign
 from kvorum.guests.errors import GuestError
+from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.lifecycle import next_start
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.snapshots import tree
@@ -56,9 +57,8 @@ class Templates:
 
         Raises ``KvorumError`` if the check fails. Changes nothing.
         """
-        self._manager.check_quorum()
+        self._manager.gate.check(Operation(Kind.TEMPLATE, vmid, Origin.USER))
         config = self._registry.config(vmid)
-        self._manager.check_unlocked(config)
         if self._manager.running(vmid) is not None:
             raise GuestError(f"you can't convert a VM to template if VM is running: stop VM {vmid} first")
         if snapshots := tree.snapshots(config):
@@ -91,7 +91,7 @@ class Templates:
         Raises ``KvorumError``. After an error, the guest may be a template with only some disks converted.
         Call this again to convert the rest.
         """
-        async with self._manager.exclusive(vmid, "make it a template"):
+        async with self._manager.gate.hold(Operation(Kind.TEMPLATE, vmid, Origin.USER)):
             config = await next_start.applied(
                 self._registry, self._storages, self.check(vmid, disk), log.line
             )

@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
 
 from kvorum.core import property_string
+from kvorum.core.errors import Failure
 from kvorum.guests.config import devices, reading
 from kvorum.guests.config.devices import STATE_DISKS, Agent, Cpu, Disk, Machine, Nic, Vga
 from kvorum.guests.config.document import Document
@@ -95,7 +96,8 @@ class GuestConfig:
         cloudinit = any(is_cloudinit(disk) for disk in self.disks.values())
         for fault in self.faults:
             if fault.essential and (cloudinit or not reading.is_cloudinit_key(fault.key)):
-                raise GuestConfigError(f"VM {self.vmid} can't start: {fault}; {fault.remedy(self.vmid)}")
+                message = f"VM {self.vmid} can't start: {fault}; {fault.remedy(self.vmid)}"
+                raise GuestConfigError(message).meaning(Failure.NEVER)
 
     @property
     def pending(self) -> Pending:

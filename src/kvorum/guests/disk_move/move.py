@@ -24,6 +24,7 @@ from kvorum.guests.config.drives import owned
 from kvorum.guests.disk_move import mirror
 from kvorum.guests.disk_move.options import DiskMoveOptions, check, disk_of, moved, volume_of
 from kvorum.guests.errors import GuestError
+from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.qemu import block_nodes, descriptors
 from kvorum.guests.qemu.disks import blockdev, fd_set, node_name
@@ -51,11 +52,10 @@ class Mover:
 
         Changes nothing. Raises ``GuestError`` or ``StorageError`` if the check fails.
         """
-        self._manager.check_quorum()
+        self._manager.gate.check(Operation(Kind.MOVE_DISK, options.vmid, Origin.USER))
         registry = self._manager.registry
         registry.check_digest(options.vmid, options.digest or None)
         config = registry.config(options.vmid)
-        self._manager.check_unlocked(config)
         check_own(
             config, f"can't move {options.key}", lambda each: not each.section and each.key == options.key
         )
@@ -75,7 +75,7 @@ class Mover:
         new volume is removed.
         """
         vmid, key = options.vmid, options.key
-        async with self._manager.exclusive(vmid, "move disk"):
+        async with self._manager.gate.hold(Operation(Kind.MOVE_DISK, vmid, Origin.USER)):
             config = self.check(options)
             old = volume_of(config, key)
             source, target = self._storages.of(old), self._storages.get(options.storage)

@@ -15,6 +15,7 @@ from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import owned
 from kvorum.guests.disk_move.options import disk_of, snapshots_with, volume_of
 from kvorum.guests.errors import GuestError
+from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.volumes.claims import guests_naming
 from kvorum.guests.volumes.references import volume_references
@@ -104,14 +105,13 @@ class Reassigner:
         Changes nothing. Raises ``KvorumError`` if the check fails.
         """
         manager, registry = self._manager, self._manager.registry
-        manager.check_quorum()
+        for vmid in (move.vmid, move.target_vmid):
+            manager.gate.check(Operation(Kind.REASSIGN_DISK, vmid, Origin.USER))
         if (owner := registry.owner(move.target_vmid)) not in (None, manager.store.node):
             raise GuestError(f"VM {move.target_vmid} is on node '{owner}'; migrate one of the two VMs first")
         registry.check_digest(move.vmid, move.digest or None)
         registry.check_digest(move.target_vmid, move.target_digest or None)
         source, target = registry.config(move.vmid), registry.config(move.target_vmid)
-        for config in (source, target):
-            manager.check_unlocked(config)
         running = frozenset(
             guest.vmid for guest in (source, target) if manager.running(guest.vmid) is not None
         )
@@ -122,8 +122,8 @@ class Reassigner:
         self.check(move)
         first, second = sorted((move.vmid, move.target_vmid))
         async with (
-            self._manager.exclusive(first, "reassign disk"),
-            self._manager.exclusive(second, "reassign disk"),
+            self._manager.gate.hold(Operation(Kind.REASSIGN_DISK, first, Origin.USER)),
+            self._manager.gate.hold(Operation(Kind.REASSIGN_DISK, second, Origin.USER)),
         ):
             volume = self.check(move)
             await self._check_renamed(move, volume)

@@ -11,6 +11,7 @@ from kvorum.core.ids import VolumeId
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.devices import render_size
 from kvorum.guests.config.drives import is_disk_key
+from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.volumes.claims import ConfigurationClaims
 from kvorum.guests.volumes.references import replaced, volume_references
@@ -99,14 +100,13 @@ class Rescan:
         """Correct the configurations of these guests. Skips those that are busy or locked."""
         for vmid in vmids:
             try:
-                async with self._manager.exclusive(vmid, "rescan"):
+                async with self._manager.gate.hold(Operation(Kind.RESCAN, vmid, Origin.USER)):
                     await self._rescan_guest(vmid, log, who, dry_run)
             except KvorumError as error:
                 log.warn(f"VM {vmid} is unchanged: {error}")
 
     async def _rescan_guest(self, vmid: int, log: TaskLog, who: str, dry_run: bool) -> None:
         config = self._manager.registry.config(vmid)
-        self._manager.check_unlocked(config)
         volumes = await all_volumes(self._storages, self._manager.store, log.warn, vmid)
         names = names_in(config.document.render())
         unnamed = [VolumeId.parse(volume.volid) for volume in volumes if volume.volid not in names]

@@ -59,6 +59,10 @@ class Code(StrEnum):
     QEMU = "qemu"
 
 
+ON_EVERY_NODE = frozenset({Code.SNAPSHOT, Code.DEVICE, Code.FOREIGN})
+"""The obstacles to a migration that no choice of the target avoids."""
+
+
 @dataclass(frozen=True, slots=True)
 class Finding:
     """One obstacle, loss, warning or unknown fact. ``str`` joins the message and the remedy."""

@@ -18,18 +18,20 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.recovery import DaemonLog, Urgency
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.errors import GuestError
+from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.hibernate import state
 from kvorum.guests.hibernate.state import CleanupAction
 from kvorum.guests.lifecycle import hooks
 from kvorum.guests.lifecycle.hooks import Phase
 from kvorum.guests.lifecycle.manager import GuestManager, LogLine
 from kvorum.guests.qemu.guest import RunningGuest
+from kvorum.guests.registry import SUSPENDED
 from kvorum.guests.snapshots import memory
 from kvorum.guests.snapshots.quiesce import Quiesce, resume_if_left_paused, thaw
 from kvorum.guests.snapshots.state_volume import make_state, saving, start_incoming_qemu, state_settings
 from kvorum.guests.volumes.settling import MarkedGuests, alive, run_to_completion, warn_on_error
 from kvorum.guests.volumes.unfinished import Unfinished, VolumeOperation
-from kvorum.interface import TaskLog
+from kvorum.interface import TaskLog, Work
 from kvorum.storage import Storages
 
 
@@ -50,23 +52,46 @@ class Hibernator:
 
         Changes nothing. Raises ``KvorumError`` if the check fails.
         """
-        self._manager.check_quorum()
+        self._manager.gate.check(Operation(Kind.HIBERNATE, vmid, Origin.USER, skiplock=skiplock))
         config = self._registry.config(vmid)
-        self._manager.check_unlocked(config, skiplock)
         self._manager.require_running(vmid)
         if storage:
             self._storages.get(storage)
         return config
 
+    def submit(self, operation: Operation, storage: str) -> Work:
+        """Returns the task that hibernates a guest. Raises ``KvorumError`` if ``check`` fails."""
+        vmid, origin, skiplock = operation.vmid, operation.origin, operation.skiplock
+        is_skipped = origin is Origin.BULK and self._manager.running(vmid) is None
+
+        async def run(log: TaskLog) -> None:
+            if is_skipped:
+                log.line(f"VM {vmid} is not running")
+                return
+            await self.suspend(
+                vmid, origin=origin, storage=storage, skiplock=skiplock, who=operation.who, log=log
+            )
+
+        if not is_skipped:
+            self.check(vmid, storage, skiplock=skiplock)
+        return Work("qmsuspend", str(vmid), run)
+
     async def suspend(
-        self, vmid: int, *, storage: str = "", skiplock: bool = False, who: str, log: TaskLog
+        self,
+        vmid: int,
+        *,
+        origin: Origin = Origin.USER,
+        storage: str = "",
+        skiplock: bool = False,
+        who: str,
+        log: TaskLog,
     ) -> None:
         """Save a guest's memory to a volume and end its QEMU. The guest resumes when it is next started.
 
         Raises ``KvorumError`` on failure. The guest then continues to run, and nothing is left behind.
         """
         async with (
-            self._manager.exclusive(vmid, "suspend to disk"),
+            self._manager.gate.hold(Operation(Kind.HIBERNATE, vmid, origin, skiplock=skiplock)),
             self._unfinished.operation(vmid, "suspend to disk", log=log) as operation,
         ):
             config = self.check(vmid, storage, skiplock=skiplock)
@@ -184,7 +209,7 @@ class Hibernator:
     def _needs_recovery(self, vmid: int) -> bool:
         guest = self._manager.running(vmid)
         lock = self._registry.config(vmid).lock
-        if lock == state.SUSPENDED:
+        if lock == SUSPENDED:
             return guest is not None
         return lock == state.SUSPENDING or (guest is not None and guest.record.needs_resume)
 

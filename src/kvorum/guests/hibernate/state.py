@@ -16,9 +16,9 @@ from enum import Enum, auto
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.errors import GuestError
+from kvorum.guests.registry import SUSPENDED
 
 SUSPENDING = "suspending"
-SUSPENDED = "suspended"
 _MEMORY_KEYS = frozenset({"vmstate", "runningmachine", "runningcpu", "running-nets-host-mtu"})
 _SAVED = "postmigrate"
 """QEMU's status after it has saved the whole memory. The guest is paused."""

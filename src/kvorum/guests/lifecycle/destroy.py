@@ -6,7 +6,7 @@ from kvorum.core.ids import VolumeId
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.disk_move.rescan import all_volumes
 from kvorum.guests.errors import GuestError
-from kvorum.guests.hibernate.state import SUSPENDED
+from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.volumes.references import own_volumes
 from kvorum.guests.volumes.unfinished import Unfinished
@@ -23,19 +23,18 @@ class Removal:
         self._storages = storages
         self._unfinished = unfinished
 
-    async def check(self, vmid: int, *, skiplock: bool = False) -> GuestConfig:
-        """Check that a guest can be destroyed, and return its configuration.
+    async def check(self, operation: Operation) -> GuestConfig:
+        """Check that an operation can destroy or overwrite a guest, and return the guest's configuration.
 
         Changes nothing. Raises ``KvorumError`` if the check fails.
         """
-        manager = self._manager
+        manager, vmid = self._manager, operation.vmid
         manager.registry.file(vmid)
-        manager.check_quorum()
+        manager.gate.check(operation)
         if manager.running(vmid) is not None:
             raise GuestError(f"VM {vmid} is running - destroy failed; stop it first")
         await manager.check_not_elsewhere(vmid)
         config = manager.registry.config(vmid)
-        manager.check_unlocked(config, skiplock or config.lock == SUSPENDED)
         if config.flag("protection"):
             raise GuestError(
                 f"can't remove VM {vmid} - protection mode enabled; run 'qm set {vmid} --protection 0' first"
@@ -52,6 +51,7 @@ class Removal:
         self,
         vmid: int,
         *,
+        origin: Origin = Origin.USER,
         purge: bool = False,
         unreferenced: bool = False,
         skiplock: bool = False,
@@ -63,8 +63,9 @@ class Removal:
         If ``unreferenced`` is set, also removes volumes that have the guest's id but appear in no
         configuration. A volume stays if anything else claims it, such as a replica or a last state.
         """
-        async with self._manager.exclusive(vmid, "destroy"):
-            config = await self.check(vmid, skiplock=skiplock)
+        operation = Operation(Kind.DESTROY, vmid, origin, purge=purge, skiplock=skiplock)
+        async with self._manager.gate.hold(operation):
+            config = await self.check(operation)
             unreferenced_volumes = await self._unreferenced(config, log) if unreferenced else []
             # Remove the configuration before the volumes, so that a crash can't leave a guest without disks.
             async with self._unfinished.operation(vmid, "destroy", volumes=own_volumes(config), log=log):

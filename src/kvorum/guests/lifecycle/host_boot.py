@@ -18,7 +18,7 @@ from pathlib import Path
 
 from kvorum.core.errors import DeadlineExceeded, KvorumError, NoQuorum
 from kvorum.core.options_file import OptionsFile
-from kvorum.guests.high_availability import HighAvailability
+from kvorum.guests.gate import Origin
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.lifecycle.ordered import shut_down_in_order, start_in_order, starts_at_boot
 from kvorum.interface import TaskLog, Work
@@ -47,7 +47,6 @@ class HostGuests:
         tasks: TaskRunner,
         marker: Path,
         settle: Callable[[], Awaitable[None]],
-        ha: HighAvailability,
     ) -> None:
         self._manager = manager
         self._tasks = tasks
@@ -57,7 +56,6 @@ class HostGuests:
 
         It runs before the guests are started, because a guest with a leftover lock can't start.
         """
-        self._ha = ha
         self._start_upid = ""
         """The UPID of the task that starts the guests, while it runs."""
         self._daemon_exiting = False
@@ -95,12 +93,12 @@ class HostGuests:
             # Only now is it known which guests are ours. Some may have been moved while this node was off.
             registry = self._manager.registry
             vmids = [vmid for vmid in registry.vmids() if starts_at_boot(self._manager, vmid)]
-            if by_ha := await self._ha.starting_at_boot(vmids):
+            if by_ha := await self._manager.gate.started_by_others(vmids):
                 task_log.line(f"HA starts these guests: {', '.join(map(str, sorted(by_ha)))}")
                 vmids = [vmid for vmid in vmids if vmid not in by_ha]
             elif not vmids:
                 task_log.line("no guest on this node starts at boot")
-            await start_in_order(self._manager, vmids, task_log)
+            await start_in_order(self._manager, vmids, Origin.HOST, USER, task_log)
         finally:
             self._start_upid = ""
             if not self._daemon_exiting:
@@ -144,4 +142,4 @@ class HostGuests:
                 await self._tasks.stop(self._start_upid, USER)
         self._marker.unlink(missing_ok=True)
         vmids = [guest.vmid for guest in self._manager.all_running() if not guest.record.incoming]
-        await shut_down_in_order(self._manager, vmids, task_log, host_shutdown=True)
+        await shut_down_in_order(self._manager, vmids, Origin.HOST, USER, task_log)

@@ -2,7 +2,8 @@
 
 The manager uses ``qemu.starter`` to start a guest's QEMU, and ``status.records`` to report its status.
 
-Each guest has a mutex, so that only one operation at a time works on the guest (see ``exclusive``).
+Every operation on a guest passes the manager's ``gate``. To let HA take an operation over, submit it through
+the module ``power`` instead of calling the manager.
 
 QEMU continues to run if pvedaemon dies. After a restart, the module ``attach`` reconnects to each QEMU.
 
@@ -15,16 +16,15 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 
 import msgspec
 
-from kvorum.core.errors import DeadlineExceeded, KvorumError, NoQuorum
+from kvorum.core.errors import DeadlineExceeded, Failure, KvorumError
 from kvorum.guests.config import GuestConfig
-from kvorum.guests.errors import GuestError, GuestLocked
-from kvorum.guests.hibernate.state import SUSPENDED
+from kvorum.guests.errors import GuestError
+from kvorum.guests.gate import Gate, Kind, Operation, Origin, Participant
 from kvorum.guests.lifecycle import hooks, next_start, stray_qemus
-from kvorum.guests.lifecycle.holds import BeforeOperation, GuestMutexes, locked
 from kvorum.guests.lifecycle.hooks import Phase
 from kvorum.guests.lifecycle.publisher import Publisher
 from kvorum.guests.lifecycle.stale_locks import StaleLocks
@@ -37,7 +37,7 @@ from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.qemu.iothreads import ignored_iothread_warning
 from kvorum.guests.qemu.power import switch_off
 from kvorum.guests.qemu.starter import QemuStarter
-from kvorum.guests.registry import Registry
+from kvorum.guests.registry import SUSPENDED, Registry
 from kvorum.guests.status.records import Records
 from kvorum.guests.status.statistics import GuestRecord
 from kvorum.store import Store
@@ -61,13 +61,13 @@ class GuestManager:
         files: ClusterFiles,
         *,
         report_crash: LogLine,
-        before_operation: BeforeOperation,
+        participants: Callable[[], Sequence[Participant]],
         wake: Wake,
     ) -> None:
         """Create a manager that knows no running guest yet.
 
         - ``report_crash`` gets a message when a QEMU crashes or runs without a configuration.
-        - ``before_operation`` releases a guest's disks for the operation that has taken the guest's mutex.
+        - ``participants`` returns the features that have a say in operations on guests.
         - ``wake`` starts a hibernated guest from its saved memory.
         """
         self.store = store
@@ -76,7 +76,7 @@ class GuestManager:
         self.registry = Registry(store)
         self._running: dict[int, RunningGuest] = {}
         self._watchers: dict[int, asyncio.Task[None]] = {}
-        self._mutexes = GuestMutexes(before_operation)
+        self.gate = Gate(self.registry, participants)
         self._records = Records(self.registry, self._running, self._is_migrating_away)
         self._strays = StrayQemus(store)
         self.stale_locks = StaleLocks(self.registry, starter, self._running.__contains__)
@@ -141,28 +141,6 @@ class GuestManager:
         """Returns each guest's id and its JSON-encoded row for the API. Unchanged rows come from a cache."""
         return self._records.rows()
 
-    def exclusive(self, vmid: int, purpose: str) -> contextlib.AbstractAsyncContextManager[None]:
-        """Acquire a guest's mutex for one operation. Raises ``GuestLocked`` if the wait exceeds 10 s."""
-        return self._mutexes.exclusive(vmid, purpose)
-
-    def is_held(self, vmid: int) -> bool:
-        """Returns whether an operation currently holds the guest's mutex (see ``exclusive``)."""
-        return bool(self._mutexes.purpose(vmid))
-
-    def check_unlocked(self, config: GuestConfig, skip: bool = False) -> None:
-        """Raise ``GuestLocked`` if the configuration has a lock, unless ``skip`` is set."""
-        if config.lock and not skip:
-            raise GuestLocked(locked(config.vmid, config.lock))
-
-    def check_lock(self, vmid: int, skip: bool = False) -> None:
-        """Raise ``GuestLocked`` if the guest's configuration has a lock, unless ``skip`` is set.
-
-        Unlike ``check_unlocked``, this takes the guest's id and works even if the configuration is broken. A
-        guest without a configuration counts as unlocked.
-        """
-        if not skip and (lock := self.registry.lock(vmid)):
-            raise GuestLocked(locked(vmid, lock))
-
     def check_known(self, vmid: int) -> None:
         """Raise ``GuestError`` if this node has neither the guest's configuration nor its QEMU."""
         if vmid not in self._running:
@@ -172,7 +150,7 @@ class GuestManager:
         """Raise ``GuestError`` if the guest's QEMU runs on this node."""
         if (running := self._running.get(vmid)) is not None:
             detail = "" if running.responsive.is_set() else f": {running.unresponsive_message}"
-            raise GuestError(f"VM {vmid} already running{detail}")
+            raise GuestError(f"VM {vmid} already running{detail}").meaning(Failure.TRY_AGAIN)
 
     async def check_not_elsewhere(self, vmid: int) -> None:
         """Raise ``GuestError`` if the guest runs on another node."""
@@ -185,29 +163,13 @@ class GuestManager:
         if node := self._strays.node_of(vmid):
             raise GuestError(stray_qemus.runs_there(vmid, node))
 
-    def check_quorum_to_end(self, vmid: int, command: str) -> None:
-        """Raise ``NoQuorum`` if the cluster lacks the quorum that is needed to stop or shut down a guest.
-
-        The message says how root can end the guest without quorum.
-        """
-        try:
-            self.check_quorum()
-        except NoQuorum as error:
-            hint = f"root can stop VM {vmid} on this node with 'qm {command} {vmid} --without-quorum 1'"
-            raise NoQuorum(f"{error}; {hint}") from None
-
-    def check_quorum(self) -> None:
-        """Raise ``NoQuorum`` if the cluster has no quorum. Without quorum, nothing may be changed."""
-        membership = self.store.membership
-        if not membership.quorate:
-            raise NoQuorum(f"cluster not ready - no quorum? {membership.reason}".strip())
-
     # Operations
 
     async def start(
         self,
         vmid: int,
         *,
+        origin: Origin = Origin.USER,
         skiplock: bool = False,
         paused: bool = False,
         log_line: LogLine = lambda text: None,
@@ -216,10 +178,8 @@ class GuestManager:
 
         With ``paused``, the guest executes no instruction until ``resume`` is called.
         """
-        async with self.exclusive(vmid, "start"):
-            self.check_quorum()
+        async with self.gate.hold(Operation(Kind.START, vmid, origin, skiplock=skiplock)):
             hibernated = self.registry.lock(vmid) == SUSPENDED
-            self.check_lock(vmid, skiplock or hibernated)
             self.check_off(vmid)
             await self.stale_locks.pass_if_fenced(vmid, log_line)
             config = self.registry.config(vmid)
@@ -252,8 +212,7 @@ class GuestManager:
 
     async def break_disk_locks(self, vmid: int, log_line: LogLine) -> None:
         """Pass a dead node's locks on a stopped guest's disks, as an administrator has confirmed."""
-        async with self.exclusive(vmid, "start"):
-            self.check_quorum()
+        async with self.gate.hold(Operation(Kind.BREAK_DISK_LOCKS, vmid, Origin.USER)):
             self.check_off(vmid)
             await self.stale_locks.pass_confirmed(vmid, log_line)
 
@@ -264,18 +223,16 @@ class GuestManager:
             raise GuestError(f"VM {vmid}: its configuration was moved or removed while it was being started")
 
     async def stop(
-        self, vmid: int, *, skiplock: bool = False, without_quorum: bool = False,
-        log_line: LogLine = lambda text: None,
+        self, vmid: int, *, origin: Origin = Origin.USER, skiplock: bool = False,
+        without_quorum: bool = False, log_line: LogLine = lambda text: None,
     ) -> None:  # fmt: skip
         """End the guest's QEMU at once. Does nothing if it is not running.
 
         ``without_quorum`` skips the check for quorum. It also ignores the guest's lock, because nobody can
         remove a lock without quorum. Raises ``GuestError`` if the guest runs on another node.
         """
-        async with self.exclusive(vmid, "stop"):
-            if not without_quorum:
-                self.check_quorum_to_end(vmid, "stop")
-                self.check_lock(vmid, skiplock)
+        operation = Operation(Kind.STOP, vmid, origin, skiplock=skiplock, without_quorum=without_quorum)
+        async with self.gate.hold(operation):
             if guest := self._running.get(vmid):
                 await hooks.run_or_warn(self.starter.storages, guest.config, Phase.PRE_STOP, log_line)
                 await guest.stop("stopped by request")
@@ -283,24 +240,16 @@ class GuestManager:
             elif node := self._strays.node_of(vmid):
                 raise GuestError(stray_qemus.runs_there(vmid, node))
 
-    async def shutdown(
-        self, vmid: int, *, timeout: float | None = None, force: bool = False, skiplock: bool = False,
-        host_shutdown: bool = False, without_quorum: bool = False, log_line: LogLine = lambda text: None,
-    ) -> None:  # fmt: skip
-        """Ask the guest to shut down, and wait until it is off.
+    async def shutdown(self, operation: Operation, log_line: LogLine = lambda text: None) -> None:
+        """Ask the guest to shut down, and wait until it is off. ``operation`` is a shutdown or a reboot.
 
-        If the guest is still running after the timeout, the result depends on ``force``. With ``force``, this
-        method stops QEMU. Without it, the method raises ``GuestError``.
-
-        Set ``host_shutdown`` if the host is shutting down, which would end the guest anyway. Both
-        ``host_shutdown`` and ``without_quorum`` skip the checks for quorum and for the guest's lock.
+        If the guest is still running after the timeout, the result depends on ``operation.force``. If it is
+        set, this method stops QEMU. Otherwise, the method raises ``GuestError``.
         """
-        async with self.exclusive(vmid, "shutdown"):
-            if not (host_shutdown or without_quorum):
-                self.check_quorum_to_end(vmid, "shutdown")
-                self.check_lock(vmid, skiplock)
+        vmid, force = operation.vmid, operation.force
+        async with self.gate.hold(operation):
             guest = self.require_running(vmid)
-            timeout_s = SHUTDOWN_TIMEOUT_S if timeout is None else timeout
+            timeout_s = SHUTDOWN_TIMEOUT_S if operation.timeout is None else operation.timeout
             await hooks.run_or_warn(self.starter.storages, guest.config, Phase.PRE_STOP, log_line)
             if not guest.responsive.is_set():
                 if not force:
@@ -321,23 +270,20 @@ class GuestManager:
 
     async def reset(self, vmid: int, *, skiplock: bool = False) -> None:
         """Reset the guest, as if its reset button had been pressed."""
-        async with self.exclusive(vmid, "reset"):
-            self.check_lock(vmid, skiplock)
+        async with self.gate.hold(Operation(Kind.RESET, vmid, Origin.USER, skiplock=skiplock)):
             guest = self.require_running(vmid)
             self.starter.update_record(guest, msgspec.structs.replace(guest.record, prelaunch_allowed=True))
             await guest.monitor.execute("system_reset")
 
-    async def suspend(self, vmid: int, *, skiplock: bool = False) -> None:
+    async def suspend(self, vmid: int, *, origin: Origin = Origin.USER, skiplock: bool = False) -> None:
         """Pause the guest and keep its memory. Does nothing if it is paused."""
-        async with self.exclusive(vmid, "suspend"):
-            self.check_lock(vmid, skiplock)
+        async with self.gate.hold(Operation(Kind.SUSPEND, vmid, origin, skiplock=skiplock)):
             await self.require_running(vmid).pause()
             self.notify_change()
 
-    async def resume(self, vmid: int, *, skiplock: bool = False) -> None:
+    async def resume(self, vmid: int, *, origin: Origin = Origin.USER, skiplock: bool = False) -> None:
         """Resume a paused guest. Does nothing if it is running."""
-        async with self.exclusive(vmid, "resume"):
-            self.check_lock(vmid, skiplock)
+        async with self.gate.hold(Operation(Kind.RESUME, vmid, origin, skiplock=skiplock)):
             guest = self.require_running(vmid)
             if await guest.refresh() == "suspended":
                 await guest.monitor.execute("system_wakeup")  # the guest has suspended to RAM
@@ -372,10 +318,11 @@ class GuestManager:
 
     def _is_migrating_away(self, vmid: int) -> bool:
         """Returns whether a guest is migrating to another node. If so, its QEMU here will end soon."""
-        return self._mutexes.purpose(vmid).startswith("migrate to ")
+        operation = self.gate.busy(vmid)
+        return operation is not None and operation.kind in (Kind.MIGRATE, Kind.DEPART)
 
     async def end(self, vmid: int, reason: str) -> None:
-        """Stop a guest's QEMU at once, if it is running. The caller must hold ``exclusive`` for the guest."""
+        """Stop a guest's QEMU at once, if it is running. The caller must hold the guest (``Gate.hold``)."""
         if guest := self._running.get(vmid):
             await guest.stop(reason)
             await self._wait_for_cleanup(vmid)

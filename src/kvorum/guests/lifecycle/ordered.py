@@ -12,6 +12,8 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from kvorum.core.errors import KvorumError
 from kvorum.guests.config.hardware import Startup
 from kvorum.guests.errors import GuestLocked
+from kvorum.guests.gate import Kind, Operation, Origin
+from kvorum.guests.lifecycle import power
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.lifecycle.start_order import Group, backwards, groups
 from kvorum.interface import TaskLog
@@ -24,20 +26,23 @@ GuestAction = Callable[[int, TaskLog], Awaitable[None]]
 
 
 async def start_in_order(
-    manager: GuestManager, vmids: Iterable[int], log: TaskLog, workers: int = WORKERS
+    manager: GuestManager,
+    vmids: Iterable[int],
+    origin: Origin,
+    who: str,
+    log: TaskLog,
+    workers: int = WORKERS,
 ) -> None:
     """Start guests. Skips those that are running, and those that have moved to another node meanwhile."""
 
     async def start(vmid: int, log: TaskLog) -> None:
-        if manager.running(vmid) is not None:
-            log.line(f"VM {vmid} is already running")
-            return
         owner = manager.registry.owner(vmid)
         if owner not in (None, manager.store.node):
             log.line(f"VM {vmid} is now on node '{owner}'")
             return
-        log.line(f"Starting VM {vmid}")
-        await manager.start(vmid, log_line=log.line)
+        if manager.running(vmid) is None:
+            log.line(f"Starting VM {vmid}")
+        await power.start(manager, vmid, who, log, origin)
 
     steps = groups({vmid: _startup(manager, vmid) for vmid in vmids})
     await walk_groups(steps, workers, start, log)
@@ -46,30 +51,35 @@ async def start_in_order(
 async def shut_down_in_order(
     manager: GuestManager,
     vmids: Iterable[int],
+    origin: Origin,
+    who: str,
     log: TaskLog,
     workers: int = WORKERS,
     *,
-    timeout_s: float = SHUTDOWN_TIMEOUT_S,
+    timeout_s: int = SHUTDOWN_TIMEOUT_S,
     force: bool = True,
-    host_shutdown: bool = False,
 ) -> None:
     """Shut down guests in reverse start order.
 
     Each guest's time limit is the ``down`` value in its ``startup`` setting, and defaults to ``timeout_s``.
     With ``force``, a guest that exceeds its limit is powered off.
 
-    Set ``host_shutdown`` if the host is shutting down. The function then skips the checks for locks and
-    quorum. It also waits for a guest that is busy with another operation, up to that guest's time limit.
+    The host's shutdown would end the guests anyway. So with ``Origin.HOST``, the function needs no quorum and
+    ignores locks. It also waits for a guest that is busy with another operation, up to that guest's limit.
     """
+    host_shutdown = origin is Origin.HOST
 
     async def shut_down(vmid: int, log: TaskLog) -> None:
         down_s = _startup(manager, vmid).down_s
         seconds = timeout_s if down_s is None else down_s
         log.line(f"Stopping VM {vmid} (timeout = {seconds:g} seconds)")
         deadline = time.monotonic() + seconds
+        operation = Operation(
+            Kind.SHUTDOWN, vmid, origin, who=who, timeout=seconds, force=force, without_quorum=host_shutdown
+        )
         while True:
             try:
-                await manager.shutdown(vmid, timeout=seconds, force=force, host_shutdown=host_shutdown)
+                await power.submit(manager, operation).run(log)
                 return
             except GuestLocked as error:
                 if not host_shutdown or time.monotonic() > deadline:

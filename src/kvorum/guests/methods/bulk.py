@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Annotated, Literal
+from typing import Annotated
 
 from pydantic import BeforeValidator, Field
 
-from kvorum.core.errors import KvorumError, ParameterError
-from kvorum.guests.high_availability import HaRequest, high_availability
+from kvorum.core.errors import ParameterError
+from kvorum.guests.gate import Kind, Operation, Origin
+from kvorum.guests.lifecycle import power
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.lifecycle.ordered import (
     SHUTDOWN_TIMEOUT_S,
@@ -18,9 +19,7 @@ from kvorum.guests.lifecycle.ordered import (
     starts_at_boot,
     walk,
 )
-from kvorum.guests.methods.migrate import migration_of, migration_rate
-from kvorum.guests.migration.options import MigrationOptions
-from kvorum.guests.migration.transport import transport
+from kvorum.guests.migration.migrations import MigrationRequest, Migrations
 from kvorum.interface import (
     Boolean,
     Command,
@@ -98,8 +97,8 @@ class StopAll(_NodeSelection):
         ge=0,
         le=7200,
         description=(
-            "The number of seconds that a guest has to shut down. Unless HA manages the guest, 'down' in its "
-            "setting 'startup' takes precedence."
+            "The number of seconds that a guest has to shut down. 'down' in its setting 'startup' takes "
+            "precedence."
         ),
     )
 
@@ -127,8 +126,7 @@ async def start_all(ctx: Context, p: StartAll) -> Work:
     workers = p.max_workers or WORKERS
 
     async def run(log: TaskLog) -> None:
-        unmanaged = await _ask_ha(ctx, "start", stopped, log)
-        await start_in_order(manager, unmanaged, log, workers)
+        await start_in_order(manager, stopped, Origin.BULK, ctx.identity.name, log, workers)
 
     return Work("startall", "", run)
 
@@ -148,9 +146,10 @@ async def stop_all(ctx: Context, p: StopAll) -> Work:
     running = [vmid for vmid in _selected_vmids(ctx, p, "VM.PowerMgmt") if manager.running(vmid) is not None]
 
     async def run(log: TaskLog) -> None:
-        workers = p.max_workers or WORKERS
-        unmanaged = await _ask_ha(ctx, "shutdown", running, log, timeout=p.timeout)
-        await shut_down_in_order(manager, unmanaged, log, workers, timeout_s=p.timeout, force=p.force_stop)
+        workers, who = p.max_workers or WORKERS, ctx.identity.name
+        await shut_down_in_order(
+            manager, running, Origin.BULK, who, log, workers, timeout_s=p.timeout, force=p.force_stop
+        )
 
     return Work("stopall", "", run)
 
@@ -165,7 +164,9 @@ async def suspend_all(ctx: Context, p: SuspendAll) -> Work:
 
     async def suspend(vmid: int, log: TaskLog) -> None:
         log.line(f"Suspending VM {vmid}")
-        await manager.suspend(vmid)
+        await power.submit(manager, Operation(Kind.SUSPEND, vmid, Origin.BULK, who=ctx.identity.name)).run(
+            log
+        )
 
     return _work("suspendall", running, p.max_workers, suspend)
 
@@ -181,52 +182,18 @@ async def suspend_all(ctx: Context, p: SuspendAll) -> Work:
 )
 async def migrate_all(ctx: Context, p: MigrateAll) -> Work:
     """Move a node's guests to another node. Running guests keep running."""
-    manager, who = ctx.service(GuestManager), ctx.identity.name
+    migrations, who = ctx.service(Migrations), ctx.identity.name
     local_vmids = _selected_vmids(ctx, p, "VM.Migrate")
     if p.target == ctx.store.node:
         raise ParameterError({"target": f"the guests are already on node '{p.target}'; choose another node"})
     check_online(ctx, p.target)
 
     async def migrate(vmid: int, log: TaskLog) -> None:
-        if (
-            work := high_availability(ctx).work(HaRequest("migrate", vmid, who, target=p.target))
-        ) is not None:
-            await work.run(log)
-            return
         log.line(f"Migrating VM {vmid} to node '{p.target}'")
-        options = MigrationOptions(
-            vmid=vmid,
-            target=p.target,
-            online=manager.running(vmid) is not None,
-            with_local_disks=p.with_local_disks,
-            rate_kib_s=migration_rate(ctx, vmid, None),
-            **transport(ctx.store),
-            who=who,
-        )
-        await migration_of(ctx, options, _GuestLog(vmid, log)).run()
+        request = MigrationRequest(vmid, p.target, Origin.BULK, who, with_local_disks=p.with_local_disks)
+        await migrations.submit(request).run(_GuestLog(vmid, log))
 
     return _work("migrateall", local_vmids, p.max_workers or p.maxworkers or 1, migrate)
-
-
-async def _ask_ha(
-    ctx: Context,
-    action: Literal["start", "shutdown"],
-    vmids: Sequence[int],
-    log: TaskLog,
-    timeout: int | None = None,
-) -> list[int]:
-    """Ask HA to start or stop the guests that it manages. Returns the ids of the other guests."""
-    unmanaged = []
-    for vmid in vmids:
-        try:
-            work = high_availability(ctx).work(HaRequest(action, vmid, ctx.identity.name, timeout))
-            if work is None:
-                unmanaged.append(vmid)
-            else:
-                await work.run(log)
-        except KvorumError as error:
-            log.warn(f"VM {vmid}: {error}")
-    return unmanaged
 
 
 class _GuestLog:
@@ -261,7 +228,7 @@ def _selected_vmids(ctx: Context, p: _NodeSelection, privilege: str) -> list[int
     for vmid in p.vms or ():
         if vmid not in local_vmids:
             raise ParameterError({"vms": f"VM {vmid} is not on node '{p.node}'"})
-    manager.check_quorum()
+    manager.gate.check_quorum()
     return local_vmids if p.vms is None else sorted(set(p.vms))
 
 

@@ -14,7 +14,6 @@ from kvorum.guests.clone.clone import Clones
 from kvorum.guests.clone.plan import CloneOptions
 from kvorum.guests.clone.template import Templates
 from kvorum.guests.config import GuestConfig, options
-from kvorum.guests.high_availability import high_availability
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.methods.cluster_options import mac_prefix
 from kvorum.guests.methods.parameters import GuestPath
@@ -172,7 +171,6 @@ async def template(ctx: Context, p: TemplateParameters) -> Work:
     The VM must be stopped and have no snapshots.
     """
     templates, who = ctx.service(Templates), ctx.identity.name
-    high_availability(ctx).check_template(p.vmid)
     config = templates.check(p.vmid, p.disk or "")
     await check_volumes(ctx.service(Storages), own_volumes(config))
 

@@ -8,7 +8,9 @@ it starts no further tasks, but the running ones continue.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Mapping
+from dataclasses import replace
+from functools import partial
 from typing import Annotated, Literal
 
 from pydantic import BeforeValidator, Field
@@ -16,16 +18,14 @@ from pydantic import BeforeValidator, Field
 from kvorum.core import ids
 from kvorum.core.errors import DeadlineExceeded, KvorumError, ParameterError
 from kvorum.core.ids import Upid
-from kvorum.guests.errors import GuestError
+from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.hibernate.hibernation import Hibernator
-from kvorum.guests.high_availability import HaRequest, high_availability
+from kvorum.guests.lifecycle import power
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.lifecycle.ordered import walk
 from kvorum.guests.methods.bulk import SelectedGuests, check_online, require_all_named
-from kvorum.guests.methods.migrate import migration_of, migration_rate
 from kvorum.guests.methods.parameters import GuestPath
-from kvorum.guests.migration.options import MigrationOptions
-from kvorum.guests.migration.transport import transport
+from kvorum.guests.migration.migrations import MigrationRequest, Migrations
 from kvorum.guests.registry import owners
 from kvorum.guests.status.statistics import GuestRecord, read_records
 from kvorum.interface import (
@@ -173,19 +173,8 @@ async def migrate(ctx: Context, p: BulkMigrate) -> Work:
 @method("POST", _PART, permission=NodeOnly(), where=Where.NODE, protected=True)
 async def start_guest_task(ctx: Context, p: GuestTaskParameters) -> str:
     """Start the task for one guest on this node, and return its UPID."""
-    manager = ctx.service(GuestManager)
-    manager.registry.file(p.vmid)
-    manager.check_quorum()
-    if (work := _request_to_ha(ctx, p)) is not None:
-        return ctx.service(TaskRunner).start(work, p.user)
-    actions: Mapping[Action, tuple[str, Callable[[TaskLog], Awaitable[None]]]] = {
-        "start": ("qmstart", lambda log: _start(manager, p.vmid, log)),
-        "shutdown": ("qmshutdown", lambda log: _shut_down(manager, p, log)),
-        "suspend": ("qmsuspend", lambda log: _suspend(ctx, p, log)),
-        "migrate": ("qmigrate", lambda log: migration_of(ctx, _options(ctx, p), log).run()),
-    }
-    type, run = actions[p.action]
-    return ctx.service(TaskRunner).start(Work(type, str(p.vmid), run), p.user)
+    ctx.service(GuestManager).registry.file(p.vmid)
+    return ctx.service(TaskRunner).start(_guest_work(ctx, p), p.user)
 
 
 @method("GET", _END, permission=NodeOnly(), where=Where.NODE, protected=True)
@@ -197,47 +186,25 @@ async def wait_guest_task(ctx: Context, p: WaitTaskParameters) -> str | None:
         return None
 
 
-def _request_to_ha(ctx: Context, p: GuestTaskParameters) -> Work | None:
-    """Returns a task that asks HA to carry out a bulk action for one guest.
-
-    Returns ``None`` if this node must carry out the action itself. HA acts only on the guests that it
-    manages, and it can't suspend or resume them.
-    """
-    running = ctx.service(GuestManager).running(p.vmid)
-    if p.action == "suspend" or (p.action == "start" and running is not None and running.status == "paused"):
-        return None
-    work = high_availability(ctx).work(HaRequest(p.action, p.vmid, p.user, p.timeout, p.target))
-    if work is not None and p.action == "migrate" and running is not None and not p.online:
-        raise GuestError(f"can't migrate running VM {p.vmid} without --online")
-    return work
-
-
-async def _start(manager: GuestManager, vmid: int, log: TaskLog) -> None:
-    """Start a guest, or resume it if it is paused."""
-    running = manager.running(vmid)
-    if running is None:
-        await manager.start(vmid, log_line=log.line)
-    elif running.status == "paused":
-        await manager.resume(vmid)
-    else:
-        log.line(f"VM {vmid} is already running")
-
-
-async def _shut_down(manager: GuestManager, p: GuestTaskParameters, log: TaskLog) -> None:
-    if manager.running(p.vmid) is None:
-        log.line(f"VM {p.vmid} is not running")
-    else:
-        await manager.shutdown(p.vmid, timeout=p.timeout, force=p.force_stop)
-
-
-async def _suspend(ctx: Context, p: GuestTaskParameters, log: TaskLog) -> None:
+def _guest_work(ctx: Context, p: GuestTaskParameters) -> Work:
+    """Returns the task of one guest, which is the same as for a single request."""
     manager = ctx.service(GuestManager)
-    if manager.running(p.vmid) is None:
-        log.line(f"VM {p.vmid} is not running")
-    elif p.to_disk:
-        await ctx.service(Hibernator).suspend(p.vmid, storage=p.statestorage, who=p.user, log=log)
-    else:
-        await manager.suspend(p.vmid)
+    running = manager.running(p.vmid)
+    operation = partial(Operation, vmid=p.vmid, origin=Origin.BULK, who=p.user)
+    match p.action:
+        case "start" if running is not None and running.status == "paused":
+            return replace(power.submit(manager, operation(Kind.RESUME)), type="qmstart")
+        case "start":
+            return power.submit(manager, operation(Kind.START))
+        case "shutdown":
+            return power.submit(manager, operation(Kind.SHUTDOWN, timeout=p.timeout, force=p.force_stop))
+        case "suspend" if p.to_disk:
+            return ctx.service(Hibernator).submit(operation(Kind.HIBERNATE), p.statestorage)
+        case "suspend":
+            return power.submit(manager, operation(Kind.SUSPEND))
+        case "migrate":
+            request = MigrationRequest(p.vmid, p.target, Origin.BULK, p.user, p.online, p.with_local_disks)
+            return ctx.service(Migrations).submit(request)
 
 
 def _require_suspend_to_disk(ctx: Context, p: BulkSuspend) -> None:
@@ -247,18 +214,6 @@ def _require_suspend_to_disk(ctx: Context, p: BulkSuspend) -> None:
     required = [*((vm_path, "VM.Config.Disk") for vm_path in paths), (storage, "Datastore.AllocateSpace")]
     for path, privilege in required:
         ctx.require(path, privilege)
-
-
-def _options(ctx: Context, p: GuestTaskParameters) -> MigrationOptions:
-    return MigrationOptions(
-        vmid=p.vmid,
-        target=p.target,
-        online=p.online,
-        with_local_disks=p.with_local_disks,
-        rate_kib_s=migration_rate(ctx, p.vmid, None),
-        **transport(ctx.store),
-        who=p.user,
-    )
 
 
 def _work(

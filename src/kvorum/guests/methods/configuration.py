@@ -13,9 +13,9 @@ from kvorum.guests.cloudinit.settings import MASK
 from kvorum.guests.config import Disk, GuestConfig, options, pending
 from kvorum.guests.config.drives import is_disk_key
 from kvorum.guests.errors import GuestError
+from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.hibernate.hibernation import Hibernator
-from kvorum.guests.hibernate.state import SUSPENDED
-from kvorum.guests.high_availability import high_availability
+from kvorum.guests.lifecycle import power
 from kvorum.guests.lifecycle.destroy import Removal
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.methods.cluster_options import mac_prefix
@@ -34,8 +34,7 @@ from kvorum.guests.qemu.commandline import Wiring, command_line, socket_names
 from kvorum.guests.qemu.disks import Drive
 from kvorum.guests.qemu.nic.arguments import Link
 from kvorum.guests.rate import import_rates_kib_s
-from kvorum.guests.registry import Registry
-from kvorum.guests.replicated import guest_replication
+from kvorum.guests.registry import SUSPENDED, Registry
 from kvorum.guests.restoring import RestoreOptions, Restoring
 from kvorum.guests.snapshots import tree
 from kvorum.guests.volumes.creation import VolumeCreator, new_identity, with_generated_values
@@ -115,7 +114,8 @@ async def create(ctx: Context, p: CreateParameters) -> Work:
     check_may_create(ctx, p.vmid, p.pool)
     manager, storages, who = ctx.service(GuestManager), ctx.service(Storages), ctx.identity.name
     unfinished = ctx.service(Unfinished)
-    manager.check_quorum()
+    creation = Operation(Kind.CREATE, p.vmid, Origin.USER)
+    manager.gate.check(creation)
     settings = with_generated_values(p.vmid, settings_of(p, CREATE_OWN), mac_prefix(ctx))
     settings = {**new_identity(manager.starter.facts.version), **settings}
     check_host_resources(ctx, settings)
@@ -131,7 +131,7 @@ async def create(ctx: Context, p: CreateParameters) -> Work:
             log.line(f"VM {p.vmid}: these permissions already exist: {'; '.join(rights)}")
         empty = GuestConfig.parse(p.vmid, "", manager.registry.path(p.vmid))
         async with (
-            manager.exclusive(p.vmid, "create"),
+            manager.gate.hold(creation),
             unfinished.operation(p.vmid, "create", creates_guest=True, log=log) as operation,
         ):
             await manager.registry.create(empty.edit({"lock": CREATE_LOCK}), who)
@@ -142,7 +142,7 @@ async def create(ctx: Context, p: CreateParameters) -> Work:
         if p.pool and p.vmid not in read_users(ctx.store).pools[p.pool].vms:
             await put_in_pool(ctx.store, p.pool, p.vmid, who=who)
         if p.start:
-            await manager.start(p.vmid, log_line=log.line)
+            await power.start(manager, p.vmid, who, log)
 
     return Work("qmcreate", str(p.vmid), run)
 
@@ -224,8 +224,7 @@ async def update_task(ctx: Context, p: ConfigParameters) -> Work:
     manager.registry.check_digest(p.vmid, p.digest)
     change = _options(ctx, p)
     change.check()
-    manager.check_quorum()
-    manager.check_unlocked(manager.registry.config(p.vmid), p.skiplock or manager.is_held(p.vmid))
+    manager.gate.check(Operation(Kind.CONFIGURE, p.vmid, Origin.USER, skiplock=p.skiplock))
     await check_drives(ctx.service(Storages), change.changes)
 
     async def run(log: TaskLog) -> None:
@@ -240,9 +239,7 @@ async def destroy(ctx: Context, p: DestroyParameters) -> Work:
     """Remove a stopped VM: its configuration and all volumes that it owns."""
     removal = Removal(ctx.service(GuestManager), ctx.service(Storages), ctx.service(Unfinished))
     who = ctx.identity.name
-    high_availability(ctx).check_destroy(p.vmid, purge=p.purge)
-    guest_replication(ctx).check_destroy(p.vmid, purge=p.purge)
-    await removal.check(p.vmid, skiplock=p.skiplock)
+    await removal.check(Operation(Kind.DESTROY, p.vmid, Origin.USER, purge=p.purge, skiplock=p.skiplock))
 
     async def run(log: TaskLog) -> None:
         await removal.destroy(
@@ -261,8 +258,7 @@ async def unlock(ctx: Context, p: GuestPath) -> None:
     Unlocking a hibernated VM discards its saved memory.
     """
     manager = ctx.service(GuestManager)
-    async with manager.exclusive(p.vmid, "unlock"):
-        manager.check_quorum()
+    async with manager.gate.hold(Operation(Kind.UNLOCK, p.vmid, Origin.USER)):
         lock = manager.registry.config(p.vmid).lock
         if lock == SUSPENDED and manager.running(p.vmid) is None:
             await ctx.service(Hibernator).forget(p.vmid, ctx.identity.name)
@@ -325,14 +321,15 @@ def _options(ctx: Context, p: ConfigBase) -> ConfigChange:
     """Returns the requested changes. Raises ``KvorumError`` if they are invalid or not permitted."""
     settings = with_generated_values(p.vmid, settings_of(p, CONFIG_OWN), mac_prefix(ctx))
     delete, revert = frozenset(words(p.delete)) | emptied(p, CONFIG_OWN), frozenset(words(p.revert))
-    config = ctx.service(GuestManager).registry.config(p.vmid)
+    manager = ctx.service(GuestManager)
+    config = manager.registry.config(p.vmid)
     check_change(ctx, settings, delete | revert, config)
     check_drive_rights(ctx, p.vmid, settings, config)
     if settings.get("template") == "1":
-        high_availability(ctx).check_template(p.vmid)
+        manager.gate.ask_participants(Operation(Kind.TEMPLATE, p.vmid, Origin.USER))
     files = {disk.file for disk in config.disks.values() if disk.flag("replicate", True)}
     new = {k: v for k, v in settings.items() if is_disk_key(k) and Disk.parse(v).file not in files}
-    guest_replication(ctx).check_drives(p.vmid, new)
+    manager.gate.ask_participants(Operation(Kind.CONFIGURE, p.vmid, Origin.USER, drives=new))
     return ConfigChange(settings, delete, revert, p.force, import_rates_kib_s(ctx, settings, None))
 
 

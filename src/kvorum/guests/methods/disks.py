@@ -14,13 +14,13 @@ from kvorum.guests.config import Disk, options
 from kvorum.guests.config.boot import boot_order_for_new_disk
 from kvorum.guests.config.devices import BUSES
 from kvorum.guests.config.drives import is_disk_key
+from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.methods.configuration import changes_of
 from kvorum.guests.methods.parameters import GuestPath, SkipLock, words
 from kvorum.guests.methods.setting_rights import check_change
 from kvorum.guests.methods.volume_rights import check_resized
 from kvorum.guests.rate import rate_kib_s
-from kvorum.guests.replicated import guest_replication
 from kvorum.guests.volumes.unfinished import Unfinished
 from kvorum.interface import (
     Boolean,
@@ -177,7 +177,7 @@ def _move(ctx: Context, p: MoveParameters) -> Work:
     )
     mover = Mover(ctx.service(GuestManager), ctx.service(Storages), ctx.service(Unfinished))
     if disk := mover.check(options).disks.get(p.disk):
-        guest_replication(ctx).check_drives(p.vmid, {p.disk: str(Disk(f"{p.storage}:0", disk.options))})
+        _ask_about(ctx, Kind.MOVE_DISK, p.vmid, {p.disk: str(Disk(f"{p.storage}:0", disk.options))})
 
     async def run(log: TaskLog) -> None:
         await mover.move(options, log)
@@ -220,7 +220,7 @@ def _reassign(ctx: Context, p: MoveParameters) -> Work:
     if is_disk_key(request.target_key):
         config = ctx.service(GuestManager).registry.config(p.vmid)
         drive = {request.target_key: config.settings[p.disk]}
-        guest_replication(ctx).check_drives(p.target_vmid, drive)
+        _ask_about(ctx, Kind.REASSIGN_DISK, p.target_vmid, drive)
 
     async def run(log: TaskLog) -> None:
         await reassigner.reassign(request, log)
@@ -248,9 +248,8 @@ async def unlink(ctx: Context, p: UnlinkParameters) -> None:
 async def resize(ctx: Context, p: ResizeParameters) -> Work:
     """Grow a disk to the given size, or by an amount such as +10G. Shrinking is not supported."""
     changes, who = changes_of(ctx), ctx.identity.name
-    is_busy = ctx.service(GuestManager).is_held(p.vmid)
     check_resized(ctx, ctx.service(GuestManager).registry.config(p.vmid), p.disk)
-    await changes.check_growth(p.vmid, p.disk, p.size, digest=p.digest or "", skiplock=p.skiplock or is_busy)
+    await changes.check_growth(p.vmid, p.disk, p.size, digest=p.digest or "", skiplock=p.skiplock)
 
     async def run(log: TaskLog) -> None:
         await changes.grow(
@@ -273,8 +272,9 @@ async def import_disk(ctx: Context, p: ImportParameters) -> Work:
     target_key = p.target_disk or p.target_disk_too
     manager, storages, who = ctx.service(GuestManager), ctx.service(Storages), ctx.identity.name
     unfinished = ctx.service(Unfinished)
-    manager.check_quorum()
-    manager.check_unlocked(manager.registry.config(p.vmid))
+    importing = Operation(Kind.IMPORT_DISK, p.vmid, Origin.USER)
+    manager.gate.check(importing)
+    manager.registry.config(p.vmid)
     if target_key and not is_disk_key(target_key):
         raise ParameterError(
             {"target-disk": f"'{target_key}' is not a disk; write {', '.join(BUSES)}, then a number"}
@@ -283,7 +283,7 @@ async def import_disk(ctx: Context, p: ImportParameters) -> Work:
         _check_range(target_key)
     kind = storages.get(p.storage)
     if target_key:
-        guest_replication(ctx).check_drives(p.vmid, {target_key: f"{p.storage}:0"})
+        _ask_about(ctx, Kind.IMPORT_DISK, p.vmid, {target_key: f"{p.storage}:0"})
     rate = rate_kib_s(ctx, "restore", p.bwlimit, [p.storage])
     kind.check_new(p.format)
     await check_importable(Path(p.source), raw=p.format == "raw")
@@ -291,7 +291,7 @@ async def import_disk(ctx: Context, p: ImportParameters) -> Work:
     async def run(log: TaskLog) -> None:
         log.line(f"importing disk '{p.source}' to VM {p.vmid} ...")
         async with (
-            manager.exclusive(p.vmid, "import disk"),
+            manager.gate.hold(importing),
             unfinished.operation(p.vmid, "import disk", log=log) as operation,
         ):
             volume = await kind.import_disk(
@@ -332,3 +332,8 @@ def _check_range(key: str) -> None:
 def _is_volume_key(key: str) -> bool:
     number = key.removeprefix("unused")
     return is_disk_key(key) or (key.startswith("unused") and number.isdigit() and int(number) < 256)
+
+
+def _ask_about(ctx: Context, kind: Kind, vmid: int, drives: dict[str, str]) -> None:
+    """Raise ``KvorumError`` if a participant of the gate refuses these new drives of a guest."""
+    ctx.service(GuestManager).gate.ask_participants(Operation(kind, vmid, Origin.USER, drives=drives))

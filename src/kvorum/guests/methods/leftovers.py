@@ -59,7 +59,7 @@ async def cleanup(ctx: Context, p: CleanupParameters) -> Work:
     from kvorum.guests.volumes.leftovers import Leftovers
 
     service = ctx.service(Leftovers)
-    ctx.service(GuestManager).check_quorum()
+    ctx.service(GuestManager).gate.check_quorum()
 
     async def run(log: TaskLog) -> None:
         if p.last_state is not None:
@@ -91,7 +91,7 @@ async def rescan(ctx: Context, p: RescanParameters) -> Work:
     from kvorum.guests.disk_move.rescan import Rescan
 
     manager, who = ctx.service(GuestManager), ctx.identity.name
-    manager.check_quorum()
+    manager.gate.check_quorum()
     vmids = manager.registry.vmids()
     if p.vmid is not None and p.vmid not in vmids:
         raise GuestError(f"VM {p.vmid} is not on node '{ctx.store.node}'")

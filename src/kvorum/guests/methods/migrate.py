@@ -1,44 +1,33 @@
 """API methods that check and start a guest's migration to another node.
 
-The module ``migration.source`` does the work. The module ``incoming`` has the target node's API methods.
+The module ``migration.migrations`` does the work. The module ``incoming`` has the target node's API methods.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from typing import TYPE_CHECKING, Literal
+from typing import Literal
 
 from pydantic import Field
 
-from kvorum.core.errors import check_node
-from kvorum.guests.errors import GuestError
 from kvorum.guests.fit import Code, Finding
-from kvorum.guests.high_availability import HaRequest, high_availability
+from kvorum.guests.gate import Origin
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.methods.parameters import GuestPath, storage_map
-from kvorum.guests.migration.copies import Copies
 from kvorum.guests.migration.fit import verdicts
-from kvorum.guests.migration.options import MigrationOptions
-from kvorum.guests.migration.transport import transport
-from kvorum.guests.rate import copied_storages, rate_kib_s
+from kvorum.guests.migration.migrations import MigrationRequest, Migrations
 from kvorum.guests.volumes.references import volume_references
-from kvorum.guests.volumes.unfinished import Unfinished
 from kvorum.interface import (
     Boolean,
     Command,
     Context,
     NodeName,
-    Peers,
     Privilege,
-    TaskLog,
     Where,
     Work,
     method,
 )
 from kvorum.storage import Storages
-
-if TYPE_CHECKING:
-    from kvorum.guests.migration.source import Migration
 
 _PATH = "/nodes/{node}/qemu/{vmid}/migrate"
 _CPU_CODES = (Code.ACCELERATOR, Code.PROCESSOR, Code.VERSION)
@@ -137,57 +126,23 @@ async def preconditions(ctx: Context, p: PreconditionParameters) -> dict[str, ob
         commands=(Command("qm migrate", "vmid", "target"),))  # fmt: skip
 async def migrate(ctx: Context, p: MigrateParameters) -> Work:
     """Move a VM to another node. If HA manages the VM, HA is asked to move it."""
-    manager = ctx.service(GuestManager)
-    manager.check_quorum()
     targets = storage_map(p.targetstorage)
-    options = MigrationOptions(
-        vmid=p.vmid,
-        target=p.target,
+    request = MigrationRequest(
+        p.vmid,
+        p.target,
+        Origin.USER,
+        ctx.identity.name,
         online=p.online,
         with_local_disks=p.with_local_disks,
         storages=targets,
-        rate_kib_s=migration_rate(ctx, p.vmid, p.bwlimit, targets),
-        **transport(ctx.store, p.migration_type, p.migration_network),
-        who=ctx.identity.name,
+        type=p.migration_type,
+        network=p.migration_network,
+        rate_kib_s=p.bwlimit,
+        allowed=ctx.allowed,
     )
-    if p.target == ctx.store.node:
-        raise GuestError(f"VM {p.vmid} is already on node '{p.target}'; choose another target")
-    check_node(p.target, ctx.store.membership.nodes, "target")
-    if manager.running(p.vmid) is not None and not p.online:
-        raise GuestError(f"can't migrate running VM {p.vmid} without --online")
-    manager.check_unlocked(manager.registry.config(p.vmid))
-    request = HaRequest("migrate", p.vmid, ctx.identity.name, target=p.target)
-    if (work := high_availability(ctx).work(request)) is not None:
-        return work
+    work = ctx.service(Migrations).submit(request)
     _check_target_storages(ctx, targets)
-
-    async def run(log: TaskLog) -> None:
-        log.line(f"starting migration of VM {p.vmid} to node '{p.target}'")
-        await migration_of(ctx, options, log).run()
-
-    return Work("qmigrate", str(p.vmid), run)
-
-
-def migration_of(ctx: Context, options: MigrationOptions, log: TaskLog) -> Migration:
-    """Create the ``Migration`` that carries out ``options``, using this daemon's services."""
-    from kvorum.guests.migration.source import Migration, Services  # lazy: pveproxy does not need it
-
-    services = Services(
-        ctx.service(GuestManager),
-        ctx.service(Storages),
-        ctx.service(Peers),
-        ctx.service(Unfinished),
-        ctx.service(Copies),
-    )
-    return Migration(services, options, log)
-
-
-def migration_rate(
-    ctx: Context, vmid: int, requested: int | None, targets: Mapping[str, str] | None = None
-) -> int:
-    """Returns the speed limit of a guest's migration, in KiB/s; 0 for none. Raises ``KvorumError``."""
-    config, storages = ctx.service(GuestManager).registry.config(vmid), ctx.service(Storages).config()
-    return rate_kib_s(ctx, "migration", requested, copied_storages(config, storages, targets))
+    return work
 
 
 def _check_target_storages(ctx: Context, storages: Mapping[str, str]) -> None:

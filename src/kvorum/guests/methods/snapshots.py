@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from pydantic import Field
 
-from kvorum.core.errors import Conflict
 from kvorum.guests.config import reading
-from kvorum.guests.high_availability import HaRequest, high_availability
+from kvorum.guests.gate import Kind, Operation, Origin
+from kvorum.guests.lifecycle import power
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.methods.configuration import shown_settings
 from kvorum.guests.methods.parameters import GuestPath
@@ -121,22 +121,17 @@ async def rollback(ctx: Context, p: RollbackParameters) -> Work:
     A running VM is stopped first. Disks that were added after the snapshot become unused disks.
     """
     snapshots, who = ctx.service(Snapshots), ctx.identity.name
-    manager, ha, start = ctx.service(GuestManager), high_availability(ctx), HaRequest("start", p.vmid, who)
+    manager = ctx.service(GuestManager)
     _, snapshot = await snapshots.check_rollback(p.vmid, p.snapname)
-    if snapshot.resumes_guest and manager.running(p.vmid) is None and ha.work(start) is not None:
-        raise Conflict(
-            f"snapshot '{p.snapname}' includes memory, so a rollback would start VM {p.vmid}, which HA "
-            f"manages; start it first (qm start {p.vmid}), or set its HA state to 'ignored'"
-        )
+    starts = snapshot.resumes_guest and manager.running(p.vmid) is None
+    manager.gate.ask_participants(
+        Operation(Kind.ROLLBACK, p.vmid, Origin.USER, starts_from=p.snapname if starts else "")
+    )
 
     async def run(log: TaskLog) -> None:
         await snapshots.roll_back(p.vmid, p.snapname, who=who, log=log)
-        if not p.start or snapshot.resumes_guest:
-            return
-        if (request := ha.work(start)) is not None:
-            await request.run(log)
-        else:
-            await manager.start(p.vmid, log_line=log.line)
+        if p.start and not snapshot.resumes_guest:
+            await power.start(manager, p.vmid, who, log)
 
     return Work("qmrollback", str(p.vmid), run)
 

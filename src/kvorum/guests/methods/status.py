@@ -1,6 +1,6 @@
 """API methods that list guests, show their status, and start, stop, suspend and resume them.
 
-``lifecycle.manager`` does the work.
+``lifecycle.power`` does the work.
 """
 
 from __future__ import annotations
@@ -13,12 +13,11 @@ from pydantic import Field
 
 from kvorum.core.errors import ParameterError, PermissionDenied
 from kvorum.guests.errors import GuestError
+from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.hibernate.hibernation import Hibernator
-from kvorum.guests.hibernate.state import SUSPENDED
-from kvorum.guests.high_availability import HaRequest, high_availability
+from kvorum.guests.lifecycle import power
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.methods.parameters import GuestPath, SkipLock, refused
-from kvorum.guests.preconditions import check_running, check_start
 from kvorum.guests.snapshots.state_volume import default_state_storage as place_of_memory
 from kvorum.guests.status.row import Row, guest_row
 from kvorum.interface import (
@@ -58,8 +57,11 @@ _BetweenNodes = Annotated[
 ]
 
 
-class StartParameters(GuestPath):
+class _PowerParameters(GuestPath):
     skiplock: SkipLock = False
+
+
+class StartParameters(_PowerParameters):
     break_locks: RootBoolean = Field(
         default=False,
         alias="break-locks",
@@ -88,8 +90,7 @@ class StartParameters(GuestPath):
     )
 
 
-class StopParameters(GuestPath):
-    skiplock: SkipLock = False
+class StopParameters(_PowerParameters):
     timeout: int | None = Field(default=None, ge=0, description="Has no effect.")
     keepActive: Boolean = Field(False, description="Has no effect.")
     migratedfrom: _BetweenNodes = None
@@ -104,8 +105,7 @@ class StopParameters(GuestPath):
     without_quorum: Boolean = Field(default=False, alias="without-quorum", description=_WITHOUT_QUORUM)
 
 
-class ShutdownParameters(GuestPath):
-    skiplock: SkipLock = False
+class ShutdownParameters(_PowerParameters):
     timeout: int | None = Field(
         default=None,
         ge=0,
@@ -125,12 +125,11 @@ class RebootParameters(GuestPath):
     )
 
 
-class ResetParameters(GuestPath):
-    skiplock: SkipLock = False
+class ResetParameters(_PowerParameters):
+    pass
 
 
-class SuspendParameters(GuestPath):
-    skiplock: SkipLock = False
+class SuspendParameters(_PowerParameters):
     todisk: Boolean = Field(
         default=False, description="Hibernate the VM: save its memory to disk and stop QEMU."
     )
@@ -143,8 +142,7 @@ class SuspendParameters(GuestPath):
     )
 
 
-class ResumeParameters(GuestPath):
-    skiplock: SkipLock = False
+class ResumeParameters(_PowerParameters):
     nocheck: Boolean = Field(False, description="Has no effect.")
 
 
@@ -200,7 +198,7 @@ async def current(ctx: Context, p: GuestPath) -> Row:
         row["serial"] = bool(config.serials)
         if warning := manager.starter.resources.unenforced_limits_warning(config):
             row["kvorum-limits"] = warning
-    return {**row, "ha": high_availability(ctx).status(p.vmid)}
+    return {**row, **manager.gate.describe(p.vmid)}
 
 
 @method(
@@ -210,16 +208,7 @@ async def current(ctx: Context, p: GuestPath) -> Row:
 async def start(ctx: Context, p: StartParameters) -> Work:
     """Start a VM, or wake it from hibernation. If HA manages the VM, HA is asked to start it."""
     manager = ctx.service(GuestManager)
-    manager.check_known(p.vmid)
-    manager.check_quorum()
-
-    async def start_here(log: TaskLog) -> None:
-        await manager.start(p.vmid, skiplock=p.skiplock, log_line=log.line)
-
-    by_ha = high_availability(ctx).work(HaRequest("start", p.vmid, ctx.identity.name))
-    if by_ha is None:
-        check_start(manager, p.vmid, skiplock=p.skiplock)
-    work = by_ha or Work("qmstart", str(p.vmid), start_here)
+    work = power.submit(manager, _operation(ctx, Kind.START, p))
 
     async def break_locks_first(log: TaskLog) -> None:
         await manager.break_disk_locks(p.vmid, log.line)
@@ -234,18 +223,15 @@ async def start(ctx: Context, p: StartParameters) -> Work:
 )  # fmt: skip
 async def stop(ctx: Context, p: StopParameters) -> Work:
     """Switch a VM off at once, without letting its operating system shut down."""
-    manager = ctx.service(GuestManager)
-    _check_can_end(ctx, manager, p, "stop")
-    request = HaRequest("stop", p.vmid, ctx.identity.name)
-    if not p.without_quorum and (work := high_availability(ctx).work(request)) is not None:
-        return work
+    _check_may_end(ctx, p, "stop")
+    operation = dataclasses.replace(_operation(ctx, Kind.STOP, p), without_quorum=p.without_quorum)
+    work = power.submit(ctx.service(GuestManager), operation)
 
-    async def run(log: TaskLog) -> None:
-        if p.overrule_shutdown:
-            await _cancel_shutdowns(ctx, p, log)
-        await manager.stop(p.vmid, skiplock=p.skiplock, without_quorum=p.without_quorum, log_line=log.line)
+    async def overrule_first(log: TaskLog) -> None:
+        await _cancel_shutdowns(ctx, p, log)
+        await work.run(log)
 
-    return Work("qmstop", str(p.vmid), run)
+    return dataclasses.replace(work, run=overrule_first) if p.overrule_shutdown else work
 
 
 async def _cancel_shutdowns(ctx: Context, p: StopParameters, log: TaskLog) -> None:
@@ -270,21 +256,14 @@ async def shutdown(ctx: Context, p: ShutdownParameters) -> Work:
     the power button is pressed. With ``forceStop``, the VM is switched off if it still runs after the
     timeout.
     """
-    manager = ctx.service(GuestManager)
-    _check_can_end(ctx, manager, p, "shutdown")
-    request = HaRequest("shutdown", p.vmid, ctx.identity.name, p.timeout)
-    if not p.without_quorum and (work := high_availability(ctx).work(request)) is not None:
-        return work
-    if not manager.is_held(p.vmid):
-        manager.require_running(p.vmid)
-
-    async def run(log: TaskLog) -> None:
-        await manager.shutdown(
-            p.vmid, timeout=p.timeout, force=p.forceStop, skiplock=p.skiplock,
-            without_quorum=p.without_quorum, log_line=log.line,
-        )  # fmt: skip
-
-    return Work("qmshutdown", str(p.vmid), run)
+    _check_may_end(ctx, p, "shutdown")
+    operation = dataclasses.replace(
+        _operation(ctx, Kind.SHUTDOWN, p),
+        timeout=p.timeout,
+        force=p.forceStop,
+        without_quorum=p.without_quorum,
+    )
+    return power.submit(ctx.service(GuestManager), operation)
 
 
 @method(
@@ -293,13 +272,7 @@ async def shutdown(ctx: Context, p: ShutdownParameters) -> Work:
 )  # fmt: skip
 async def reset(ctx: Context, p: ResetParameters) -> Work:
     """Press a running VM's reset button: it boots again without shutting down."""
-    manager = ctx.service(GuestManager)
-    check_running(manager, p.vmid, skiplock=p.skiplock)
-
-    async def run(log: TaskLog) -> None:
-        await manager.reset(p.vmid, skiplock=p.skiplock)
-
-    return Work("qmreset", str(p.vmid), run)
+    return power.submit(ctx.service(GuestManager), _operation(ctx, Kind.RESET, p))
 
 
 @method(
@@ -308,20 +281,8 @@ async def reset(ctx: Context, p: ResetParameters) -> Work:
 )  # fmt: skip
 async def reboot(ctx: Context, p: RebootParameters) -> Work:
     """Shut a VM down and start it again, so that its pending changes take effect."""
-    manager = ctx.service(GuestManager)
-    check_running(manager, p.vmid)
-    manager.check_quorum()
-
-    async def run(log: TaskLog) -> None:
-        await manager.shutdown(p.vmid, timeout=p.timeout, log_line=log.line)
-        try:
-            await manager.start(p.vmid, log_line=log.line)
-        except GuestError:
-            if manager.running(p.vmid) is None:
-                raise
-            log.line(f"VM {p.vmid} was started by HA")
-
-    return Work("qmreboot", str(p.vmid), run)
+    operation = Operation(Kind.REBOOT, p.vmid, Origin.USER, who=ctx.identity.name, timeout=p.timeout)
+    return power.submit(ctx.service(GuestManager), operation)
 
 
 @method(
@@ -331,21 +292,9 @@ async def reboot(ctx: Context, p: RebootParameters) -> Work:
 async def suspend(ctx: Context, p: SuspendParameters) -> Work:
     """Pause a running VM, or hibernate it with ``todisk``. A paused VM's memory stays in QEMU."""
     require_suspend_to_disk(ctx, p.vmid, "todisk", p.todisk, "statestorage", p.statestorage)
-    manager, who = ctx.service(GuestManager), ctx.identity.name
-    check_running(manager, p.vmid, skiplock=p.skiplock)
     if p.todisk:
-        hibernator, storage = ctx.service(Hibernator), p.statestorage or ""
-        hibernator.check(p.vmid, storage, skiplock=p.skiplock)
-
-        async def to_disk(log: TaskLog) -> None:
-            await hibernator.suspend(p.vmid, storage=storage, skiplock=p.skiplock, who=who, log=log)
-
-        return Work("qmsuspend", str(p.vmid), to_disk)
-
-    async def run(log: TaskLog) -> None:
-        await manager.suspend(p.vmid, skiplock=p.skiplock)
-
-    return Work("qmsuspend", str(p.vmid), run)
+        return ctx.service(Hibernator).submit(_operation(ctx, Kind.HIBERNATE, p), p.statestorage or "")
+    return power.submit(ctx.service(GuestManager), _operation(ctx, Kind.SUSPEND, p))
 
 
 @method(
@@ -354,31 +303,18 @@ async def suspend(ctx: Context, p: SuspendParameters) -> Work:
 )  # fmt: skip
 async def resume(ctx: Context, p: ResumeParameters) -> Work:
     """Let a paused, sleeping or hibernated VM continue where it left off."""
-    manager = ctx.service(GuestManager)
-    if manager.registry.config(p.vmid).lock == SUSPENDED and manager.running(p.vmid) is None:
-        manager.check_quorum()
-        if (work := high_availability(ctx).work(HaRequest("start", p.vmid, ctx.identity.name))) is not None:
-            return work
-        return Work("qmresume", str(p.vmid), lambda log: manager.start(p.vmid, log_line=log.line))
-    check_running(manager, p.vmid, skiplock=p.skiplock)
-
-    async def run(log: TaskLog) -> None:
-        await manager.resume(p.vmid, skiplock=p.skiplock)
-
-    return Work("qmresume", str(p.vmid), run)
+    return power.submit(ctx.service(GuestManager), _operation(ctx, Kind.RESUME, p))
 
 
-def _check_can_end(
-    ctx: Context, manager: GuestManager, p: StopParameters | ShutdownParameters, command: str
-) -> None:
-    """Check that the guest can be stopped or shut down, before the task starts. Raises ``KvorumError``."""
-    manager.check_known(p.vmid)
-    if not p.without_quorum:
-        manager.check_quorum_to_end(p.vmid, command)
-        manager.check_lock(p.vmid, p.skiplock or manager.is_held(p.vmid))
-    elif not ctx.identity.is_local_root:
+def _operation(ctx: Context, kind: Kind, p: _PowerParameters) -> Operation:
+    return Operation(kind, p.vmid, Origin.USER, who=ctx.identity.name, skiplock=p.skiplock)
+
+
+def _check_may_end(ctx: Context, p: StopParameters | ShutdownParameters, command: str) -> None:
+    """Raise ``PermissionDenied`` if anybody but root on this node wants to end a guest without quorum."""
+    if p.without_quorum and not ctx.identity.is_local_root:
         raise PermissionDenied(
-            f"only root on node '{manager.store.node}' can stop a VM without quorum; run there: 'qm "
+            f"only root on node '{ctx.store.node}' can stop a VM without quorum; run there: 'qm "
             f"{command} {p.vmid} --without-quorum 1'"
         )
 

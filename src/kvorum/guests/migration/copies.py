@@ -50,7 +50,7 @@ class Copies(ABC):
         dirty bitmap ``copy.record`` must cover every change since then. If the guest is stopped, the
         migration must be the only operation that has used the disks since then.
 
-        The caller must hold ``GuestManager.exclusive`` for the guest.
+        The caller must hold the guest (``Gate.hold``).
         """
 
     @abstractmethod

@@ -11,6 +11,7 @@ import logging
 
 from kvorum.core.background import start_task
 from kvorum.core.errors import KvorumError
+from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.lifecycle.manager import GuestManager
 
 log = logging.getLogger(__name__)
@@ -32,13 +33,17 @@ async def until_gone(manager: GuestManager, vmid: int) -> None:
     """
     guest = manager.running(vmid)
     if guest is not None and guest.end_reason:
-        async with manager.exclusive(vmid, f"migrate to {manager.store.node}"):
+        async with manager.gate.hold(_departure(vmid, manager.store.node)):
             await manager.end(vmid, guest.end_reason)
+
+
+def _departure(vmid: int, target: str) -> Operation:
+    return Operation(Kind.DEPART, vmid, Origin.RECOVERY, f"migrate to {target}")
 
 
 async def _end(manager: GuestManager, vmid: int, target: str) -> None:
     try:
-        async with manager.exclusive(vmid, f"migrate to {target}"):
+        async with manager.gate.hold(_departure(vmid, target)):
             await manager.end(vmid, f"migrated to '{target}'")
     except KvorumError as error:
         log.error(

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from kvorum.guests.fit.model import target_storage
+from kvorum.guests.gate import Kind, Operation, Origin
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,6 +28,13 @@ class MigrationOptions:
     network: str = ""
     """The migration network (CIDR); empty to use the target's cluster address."""
     who: str = ""
+    origin: Origin = Origin.USER
+
+    @property
+    def operation(self) -> Operation:
+        """The migration as the gate sees it."""
+        detail = f"migrate to {self.target}"
+        return Operation(Kind.MIGRATE, self.vmid, self.origin, detail, who=self.who, target=self.target)
 
     def storage(self, source: str, *, shared: bool = False) -> str:
         """Returns the target node's storage for disks that are now on the storage named ``source``."""

@@ -7,11 +7,13 @@ import asyncio
 import msgspec
 
 from kvorum.core import plain_text
+from kvorum.core.errors import Failure
 from kvorum.core.features import FILE_SERVER_LOCKS
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import is_cloudinit, is_disk_key
 from kvorum.guests.errors import GuestError
+from kvorum.guests.fit.model import ON_EVERY_NODE
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.migration import secret
 from kvorum.guests.migration.fit import needed_processor, verdict_at_source, warnings_at_source
@@ -51,13 +53,15 @@ class Outgoing:
             self._manager, self._storages, config, options.target, options.storages or {}
         )
         if verdict.obstacles:
-            raise GuestError(f"can't migrate VM {options.vmid}: {verdict.obstacles[0]}")
+            pinned = any(found.code in ON_EVERY_NODE for found in verdict.obstacles)
+            error = GuestError(f"can't migrate VM {options.vmid}: {verdict.obstacles[0]}")
+            raise error.meaning(Failure.NEVER if pinned else Failure.NOT_HERE)
         local = [d.volid for d in request.disks if not d.shared and not is_cloudinit(Disk.parse(d.volid))]
         if local and request.online and not options.with_local_disks:
             raise GuestError(
                 f"can't migrate VM {options.vmid} while it runs: it has local disks "
                 f"({', '.join(local)}); use --with-local-disks to copy them"
-            )
+            ).meaning(Failure.NEVER)
         await self._check_target_knows_locks()
         if config.template:
             await self._check_no_linked_clones(request)
@@ -86,7 +90,7 @@ class Outgoing:
             raise GuestError(
                 f"can't migrate VM {vmid} while it runs: QEMU does not allow it ({reasons}); remove {cause}, "
                 "or shut the VM down before you migrate it"
-            )
+            ).meaning(Failure.NEVER)
 
     async def _check_target_knows_locks(self) -> None:
         """Raise ``GuestError`` if the guest holds a file server lock that an older target would hit."""
@@ -113,7 +117,7 @@ class Outgoing:
                 f"can't migrate template VM {self._options.vmid}: its disk '{volume}' is only on this "
                 f"node, and these linked clones need it: {listed}{more}; move the disks of the clones to "
                 "another storage, or remove the clones first"
-            )
+            ).meaning(Failure.NEVER)
 
     def request(self, guest: RunningGuest | None, token: str) -> Request:
         """Build the request to the target. Raises ``GuestError``.

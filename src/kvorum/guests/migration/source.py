@@ -21,7 +21,7 @@ from pathlib import Path
 import msgspec
 
 from kvorum.core import durable
-from kvorum.core.errors import KvorumError, OutcomeUnknown
+from kvorum.core.errors import Failure, KvorumError, OutcomeUnknown
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.errors import GuestError, MigrationFailed
 from kvorum.guests.lifecycle.manager import GuestManager
@@ -99,6 +99,8 @@ class Migration:
         self._operation: VolumeOperation | None = None
         self._memory: MemoryTransfer | None = None
         self._ended_at: list[tuple[Do, float]] = []
+        self._failure: Failure | None = None
+        """The kind of failure of the first step that has failed."""
         self._started_at = time.monotonic()
         self._request = self._outgoing.request(self._guest, self._token)
 
@@ -110,7 +112,7 @@ class Migration:
         if any(not disk.shared for disk in self._request.disks):
             await self._outgoing.check_qemu_allows()  # ``renew`` copies disks before ``check`` runs
             self._replica = await self._services.copies.renew(vmid, self._options.target, self._log)
-        async with self._manager.exclusive(vmid, f"migrate to {self._options.target}"):
+        async with self._manager.gate.hold(self._options.operation):
             if self._manager.running(vmid) is self._guest:  # otherwise ``check`` refuses
                 if self._guest is not None and self._guest.record.needs_thaw:
                     await thaw(self._manager, self._guest, self._log)  # an older target would not do it
@@ -138,7 +140,7 @@ class Migration:
             raise MigrationFailed(
                 f"VM {self._options.vmid} was not migrated: {state.reason}; "
                 f"it stays on '{self._manager.store.node}'"
-            )
+            ).meaning(self._failure or Failure.NOT_HERE)
 
     async def _use_replica(self) -> None:
         """Tell the target to reuse its replicas of the guest's disks, so that only changes are sent.
@@ -183,6 +185,9 @@ class Migration:
             self._ended_at.append((current, time.monotonic()))
             return Outcome.DONE, "", cancelled
         expected = isinstance(error, KvorumError)
+        self._failure = self._failure or (
+            error.failure if isinstance(error, KvorumError) else Failure.NOT_HERE
+        )
         reason = str(error) if expected else f"{type(error).__name__}: {error}"
         if state.undoing or state.committed:
             self._log.warn(f"{current.value}: {reason}")
@@ -229,16 +234,16 @@ class Migration:
     async def check(self) -> None:
         """Check the migration's preconditions on this node. Changes nothing. Raises ``GuestError``."""
         store, options = self._manager.store, self._options
-        self._manager.check_quorum()
         config = self._manager.registry.config(options.vmid)
-        self._manager.check_unlocked(config)
         if options.target == store.node:
             raise GuestError(f"VM {options.vmid} is already on node '{options.target}'")
         if options.target not in {m.name for m in store.membership.members}:
             raise GuestError(f"node '{options.target}' is not in the cluster")
         self._target.check_online()
         if self._manager.running(options.vmid) is not self._guest:
-            raise GuestError(f"VM {options.vmid} was started or stopped in the meantime; try again")
+            raise GuestError(f"VM {options.vmid} was started or stopped in the meantime; try again").meaning(
+                Failure.TRY_AGAIN
+            )
         await self._outgoing.check(config, self._request)
 
     async def _lock(self) -> None:

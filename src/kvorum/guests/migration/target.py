@@ -28,6 +28,7 @@ from kvorum.core.intents import IntentLog
 from kvorum.core.recovery import RETRY_S, Finisher, Pending
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.errors import GuestError, GuestLocked, QmpError
+from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.migration import arrival, secret
 from kvorum.guests.migration.arrival import Ending
@@ -352,7 +353,8 @@ class Incoming:
         vmid = session.request.vmid
         async with contextlib.AsyncExitStack() as stack:
             with contextlib.suppress(GuestLocked):  # if another operation holds the mutex, clean up anyway
-                await stack.enter_async_context(self._manager.exclusive(vmid, "complete its migration"))
+                operation = Operation(Kind.CLEAN_UP, vmid, Origin.RECOVERY, "complete its migration")
+                await stack.enter_async_context(self._manager.gate.hold(operation))
             await self._clean_up(session)
         if session.guest is not None and session.request.online:
             await announce.repeat(session.guest)
@@ -411,7 +413,7 @@ class Incoming:
                 vmid,
                 source,
             )
-            await self._manager.start(vmid, log_line=log.info)
+            await self._manager.start(vmid, origin=Origin.RECOVERY, log_line=log.info)
         elif session.abandoned and committed and session.request.running:
             log.warning(
                 "VM %d: this node had stopped waiting for '%s' when it learned that the migration was "
@@ -419,7 +421,7 @@ class Incoming:
                 vmid,
                 source,
             )
-            await self._manager.start(vmid, log_line=log.info)
+            await self._manager.start(vmid, origin=Origin.RECOVERY, log_line=log.info)
 
     async def _commit(self, session: Session) -> None:
         """Commit the migration on the source's behalf, by updating the guest's configuration.

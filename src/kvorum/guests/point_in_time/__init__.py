@@ -3,7 +3,7 @@
 This temporary, read-only view of the disks is called a point in time, or just a point. Backups and
 replication use it like this::
 
-    async with points.take(vmid, "backup", log) as point:
+    async with points.take(vmid, "backup", log, origin=Origin.BACKUP) as point:
         for disk in point.disks.values():
             await asyncio.to_thread(save, disk)
 
@@ -24,12 +24,12 @@ whole disk must be read.
 to a scratch file on this node. If the scratch file runs out of space or a copy takes 25 s, the point in time
 becomes invalid: reading raises ``GuestError``, and the guest continues. The point also becomes invalid if
 another operation needs the guest's disks (a snapshot, a migration, a resize) and the reader does not finish
-within 5 seconds. While the guest has the lock ``backup``, such operations are refused instead.
+within 5 seconds. During a backup, such operations are refused instead.
 
 The disks of a stopped guest are read in the same way. If the guest is started, the point becomes invalid.
 """
 
 from kvorum.guests.nbd import Extent, NbdClient, NbdError
-from kvorum.guests.point_in_time.points import BACKUP, PointDisk, PointInTime, PointsInTime
+from kvorum.guests.point_in_time.points import PointDisk, PointInTime, PointsInTime
 
-__all__ = ["BACKUP", "Extent", "NbdClient", "NbdError", "PointDisk", "PointInTime", "PointsInTime"]
+__all__ = ["Extent", "NbdClient", "NbdError", "PointDisk", "PointInTime", "PointsInTime"]

@@ -9,7 +9,6 @@ import os
 import secrets
 import socket
 import time
-from collections import Counter
 from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -19,7 +18,8 @@ from kvorum.core.errors import KvorumError
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import is_cloudinit
 from kvorum.guests.errors import GuestError, GuestLocked, QmpLost
-from kvorum.guests.lifecycle.holds import locked
+from kvorum.guests.gate import Kind, Operation, Origin, Participant
+from kvorum.guests.gate.kinds import Disks
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.nbd import ALLOCATION, NbdClient, NbdError
 from kvorum.guests.point_in_time import failure, running, storage_daemon
@@ -32,13 +32,8 @@ log = logging.getLogger(__name__)
 
 _USER = "a backup or a replication"
 SOCKET = "nbd"
-BACKUP = "backup"
-"""The ``purpose`` that a backup passes to ``take``. The guest's lock during a backup has the same name."""
 QEMU_EXIT_WAIT_S = 0.5
-_BEGIN_PREFIX = "begin to read the disks for "
 DiskFilter = Callable[[str, Disk], bool]
-READER_GRACE_S = 5.0
-"""How long to wait for a reader to finish with a guest's disks when another operation needs the disks."""
 WATCH_S = 1.0
 END_TRIES = 3
 MIN_FREE_FRACTION = 0.05
@@ -47,13 +42,6 @@ MIN_FREE_BYTES = 1 << 30
 
 A scratch file keeps the old content of the blocks that a guest overwrites while a ``PointInTime`` is open.
 If the file system is smaller than 20 GiB, only 5 % of it must stay free (``MIN_FREE_FRACTION``).
-"""
-_DISKLESS_PURPOSES = frozenset(
-    {"stop", "shutdown", "reset", "suspend", "resume", "unlock", "notes on a snapshot"}
-)
-"""The operations that don't need the guest's disks.
-
-Each is listed under the ``purpose`` that it passes to ``GuestManager.exclusive``.
 """
 
 
@@ -137,7 +125,7 @@ class _ActivePoint:
                 await self.cleanup.aclose()
 
 
-class PointsInTime:
+class PointsInTime(Participant):
     """Provides frozen views of the disks of this node's guests (``PointInTime``), at most one per guest."""
 
     def __init__(self, manager: GuestManager, storages: Storages, scratch: Path) -> None:
@@ -147,18 +135,6 @@ class PointsInTime:
         self._active: dict[int, _ActivePoint] = {}
         self._with_stale_nodes: set[int] = set()
         """The ids of guests whose QEMU still has block nodes left over from a ``PointInTime``."""
-        self._uses: Counter[int] = Counter()
-
-    def read_purpose(self, vmid: int) -> str:
-        """Returns why a guest's disks are being read, or "" if nobody is reading them."""
-        return self._active[vmid].point.purpose if vmid in self._active else ""
-
-    def use_count(self, vmid: int) -> int:
-        """Returns the number of operations on a guest's disks since the daemon started.
-
-        Starting the guest counts as one. A call of ``take`` does not count.
-        """
-        return self._uses[vmid]
 
     async def dirty_bytes(self, vmid: int, bitmap: str, keys: Collection[str]) -> int | None:
         """Returns how many bytes have been written to the disks in ``keys``, according to a dirty bitmap.
@@ -184,6 +160,7 @@ class PointsInTime:
         purpose: str,
         task_log: TaskLog,
         *,
+        origin: Origin = Origin.REPLICATION,
         wanted: Callable[[str, Disk], bool] = lambda key, disk: True,
         tracker: str = "",
         base: str = "",
@@ -200,7 +177,9 @@ class PointsInTime:
         ``GuestError`` if the point can't be taken or becomes invalid. Other exceptions from the block pass
         through.
         """
-        active = await self._begin(vmid, purpose, task_log, wanted, tracker, base)
+        # A backup reads under its own lock.
+        operation = Operation(Kind.READ_DISKS, vmid, origin, purpose, skiplock=origin is Origin.BACKUP)
+        active = await self._begin(operation, task_log, wanted, tracker, base)
         point = active.point
         watcher = asyncio.create_task(self._watch(active), name=f"point in time of VM {vmid}")
         try:
@@ -233,15 +212,10 @@ class PointsInTime:
             await self._end(guest)
 
     async def _begin(
-        self, vmid: int, purpose: str, task_log: TaskLog, wanted: DiskFilter, tracker: str, base: str
+        self, operation: Operation, task_log: TaskLog, wanted: DiskFilter, tracker: str, base: str
     ) -> _ActivePoint:
-        async with self._manager.exclusive(vmid, f"{_BEGIN_PREFIX}{purpose}"):
-            if vmid in self._active:
-                raise GuestLocked(
-                    f"VM {vmid}: another operation is already reading its disks ({self.read_purpose(vmid)})"
-                )
-            if purpose != BACKUP and self._manager.registry.lock(vmid) == BACKUP:
-                raise GuestLocked(locked(vmid, BACKUP))
+        vmid, purpose, gate = operation.vmid, operation.purpose, self._manager.gate
+        async with gate.hold(operation):
             config = self._manager.registry.config(vmid)
             disks = {
                 key: disk for key, disk in config.disks.items()
@@ -252,6 +226,7 @@ class PointsInTime:
                 raise GuestLocked(f"VM {vmid} is being migrated to this node")
             point = PointInTime(vmid, purpose, secrets.token_hex(8), time.time(), config)
             active = self._active[vmid] = _ActivePoint(point, guest)
+            active.cleanup.enter_context(gate.job(operation, lambda reason: self._close(active, reason)))
             try:
                 server = self._listen(active)
                 if guest is None:
@@ -350,26 +325,12 @@ class PointsInTime:
                     return
         self._with_stale_nodes.discard(guest.vmid)
 
-    async def release_disks(self, vmid: int, purpose: str) -> None:
-        """End the guest's ``PointInTime``, because another operation needs the guest's disks.
-
-        Readers first get ``READER_GRACE_S`` seconds to finish. There are two exceptions:
-
-        - If the guest is locked for a backup, the ``PointInTime`` stays open.
-        - If the operation starts the guest, readers are cut off at once.
-        """
-        if purpose in _DISKLESS_PURPOSES or (purpose.startswith(_BEGIN_PREFIX) and vmid in self._active):
-            return
-        self._uses[vmid] += not purpose.startswith(_BEGIN_PREFIX)
-        guest, active = self._manager.running(vmid), self._active.get(vmid)
-        if active is not None and self._manager.registry.lock(vmid) != BACKUP:
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(0 if purpose == "start" else READER_GRACE_S):
-                    await active.point.ended.wait()
-            await self._close(
-                active, f"reading its disks was cancelled, because another operation needs them ({purpose})"
-            )
-        elif active is None and vmid in self._with_stale_nodes and guest is not None:
+    async def prepare(self, operation: Operation) -> None:
+        """Retry the removal of an earlier point's block nodes, before an operation uses the guest's disks."""
+        guest = self._manager.running(operation.vmid)
+        needs_disks = operation.kind.rules.disks is not Disks.NOTHING
+        is_stale = operation.vmid in self._with_stale_nodes and operation.vmid not in self._active
+        if needs_disks and is_stale and guest is not None:
             await self._end(guest)
 
     async def _watch(self, active: _ActivePoint) -> None:

@@ -22,6 +22,7 @@ from kvorum.core.background import start_task
 from kvorum.core.errors import KvorumError
 from kvorum.core.recovery import DaemonLog
 from kvorum.guests.errors import AgentAbsent, QmpError, QmpLost
+from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.snapshots import memory
@@ -150,7 +151,7 @@ async def _retry_resume(manager: GuestManager, guest: RunningGuest) -> None:
     while manager.running(guest.vmid) is guest and guest.record.needs_resume:
         await asyncio.sleep(RETRY_INTERVAL_S)
         try:
-            async with manager.exclusive(guest.vmid, "resume"):
+            async with manager.gate.hold(Operation(Kind.UNFREEZE, guest.vmid, Origin.RECOVERY)):
                 await _resume_if_needed(manager, guest)
         except QmpLost:
             return
@@ -180,7 +181,7 @@ async def _retry_thaw(manager: GuestManager, guest: RunningGuest) -> None:
     while manager.running(guest.vmid) is guest and guest.record.needs_thaw:
         await asyncio.sleep(RETRY_INTERVAL_S)
         with contextlib.suppress(KvorumError):  # the guest is busy
-            async with manager.exclusive(guest.vmid, "thaw"):
+            async with manager.gate.hold(Operation(Kind.UNFREEZE, guest.vmid, Origin.RECOVERY, "thaw")):
                 if manager.running(guest.vmid) is guest and guest.record.needs_thaw:
                     await thaw(manager, guest, DaemonLog())
 

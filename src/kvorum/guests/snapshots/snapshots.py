@@ -24,6 +24,7 @@ from kvorum.core.ids import VolumeId
 from kvorum.core.recovery import Urgency
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.errors import GuestError
+from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.lifecycle import hooks
 from kvorum.guests.lifecycle.hooks import Phase
 from kvorum.guests.lifecycle.manager import GuestManager
@@ -58,9 +59,8 @@ class Snapshots:
 
         Changes nothing. Raises ``KvorumError`` if the check fails.
         """
-        self._manager.check_quorum()
+        self._manager.gate.check(Operation(Kind.SNAPSHOT, vmid, Origin.USER))
         config = self._registry.config(vmid)
-        self._manager.check_unlocked(config)
         if config.template:
             raise GuestError(f"VM {vmid} is a template; templates have no snapshots")
         tree.check_name(config, name)
@@ -83,7 +83,7 @@ class Snapshots:
         raises ``KvorumError``.
         """
         async with (
-            self._manager.exclusive(vmid, f"snapshot '{name}'"),
+            self._manager.gate.hold(Operation(Kind.SNAPSHOT, vmid, Origin.USER, f"snapshot '{name}'")),
             self._unfinished.operation(vmid, f"snapshot '{name}'", log=log) as operation,
         ):
             config = self.check_taking(vmid, name)
@@ -167,9 +167,8 @@ class Snapshots:
 
         Returns the guest's configuration and the snapshot. Raises ``KvorumError`` if the check fails.
         """
-        self._manager.check_quorum()
+        self._manager.gate.check(Operation(Kind.ROLLBACK, vmid, Origin.USER))
         config = self._registry.config(vmid)
-        self._manager.check_unlocked(config)
         if config.template:
             raise GuestError(f"VM {vmid} is a template; templates can't be rolled back")
         snapshot = tree.snapshot(config, name)
@@ -192,7 +191,9 @@ class Snapshots:
         Raises ``KvorumError`` on failure. A rollback is never undone once the configuration records it. If a
         step fails, the node retries until the rollback is complete.
         """
-        async with self._manager.exclusive(vmid, f"rollback to '{name}'"):
+        async with self._manager.gate.hold(
+            Operation(Kind.ROLLBACK, vmid, Origin.USER, f"rollback to '{name}'")
+        ):
             config, snapshot = await self.check_rollback(vmid, name)
             try:
                 await self._registry.replace(config, tree.marked(config, name, Step.ROLL_BACK), who=who)
@@ -261,9 +262,8 @@ class Snapshots:
 
         Changes nothing. Raises ``KvorumError`` if the check fails.
         """
-        self._manager.check_quorum()
+        self._manager.gate.check(Operation(Kind.DELETE_SNAPSHOT, vmid, Origin.USER))
         config = self._registry.config(vmid)
-        self._manager.check_unlocked(config)
         tree.snapshot(config, name)
         return config
 
@@ -274,7 +274,9 @@ class Snapshots:
         retried every minute. With ``force``, the snapshot is removed from the configuration despite such
         errors.
         """
-        async with self._manager.exclusive(vmid, f"deletion of snapshot '{name}'"):
+        async with self._manager.gate.hold(
+            Operation(Kind.DELETE_SNAPSHOT, vmid, Origin.USER, f"deletion of snapshot '{name}'")
+        ):
             config = self.check_deleting(vmid, name)
             marked = tree.marked(config, name, Step.DELETE)
             try:
@@ -304,8 +306,7 @@ class Snapshots:
 
     async def describe(self, vmid: int, name: str, description: str, *, who: str) -> None:
         """Replace the notes of a snapshot."""
-        async with self._manager.exclusive(vmid, "notes on a snapshot"):
-            self._manager.check_quorum()
+        async with self._manager.gate.hold(Operation(Kind.DESCRIBE_SNAPSHOT, vmid, Origin.USER)):
             config = self._registry.config(vmid)
             await self._registry.replace(config, tree.described(config, name, description), who=who)
 

@@ -19,9 +19,9 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.core.recovery import Pending, Recovery
 from kvorum.guests.disk_move.rescan import all_volumes
-from kvorum.guests.hibernate.state import SUSPENDED
+from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.lifecycle.manager import GuestManager
-from kvorum.guests.registry import owners
+from kvorum.guests.registry import SUSPENDED, owners
 from kvorum.interface import TaskLog
 from kvorum.storage import Storages, Volume
 from kvorum.storage.names import is_generated
@@ -102,7 +102,7 @@ class Leftovers:
 
         Logs each leftover that remains. If a removal fails, logs a warning.
         """
-        self._manager.check_quorum()
+        self._manager.gate.check_quorum()
         await self._recovery.finish_now(log)
         for leftover in await self._find(log.warn):
             if leftover.kind == "orphan" and orphans:
@@ -119,7 +119,8 @@ class Leftovers:
             await keeper.remove(vmid, log)
 
     async def _remove(self, orphan: Leftover, log: TaskLog) -> None:
-        async with self._manager.exclusive(orphan.vmid, "removal of what was left"):
+        operation = Operation(Kind.CLEAN_UP, orphan.vmid, Origin.USER, "removal of what was left")
+        async with self._manager.gate.hold(operation):
             if self._manager.registry.owner(orphan.vmid) is not None:
                 return  # the guest has just been created
             try:
@@ -140,7 +141,7 @@ class Leftovers:
         known = {item.volume for item in leftovers} | {str(volume) for volume in claims if claims[volume]}
         local = {entry.id for entry in self._storages.config().entries if not entry.shared}
         busy = {
-            vmid for vmid in nodes if self._manager.is_held(vmid) or self._manager.running(vmid) is not None
+            vmid for vmid in nodes if self._manager.gate.busy(vmid) or self._manager.running(vmid) is not None
         }
         busy |= self._containers()
         leftovers += strays(volumes, {v: node == store.node for v, node in nodes.items()}, known, local, busy)
@@ -164,7 +165,7 @@ class Leftovers:
                 lock = self._manager.registry.config(vmid).lock
             except KvorumError:
                 continue
-            if lock and lock != SUSPENDED and vmid not in recovering and not self._manager.is_held(vmid):
+            if lock and lock != SUSPENDED and vmid not in recovering and not self._manager.gate.busy(vmid):
                 message = f"VM {vmid} is locked ({lock}), but no operation is running; run 'qm unlock {vmid}'"
                 leftovers.append(Leftover(kind="lock", vmid=vmid, why=message))
         return leftovers

@@ -16,6 +16,7 @@ from typing import TypeVar
 from kvorum.core.errors import KvorumError
 from kvorum.core.recovery import DaemonLog, Finisher, Pending, Urgency
 from kvorum.guests.errors import GuestLocked
+from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.interface import TaskLog
@@ -50,7 +51,10 @@ class MarkedGuests:
             await asyncio.sleep(0)  # there may be thousands of guests, so let other tasks run
             try:
                 if self.is_marked(vmid):
-                    async with self.manager.exclusive(vmid, f"clean up after {self.purpose}"):
+                    clean_up = Operation(
+                        Kind.CLEAN_UP, vmid, Origin.RECOVERY, f"clean up after {self.purpose}"
+                    )
+                    async with self.manager.gate.hold(clean_up):
                         await self.finish_or_undo(vmid, task_log or DaemonLog())
             except GuestLocked:
                 continue  # another operation is under way
@@ -63,7 +67,7 @@ class MarkedGuests:
         for vmid in self.manager.registry.vmids():
             await asyncio.sleep(0)
             with contextlib.suppress(KvorumError):  # the configuration is invalid, or has just been removed
-                if not self.manager.is_held(vmid) and self.is_marked(vmid):
+                if not self.manager.gate.busy(vmid) and self.is_marked(vmid):
                     pending.append(Pending(f"{self.purpose} of VM {vmid} was not completed", vmid))
         return pending
 

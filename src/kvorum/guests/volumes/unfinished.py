@@ -30,6 +30,7 @@ from kvorum.core.ids import VolumeId
 from kvorum.core.intents import Intent, IntentLog, read_all
 from kvorum.core.recovery import DaemonLog, Finisher, Pending, Urgency
 from kvorum.guests.errors import GuestError
+from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.volumes.claims import ConfigurationClaims, guests_naming
 from kvorum.interface import TaskLog
@@ -244,7 +245,10 @@ class Unfinished:
                 self._warned.add(intent.path)
                 continue
             try:
-                async with self._manager.exclusive(note.vmid, f"clean up after {note.purpose}"):
+                clean_up = Operation(
+                    Kind.CLEAN_UP, note.vmid, Origin.RECOVERY, f"clean up after {note.purpose}"
+                )
+                async with self._manager.gate.hold(clean_up):
                     await self._clean_up(intent, note, record_log, committed=False)
             except KvorumError as error:
                 (task_log.warn if task_log is not None else log.info)(str(error))

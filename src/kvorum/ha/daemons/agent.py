@@ -12,13 +12,14 @@ import contextlib
 import logging
 import time
 from collections.abc import Callable, Collection, Mapping
+from dataclasses import replace
 from pathlib import Path
 from typing import Protocol
 
 import msgspec
 import psutil
 
-from kvorum.core.errors import KvorumError
+from kvorum.core.errors import Failure, KvorumError
 from kvorum.core.waiting import until_first
 from kvorum.ha import agent as decisions
 from kvorum.ha import reports
@@ -26,8 +27,9 @@ from kvorum.ha.agent import Action, Agent, Job
 from kvorum.ha.changes import read_status
 from kvorum.ha.daemons.facts import GuestFacts
 from kvorum.ha.daemons.link import Grant, Link, LogText, Need, connected
+from kvorum.ha.followers import Followers, SharedLog
 from kvorum.ha.model import ManagerStatus, Mode, Request, Resource, State, Usage, sid_of, vmid_of
-from kvorum.ha.reports import LrmReport
+from kvorum.ha.reports import FailedJob, LrmReport
 from kvorum.ha.status_file import FILE as MANAGER_STATUS
 from kvorum.interface import TaskLog, Work
 from kvorum.store import Expect, Severity, Store
@@ -80,12 +82,16 @@ class GuestAgent:
         guests: Guests,
         tasks: TaskRunner,
         socket: Path,
+        followers: Followers,
         *,
         cluster_log: Callable[[str, Severity], None],
     ) -> None:
         """``socket`` is pve-ha-lrm's socket, and ``cluster_log`` writes a line to the cluster's log."""
         self._store, self._guests, self._tasks, self._socket = store, guests, tasks, socket
         self._cluster_log = cluster_log
+        self._followers = followers
+        self._failed: dict[str, FailedJob] = {}
+        """The resources of this node whose latest job has failed."""
         self._facts = GuestFacts(store)
         self._agent = Agent(store.node)
         self._grant = Grant(0.0)
@@ -178,6 +184,8 @@ class GuestAgent:
             self._agent, jobs = decisions.plan(self._agent, status, resources, running)
             for job in jobs + _stop_jobs_for_strays(self._store.node, status, resources, running):
                 self._start_job(job, resources)
+        here = {sid for sid, entry in status.resources.items() if entry.node == self._store.node}
+        self._failed = {sid: failed for sid, failed in self._failed.items() if sid in here}
         managed = {sid for sid, resource in resources.items() if resource.request is not Request.IGNORED}
         await self._report(needed, running - managed)
 
@@ -226,19 +234,42 @@ class GuestAgent:
         return job.action is Action.START and (self._guests.busy(vmid) or vmid in self._guests.running())
 
     async def _carry_out(self, job: Job, resources: Mapping[str, Resource]) -> None:
-        succeeded = False
+        failed: FailedJob | None = FailedJob(Failure.TRY_AGAIN, "its task did not end")
         try:
-            upid = self._tasks.start(self._work(job), "root@pam")
-            succeeded = (await self._tasks.wait(upid)).succeeded
+            failed = await self._run_as_task(job)
         except KvorumError as error:
             log.error("%s of %s: %s", job.action, job.sid, error)
+            failed = FailedJob(Failure.TRY_AGAIN, str(error))
         finally:
             del self._jobs[job.sid]
-            if succeeded or not self._start_must_wait(job):
-                self._agent = decisions.finish(self._agent, job, succeeded, resources)
-            if not succeeded:
+            self._failed.pop(job.sid, None)
+            if failed is None or not self._start_must_wait(job):
+                try_again = failed is not None and failed.failure == Failure.TRY_AGAIN
+                self._agent = decisions.finish(
+                    self._agent, job, failed is None, resources, try_again=try_again
+                )
+            if failed is not None:
+                self._failed[job.sid] = failed
                 self._retry_at[job.sid] = time.monotonic() + RETRY_S
+            self._followers.end(job, failed)
             self._changed.set()
+
+    async def _run_as_task(self, job: Job) -> FailedJob | None:
+        """Run a job, and return its failure, if any. Raises ``KvorumError`` if its task can't begin."""
+        work, failure = self._work(job), Failure.NOT_HERE
+
+        async def run(log: TaskLog) -> None:
+            nonlocal failure
+            try:
+                await work.run(SharedLog(log, self._followers, job.sid))
+            except KvorumError as error:
+                failure = error.failure
+                raise
+
+        upid = self._tasks.start(replace(work, run=run), "root@pam")
+        self._followers.begin(job, upid)
+        record = await self._tasks.wait(upid)
+        return None if record.succeeded else FailedJob(failure, record.status)
 
     def _work(self, job: Job) -> Work:
         vmid = vmid_of(job.sid)
@@ -246,7 +277,8 @@ class GuestAgent:
 
         async def start(log: TaskLog) -> None:
             if not self._has_grant():
-                raise KvorumError(f"VM {vmid} can't be started yet: {self._grant.reason}")
+                error = KvorumError(f"VM {vmid} can't be started yet: {self._grant.reason}")
+                raise error.meaning(Failure.TRY_AGAIN)
             await guests.start(vmid, log)
 
         async def stop(log: TaskLog) -> None:
@@ -314,6 +346,7 @@ class GuestAgent:
             dict(self._agent.results),
             self._grant.slow_reason,
             self._grant.watchdog,
+            reports.truncate_failed(self._failed),
         )
         now = time.monotonic()
         if content == self._last_report[1] and now - self._last_report[0] < REPORT_S:
@@ -327,6 +360,7 @@ class GuestAgent:
             unmanaged_usage=self._facts.total(others),
             slow_reason=content[3],
             watchdog=content[4],
+            failed=content[5],
         )
         with contextlib.suppress(KvorumError):
             await self._store.publish(reports.LRM, reports.encode(report), reports.TTL_S)

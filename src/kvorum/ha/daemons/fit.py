@@ -13,14 +13,13 @@ from typing import NamedTuple
 from kvorum.core.memo import Memo, MemoEach
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.fit import Code, Demands, Guest, Node, Offer, ReplicaDisk, Run, Verdict, Way, judge, offers
+from kvorum.guests.fit.model import ON_EVERY_NODE
 from kvorum.guests.qemu.cpu import follows_host
 from kvorum.ha.daemons.replicas import STORAGES, ReplicaFacts
 from kvorum.ha.model import Fit
 from kvorum.replication import failover
 from kvorum.store import File, Store
 
-_ON_EVERY_NODE = frozenset({Code.SNAPSHOT, Code.DEVICE, Code.FOREIGN})
-"""The obstacles to a migration that no choice of the target avoids."""
 _NO_OFFER = Offer()
 
 
@@ -179,8 +178,8 @@ def _answers(
 
 def _judge(guest: Guest, node: Node) -> _Answer:
     refusals = judge(guest, node, Way.LIVE).obstacles
-    pinned = next((found.sentence for found in refusals if found.code in _ON_EVERY_NODE), "")
-    live = all(found.code in _ON_EVERY_NODE for found in refusals)
+    pinned = next((found.sentence for found in refusals if found.code in ON_EVERY_NODE), "")
+    live = all(found.code in ON_EVERY_NODE for found in refusals)
     if guest.local_disks and not node.replica:
         return _Answer(node.name, "", False, live, pinned)  # ``Resource.copies`` rules this node out
     verdict = judge(guest, node, Way.FAILOVER)

@@ -12,10 +12,10 @@ from typing import Annotated, Literal
 
 from pydantic import AfterValidator, Field
 
+from kvorum.cluster.fencing import Fencing
 from kvorum.core import durable
 from kvorum.core.errors import Conflict, ParameterError
 from kvorum.corosync.configuration import Configuration
-from kvorum.guests.high_availability import high_availability
 from kvorum.interface import (
     Boolean,
     Command,
@@ -527,7 +527,7 @@ async def _stage(
 async def _refuse_under_ha(ctx: Context, current: str, new: str) -> None:
     """Refuse a change that interrupts all of this node's Corosync links while HA is armed."""
     configuration = ctx.store.read("corosync.conf")
-    if configuration is None or len(ctx.store.membership.members) < 2 or not high_availability(ctx).armed():
+    if configuration is None or len(ctx.store.membership.members) < 2 or not ctx.service(Fencing).armed():
         return
     files, host = ctx.service(HostFiles), ctx.service(NetworkHost)
     old_file, new_file = [await asyncio.to_thread(with_sourced, files, text) for text in (current, new)]

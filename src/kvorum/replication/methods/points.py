@@ -8,6 +8,7 @@ from pydantic import Field
 
 from kvorum.core.errors import ParameterError
 from kvorum.guests import GuestManager
+from kvorum.guests.lifecycle import power
 from kvorum.guests.volumes.unfinished import Unfinished
 from kvorum.interface import (
     Boolean,
@@ -111,7 +112,7 @@ async def clone_point(ctx: Context, p: CloneParameters) -> Work:
     ctx.require(f"/vms/{vmid}", "VM.Clone")
     manager, storages, who = ctx.service(GuestManager), ctx.service(Storages), ctx.identity.name
     replicas = ctx.service(Receiver).replicas
-    manager.check_quorum()
+    manager.gate.check_quorum()
     _, point = await asyncio.to_thread(replicas.point, p.id, p.point or "")
     for storage in sorted({volume.partition(":")[0] for volume in point.disks.values()}):
         ctx.require(f"/storage/{storage}", "Datastore.AllocateSpace")
@@ -122,7 +123,7 @@ async def clone_point(ctx: Context, p: CloneParameters) -> Work:
         unfinished = ctx.service(Unfinished)
         await clone(manager, storages, unfinished, replicas, p.id, point.id, p.newid, who=who, log=log)
         if p.start:
-            await manager.start(p.newid, log_line=log.line)
+            await power.start(manager, p.newid, who, log)
 
     return Work("replicaclone", str(p.newid), work)
 

@@ -186,7 +186,7 @@ async def take_over_guest(ctx: Context, p: TakeOverParameters) -> Work:
     for privilege in ("VM.Replicate", "VM.Migrate"):
         ctx.require(f"/vms/{vmid}", privilege)
     manager = ctx.service(GuestManager)
-    manager.check_quorum()
+    manager.gate.check_quorum()
     if not p.source_is_off:
         raise ReplicationError(
             f"VM {vmid} may still be running on its old node and would then run twice; switch that node "

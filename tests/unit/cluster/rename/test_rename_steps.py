@@ -13,6 +13,7 @@ from built import Nobody, substitute
 from msgspec.structs import replace
 
 from kvorum.cluster.create_join import Cluster, cluster_on
+from kvorum.cluster.fencing import Fencing
 from kvorum.cluster.host import Host
 from kvorum.cluster.methods import renaming
 from kvorum.cluster.node_files import ensure_node_files
@@ -23,8 +24,8 @@ from kvorum.cluster.saga import SequenceFailed
 from kvorum.core.errors import Conflict, OutcomeUnknown
 from kvorum.core.paths import Paths
 from kvorum.corosync import Configuration, ConfiguredNode, new_cluster
-from kvorum.guests.high_availability import HighAvailability
 from kvorum.ha.changes import COMMANDS
+from kvorum.ha.followers import Followers
 from kvorum.ha.managed import ManagedGuests
 from kvorum.ha.model import Disarm, ManagerStatus
 from kvorum.ha.status_file import FILE, render_status
@@ -251,7 +252,7 @@ async def test_a_node_is_not_renamed_while_ha_is_armed(
         Renaming,
         Renaming(ctx.service(Cluster), Mock(LocalName, hostname=lambda: "n1"), Nobody()),
     )
-    substitute(ctx.services, HighAvailability, ManagedGuests(ctx.store))
+    substitute(ctx.services, Fencing, ManagedGuests(ctx.store, Followers(), lambda vmid: False))
     substitute(ctx.services, TaskRunner, Mock(TaskRunner, running=list))
     request = renaming.rename(ctx, renaming.NewName(node="n1", name="hp", force=True))
     if refused:

@@ -1,0 +1,244 @@
+"""Admits operations on guests, lets one at a time work on each guest, and tells whether a guest is busy."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections import Counter
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterator, Sequence
+from dataclasses import dataclass, field
+
+from kvorum.core.errors import Failure, KvorumError, NoQuorum
+from kvorum.guests.errors import GuestLocked
+from kvorum.guests.gate.kinds import BESIDE, Disks, Kind, Operation
+from kvorum.guests.registry import SUSPENDED, Registry
+from kvorum.interface import Work
+
+BUSY_WAIT_S = 10.0
+"""How long an operation waits for the guest's mutex."""
+READER_GRACE_S = 5.0
+"""How long an operation that needs a guest's disks waits for a reader to finish."""
+_COMMANDS_WITHOUT_QUORUM = {Kind.STOP: "stop", Kind.SHUTDOWN: "shutdown"}
+
+GiveWay = Callable[[str], Awaitable[None]]
+"""Ends a reader's job. The argument is the reason."""
+
+
+class Participant:
+    """A feature that has a say in the operations on guests. It overrides the methods that it needs."""
+
+    def check(self, operation: Operation) -> None:
+        """Raise ``KvorumError`` to refuse the operation. Changes nothing."""
+
+    def take_over(self, operation: Operation) -> Work | None:
+        """Returns a task that replaces the operation, or ``None``. Changes nothing."""
+        return None
+
+    async def prepare(self, operation: Operation) -> None:
+        """Get a guest ready for an operation that has passed all checks and holds the mutex."""
+
+    async def starts_at_boot(self, vmids: Collection[int]) -> frozenset[int]:
+        """Returns the guests among ``vmids`` that the participant starts itself when the host boots."""
+        return frozenset()
+
+    def describe(self, vmid: int) -> dict[str, object]:
+        """Returns the participant's fields for a guest's status in the API."""
+        return {}
+
+
+@dataclass(slots=True, eq=False)
+class _Job:
+    operation: Operation
+    give_way: GiveWay | None
+    ended: asyncio.Event = field(default_factory=asyncio.Event)
+
+
+class Gate:
+    """The gate for the guests of this node. It has one mutex for each guest."""
+
+    def __init__(self, registry: Registry, participants: Callable[[], Sequence[Participant]]) -> None:
+        self._registry = registry
+        self._participants = participants
+        self._mutexes: dict[int, asyncio.Lock] = {}
+        self._holders: dict[int, Operation] = {}
+        self._jobs: dict[int, list[_Job]] = {}
+        self._uses: Counter[int] = Counter()
+
+    # Questions
+
+    def busy(self, vmid: int) -> Operation | None:
+        """Returns the operation that is working on a guest, or ``None``.
+
+        A lock without an operation does not count. Nor does a reader, because it gives way.
+        """
+        jobs = (job.operation for job in self._jobs.get(vmid, ()) if job.give_way is None)
+        return self._holders.get(vmid) or next(jobs, None)
+
+    def runs(self, vmid: int, kind: Kind) -> bool:
+        """Returns whether a long job of this kind is running on a guest."""
+        return any(job.operation.kind is kind for job in self._jobs.get(vmid, ()))
+
+    def use_count(self, vmid: int) -> int:
+        """Returns how many operations may have changed a guest's disks since the daemon started."""
+        return self._uses[vmid]
+
+    def describe(self, vmid: int) -> dict[str, object]:
+        """Returns the participants' fields for a guest's status in the API."""
+        return {key: value for one in self._participants() for key, value in one.describe(vmid).items()}
+
+    async def started_by_others(self, vmids: Collection[int]) -> frozenset[int]:
+        """Returns the guests among ``vmids`` that the host's boot must leave to a participant."""
+        return frozenset[int]().union(*[await one.starts_at_boot(vmids) for one in self._participants()])
+
+    # Before the task
+
+    def submit(self, operation: Operation, work: Work, check: Callable[[], object] = lambda: None) -> Work:
+        """Returns the task for an operation: ``work``, unless a participant takes the operation over.
+
+        ``check`` makes the operation's own checks of the guest's state. Raises ``KvorumError`` if the
+        operation can't run. Changes nothing.
+        """
+        self.ask_participants(operation)
+        self._check_quorum_for(operation)
+        taken_over = self.take_over(operation)
+        if operation.kind.rules.queues and operation.vmid in self._holders:
+            return taken_over or work  # the guest's state may still change
+        # HA starts a locked guest after it has finished the operation that a lost node left.
+        if taken_over is None or operation.kind is not Kind.START:
+            self._check_free(operation)
+        if taken_over is None:
+            check()
+        return taken_over or work
+
+    def check(self, operation: Operation) -> None:
+        """Raise ``KvorumError`` if the gate would refuse the operation now. Changes nothing."""
+        self.ask_participants(operation)
+        self._check_quorum_for(operation)
+        if not (operation.kind.rules.queues and operation.vmid in self._holders):
+            self._check_free(operation)
+
+    def ask_participants(self, operation: Operation) -> None:
+        """Raise ``KvorumError`` if a participant refuses the operation. Changes nothing."""
+        try:
+            for participant in self._participants():
+                participant.check(operation)
+        except KvorumError as error:
+            error.meaning(Failure.NEVER)
+            raise
+
+    def take_over(self, operation: Operation) -> Work | None:
+        """Returns the task of the participant that takes the operation over, or ``None``."""
+        return next(filter(None, (one.take_over(operation) for one in self._participants())), None)
+
+    def check_quorum(self) -> None:
+        """Raise ``NoQuorum`` if the cluster has no quorum. Without quorum, nothing may be changed."""
+        membership = self._registry.store.membership
+        if not membership.quorate:
+            raise NoQuorum(f"cluster not ready - no quorum? {membership.reason}".strip())
+
+    # In the task
+
+    @contextlib.asynccontextmanager
+    async def hold(self, operation: Operation) -> AsyncIterator[None]:
+        """Hold the guest's mutex for an operation that passes all checks of the gate.
+
+        Raises ``GuestLocked`` after waiting ``BUSY_WAIT_S``, and ``KvorumError`` if a check fails.
+        """
+        vmid = operation.vmid
+        mutex = self._mutexes.setdefault(vmid, asyncio.Lock())
+        try:
+            async with asyncio.timeout(BUSY_WAIT_S):
+                await mutex.acquire()
+        except TimeoutError:
+            raise _busy(vmid, self._holders.get(vmid)) from None
+        self._holders[vmid] = operation
+        try:
+            self._check_all(operation)
+            if operation.kind.rules.disks in (Disks.USE, Disks.USE_AT_ONCE):
+                self._uses[vmid] += 1
+                await self._end_reader(operation)
+            for participant in self._participants():
+                await participant.prepare(operation)
+            yield
+        finally:
+            del self._holders[vmid]
+            mutex.release()
+
+    @contextlib.contextmanager
+    def job(self, operation: Operation, give_way: GiveWay | None = None) -> Iterator[None]:
+        """Let an operation go on as a long job. Enter this context inside ``hold``, and leave it later.
+
+        Meanwhile, only the kinds in ``BESIDE`` pass the gate. A reader must pass ``give_way``.
+        """
+        assert self._holders.get(operation.vmid) is operation and operation.kind in BESIDE
+        assert (give_way is not None) == (operation.kind.rules.disks is Disks.READ)
+        job, jobs = _Job(operation, give_way), self._jobs.setdefault(operation.vmid, [])
+        jobs.append(job)
+        try:
+            yield
+        finally:
+            jobs.remove(job)
+            job.ended.set()
+
+    def _check_all(self, operation: Operation) -> None:
+        self.ask_participants(operation)
+        if self.take_over(operation) is not None:
+            raise GuestLocked(f"VM {operation.vmid} has come under HA in the meantime; try again")
+        self._check_quorum_for(operation)
+        self._check_free(operation)
+
+    def _check_quorum_for(self, operation: Operation) -> None:
+        if not operation.kind.rules.needs_quorum or operation.without_quorum:
+            return
+        try:
+            self.check_quorum()
+        except NoQuorum as error:
+            if (command := _COMMANDS_WITHOUT_QUORUM.get(operation.kind)) is None:
+                raise
+            vmid = operation.vmid
+            hint = f"root can stop VM {vmid} on this node with 'qm {command} {vmid} --without-quorum 1'"
+            raise NoQuorum(f"{error}; {hint}") from None
+
+    def _check_free(self, operation: Operation) -> None:
+        """Raise ``GuestLocked`` if the configuration's lock or a long job keeps the operation out."""
+        vmid, lock = operation.vmid, self._registry.lock(operation.vmid)
+        skips_lock = operation.skiplock or operation.without_quorum
+        if lock and not (skips_lock or operation.kind.rules.passes_lock(lock)):
+            raise GuestLocked(locked(vmid, lock))
+        for job in self._jobs.get(vmid, ()):
+            if operation.may_run_beside(job.operation):
+                continue
+            if job.give_way is None:
+                raise _busy(vmid, job.operation)
+            raise GuestLocked(
+                f"VM {vmid}: another operation is already reading its disks ({job.operation.purpose})"
+            )
+
+    async def _end_reader(self, operation: Operation) -> None:
+        """End the job that reads the guest's disks, unless it reads them for another long job."""
+        jobs = self._jobs.get(operation.vmid, [])
+        if len(jobs) != 1 or (reader := jobs[0]).give_way is None:
+            return
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(READER_GRACE_S if operation.kind.rules.disks is Disks.USE else 0):
+                await reader.ended.wait()
+        if not reader.ended.is_set():
+            await reader.give_way(
+                f"reading its disks was cancelled, because another operation needs them ({operation.purpose})"
+            )
+        self._check_all(operation)  # time has passed
+
+
+def _busy(vmid: int, other: Operation | None) -> GuestLocked:
+    purpose = "another operation" if other is None else other.purpose
+    return GuestLocked(f"VM {vmid} is busy ({purpose}); wait until this has ended, then try again")
+
+
+def locked(vmid: int, lock: str) -> str:
+    """Returns the error message for an operation that is refused because the guest's ``lock`` is set."""
+    if lock == SUSPENDED:
+        return f"VM is locked ({lock}): its memory is saved on disk; run 'qm start {vmid}' to resume it"
+    return (
+        f"VM is locked ({lock}): wait until that operation has ended; if no operation is running, run "
+        f"'qm unlock {vmid}' to remove the lock"
+    )

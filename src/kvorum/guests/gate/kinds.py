@@ -1,0 +1,195 @@
+"""Declares the kinds of operations on a guest, and the rules that the gate applies to each kind."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+from enum import Enum, auto
+
+from kvorum.guests.registry import SUSPENDED
+
+BACKUP_LOCK = "backup"
+
+
+class Origin(Enum):
+    """Who asks for an operation."""
+
+    USER = auto()
+    BULK = auto()
+    """A user's action on many guests. It skips a guest that is already in the wanted state."""
+    HA = auto()
+    HOST = auto()
+    """The host's boot or shutdown."""
+    RECOVERY = auto()
+    """The daemon, which finishes or undoes an earlier operation."""
+    REPLICATION = auto()
+    BACKUP = auto()
+
+
+class Disks(Enum):
+    """What an operation does with the guest's disks."""
+
+    NOTHING = auto()
+    READ = auto()
+    """It reads a point in time, without the mutex, and gives way to any operation that needs the disks."""
+    USE = auto()
+    """It may change the disks. A reader gets a few seconds to finish."""
+    USE_AT_ONCE = auto()
+    """It may change the disks, and does not wait for a reader."""
+
+
+def _no_lock(lock: str) -> bool:
+    return False
+
+
+def _any_lock(lock: str) -> bool:
+    return True
+
+
+def _hibernated(lock: str) -> bool:
+    return lock == SUSPENDED
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Rules:
+    """The rules for one kind of operation."""
+
+    purpose: str
+    """The operation's name in messages, as in ``VM 100 is busy (resize)``."""
+    origins: tuple[Origin, ...] = (Origin.USER,)
+    """Who may ask for the operation."""
+    disks: Disks = Disks.USE
+    needs_quorum: bool = True
+    passes_lock: Callable[[str], bool] = _no_lock
+    """Returns whether the operation may run although the guest's configuration has this lock."""
+    queues: bool = False
+    """Whether a request is accepted while another operation has the mutex. Its task then does the checks."""
+
+
+_USERS = (Origin.USER, Origin.BULK)
+_DAEMON = (Origin.RECOVERY,)
+
+
+class Kind(Enum):
+    """The kinds of operations."""
+
+    START = Rules("start", tuple(Origin), Disks.USE_AT_ONCE, passes_lock=_hibernated, queues=True)
+    STOP = Rules(
+        "stop", (Origin.USER, Origin.HA, Origin.BACKUP, Origin.REPLICATION), Disks.NOTHING, queues=True
+    )
+    SHUTDOWN = Rules("shutdown", (*_USERS, Origin.HA, Origin.HOST, Origin.BACKUP), Disks.NOTHING, queues=True)
+    REBOOT = Rules("shutdown", disks=Disks.NOTHING, queues=True)
+    """The first half of a reboot. A ``START`` follows."""
+    RESET = Rules("reset", disks=Disks.NOTHING, needs_quorum=False, queues=True)
+    SUSPEND = Rules("suspend", _USERS, Disks.NOTHING, needs_quorum=False, queues=True)
+    RESUME = Rules("resume", (*_USERS, Origin.BACKUP), Disks.NOTHING, needs_quorum=False, queues=True)
+    HIBERNATE = Rules("suspend to disk", _USERS)
+    MIGRATE = Rules("migrate", (*_USERS, Origin.HA))
+
+    CREATE = Rules("create", (Origin.USER, Origin.REPLICATION), passes_lock=_any_lock)
+    """Holds the id of a new guest, which may be a clone."""
+    CLONE = Rules("clone")
+    """Holds the original of a clone."""
+    RESTORE = Rules("restore", (Origin.USER, Origin.BACKUP), passes_lock=_hibernated)
+    TEMPLATE = Rules("make it a template")
+    DESTROY = Rules("destroy", (Origin.USER, Origin.BACKUP, Origin.REPLICATION), passes_lock=_hibernated)
+
+    CONFIGURE = Rules("config", queues=True)
+    CLOUDINIT = Rules("cloudinit")
+    UNLOCK = Rules("unlock", disks=Disks.NOTHING, passes_lock=_any_lock)
+    BREAK_DISK_LOCKS = Rules("start", disks=Disks.USE_AT_ONCE, passes_lock=_any_lock)
+    RESIZE = Rules("resize", queues=True)
+    MOVE_DISK = Rules("move disk")
+    REASSIGN_DISK = Rules("reassign disk")
+    IMPORT_DISK = Rules("import disk")
+    RESCAN = Rules("rescan")
+
+    SNAPSHOT = Rules("snapshot")
+    ROLLBACK = Rules("rollback")
+    DELETE_SNAPSHOT = Rules("deletion of a snapshot")
+    DESCRIBE_SNAPSHOT = Rules("notes on a snapshot", disks=Disks.NOTHING, passes_lock=_any_lock)
+
+    BACKUP = Rules("backup", (Origin.BACKUP,))
+    READ_DISKS = Rules(
+        "reading its disks",
+        (Origin.BACKUP, Origin.REPLICATION),
+        Disks.READ,
+        needs_quorum=False,
+        passes_lock=lambda lock: lock != BACKUP_LOCK,
+    )
+    ROLLBACK_TO_POINT = Rules("rollback to a restore point", passes_lock=lambda lock: lock == "rollback")
+    TAKE_OVER = Rules("take over from replica", (Origin.USER, *_DAEMON), passes_lock=_any_lock)
+    """Switches a guest from a lost node's disks to their replica."""
+
+    CLEAN_UP = Rules(
+        "clean up", (Origin.USER, *_DAEMON, Origin.REPLICATION), needs_quorum=False, passes_lock=_any_lock
+    )
+    """Finishes or undoes what another operation has left."""
+    UNFREEZE = Rules("resume", _DAEMON, Disks.NOTHING, needs_quorum=False, passes_lock=_any_lock)
+    """Resumes or thaws a guest that another operation could not."""
+    DEPART = Rules("migrate", _DAEMON, needs_quorum=False, passes_lock=_any_lock)
+    """Ends the old QEMU of a guest that has migrated away."""
+
+    @property
+    def rules(self) -> Rules:
+        """The rules for this kind."""
+        return self.value
+
+
+_HARMLESS = frozenset(
+    {
+        *(Kind.STOP, Kind.SHUTDOWN, Kind.RESET, Kind.SUSPEND, Kind.RESUME, Kind.UNFREEZE),
+        *(Kind.CONFIGURE, Kind.DESCRIBE_SNAPSHOT, Kind.READ_DISKS, Kind.CLEAN_UP),
+    }
+)
+BESIDE: Mapping[Kind, frozenset[Kind]] = {
+    Kind.BACKUP: _HARMLESS,
+    Kind.ROLLBACK_TO_POINT: _HARMLESS,
+    Kind.READ_DISKS: frozenset(Kind) - {Kind.READ_DISKS},
+}
+"""The long jobs, which go on without the mutex, each with the kinds that may run beside it.
+
+The guest's lock applies as well. So during a backup, a user's stop still needs ``skiplock``.
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class Operation:
+    """One operation on one guest."""
+
+    kind: Kind
+    vmid: int
+    origin: Origin
+    detail: str = ""
+    """Replaces the kind's purpose in messages, for example ``snapshot 'one'``."""
+    who: str = "root@pam"
+    skiplock: bool = False
+    without_quorum: bool = False
+    """Whether a stop goes ahead without quorum. It also passes the lock, which nobody could remove then."""
+    timeout: float | None = None
+    """The time limit of a shutdown, in seconds."""
+    force: bool = False
+    """Whether a shutdown switches the guest off after its time limit."""
+    target: str = ""
+    """The target node of a migration."""
+    purge: bool = False
+    """Whether destroying the guest also removes its HA resource and its jobs."""
+    drives: Mapping[str, str] = field(default_factory=dict)
+    """The drives that the guest gets, such as ``{"scsi0": "local:32,ssd=1"}``."""
+    starts_from: str = ""
+    """The snapshot whose saved memory a rollback loads into a guest that was stopped."""
+    ends_reboot: bool = False
+    """Whether a start is the second half of a reboot."""
+
+    def __post_init__(self) -> None:
+        assert self.origin in self.kind.rules.origins, f"{self.kind} does not declare {self.origin}"
+
+    @property
+    def purpose(self) -> str:
+        """The operation's name in messages. No behaviour depends on this text."""
+        return self.detail or self.kind.rules.purpose
+
+    def may_run_beside(self, job: Operation) -> bool:
+        """Returns whether this operation may run while the long job ``job`` goes on."""
+        restarts_for_backup = self.kind is Kind.START and self.origin is job.origin is Origin.BACKUP
+        return self is job or restarts_for_backup or self.kind in BESIDE[job.kind]

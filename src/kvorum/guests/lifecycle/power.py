@@ -1,0 +1,115 @@
+"""Turns a request to start, stop, pause or resume a guest into a task::
+
+    work = power.submit(manager, Operation(Kind.START, vmid, Origin.USER, who=who))
+
+Users, bulk actions, HA and the host's boot all use this function. If HA manages the guest, the task may be a
+request to HA.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from dataclasses import replace
+
+from kvorum.core.errors import Failure
+from kvorum.guests.errors import GuestConfigError
+from kvorum.guests.gate import Kind, Operation, Origin
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.registry import SUSPENDED
+from kvorum.interface import TaskLog, Work
+
+_MANY_GUESTS = (Origin.BULK, Origin.HOST)
+"""The origins that skip a guest which is already in the wanted state."""
+
+
+def submit(manager: GuestManager, operation: Operation) -> Work:
+    """Returns the task that carries out the operation. Raises ``KvorumError`` if the operation can't run."""
+    vmid, kind = operation.vmid, operation.kind
+    manager.check_known(vmid)
+    if kind is Kind.RESUME and manager.registry.lock(vmid) == SUSPENDED and manager.running(vmid) is None:
+        work = submit(manager, replace(operation, kind=Kind.START))
+        return replace(work, type="qmresume") if work.type == "qmstart" else work
+    task_type, action = _ACTIONS[kind]
+
+    async def run(log: TaskLog) -> None:
+        if reason := _reason_to_skip(manager, operation):
+            log.line(reason)
+        else:
+            await action(manager, operation, log)
+
+    work = Work(task_type, str(vmid), run)
+    if _reason_to_skip(manager, operation):
+        return manager.gate.take_over(operation) or work
+    return manager.gate.submit(operation, work, lambda: _check(manager, operation))
+
+
+async def start(
+    manager: GuestManager, vmid: int, who: str, log: TaskLog, origin: Origin = Origin.USER
+) -> None:
+    """Start a guest as the last step of another task, such as a restore. Raises ``KvorumError``."""
+    await submit(manager, Operation(Kind.START, vmid, origin, who=who)).run(log)
+
+
+def _reason_to_skip(manager: GuestManager, operation: Operation) -> str:
+    vmid, runs = operation.vmid, manager.running(operation.vmid) is not None
+    if operation.origin not in _MANY_GUESTS or runs != (operation.kind is Kind.START):
+        return ""
+    return f"VM {vmid} is already running" if runs else f"VM {vmid} is not running"
+
+
+def _check(manager: GuestManager, operation: Operation) -> None:
+    vmid = operation.vmid
+    if operation.kind is Kind.STOP:
+        return
+    if operation.kind is not Kind.START:
+        manager.require_running(vmid)
+        return
+    manager.check_off(vmid)
+    config = manager.registry.config(vmid)
+    if config.template:
+        error = GuestConfigError(f"VM {vmid} is a template; clone it and start the clone")
+        raise error.meaning(Failure.NEVER)
+    config.applied().check_complete()
+
+
+async def _start(manager: GuestManager, op: Operation, log: TaskLog) -> None:
+    await manager.start(op.vmid, origin=op.origin, skiplock=op.skiplock, log_line=log.line)
+
+
+async def _stop(manager: GuestManager, op: Operation, log: TaskLog) -> None:
+    await manager.stop(
+        op.vmid, origin=op.origin, skiplock=op.skiplock, without_quorum=op.without_quorum, log_line=log.line
+    )
+
+
+async def _shut_down(manager: GuestManager, op: Operation, log: TaskLog) -> None:
+    await manager.shutdown(op, log.line)
+
+
+async def _reboot(manager: GuestManager, op: Operation, log: TaskLog) -> None:
+    await manager.shutdown(op, log.line)
+    await submit(manager, Operation(Kind.START, op.vmid, op.origin, who=op.who, ends_reboot=True)).run(log)
+
+
+async def _reset(manager: GuestManager, op: Operation, log: TaskLog) -> None:
+    await manager.reset(op.vmid, skiplock=op.skiplock)
+
+
+async def _suspend(manager: GuestManager, op: Operation, log: TaskLog) -> None:
+    await manager.suspend(op.vmid, origin=op.origin, skiplock=op.skiplock)
+
+
+async def _resume(manager: GuestManager, op: Operation, log: TaskLog) -> None:
+    await manager.resume(op.vmid, origin=op.origin, skiplock=op.skiplock)
+
+
+_ACTIONS: dict[Kind, tuple[str, Callable[[GuestManager, Operation, TaskLog], Awaitable[None]]]] = {
+    Kind.START: ("qmstart", _start),
+    Kind.STOP: ("qmstop", _stop),
+    Kind.SHUTDOWN: ("qmshutdown", _shut_down),
+    Kind.REBOOT: ("qmreboot", _reboot),
+    Kind.RESET: ("qmreset", _reset),
+    Kind.SUSPEND: ("qmsuspend", _suspend),
+    Kind.RESUME: ("qmresume", _resume),
+}
+"""For each kind: the type of its task, and what the task does."""

@@ -1,0 +1,96 @@
+"""Decides when HA has carried out a user's request, such as ``qm migrate`` of a guest under HA."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from kvorum.core.errors import Failure, KvorumError
+from kvorum.ha.agent import Action, Job
+from kvorum.ha.model import MOVING, Request, State, Status
+from kvorum.ha.reports import FailedJob
+
+_RUNNING_STATES = frozenset({State.STARTED, State.MIGRATE, State.FREEZE})
+
+
+@dataclass(frozen=True, slots=True)
+class Progress:
+    """What the node that has received a request knows about the resource."""
+
+    sid: str
+    node: str
+    """This node."""
+    requested: Request
+    status: Status | None
+    is_queued: bool = False
+    """Whether the request's order is still in ha/crm_commands."""
+    runs_here: bool = False
+    is_working: bool = False
+    """Whether this node's agent is running a job for the resource."""
+    ended: Sequence[tuple[Job, FailedJob | None]] = ()
+    """The agent's jobs that have ended since the request, each with its failure."""
+    reported: FailedJob | None = None
+    """The latest failure that the resource's current node reports."""
+
+
+def is_done(action: Action, target: str, progress: Progress) -> bool:
+    """Returns whether HA has carried out a request. Raises ``KvorumError`` if HA has failed or dropped it.
+
+    A request is done only when the HA manager has recorded its result. An earlier order would be discarded.
+    """
+    if progress.requested is Request.IGNORED:
+        raise KvorumError(f"HA no longer manages {progress.sid}; repeat the command")
+    status = progress.status
+    if status is None or progress.is_queued or progress.is_working:
+        return False
+    if action is Action.START:
+        return _has_started(progress, status)
+    if action is Action.STOP:
+        return _has_stopped(progress, status)
+    return _has_moved(progress, status, target)
+
+
+def _has_started(progress: Progress, status: Status) -> bool:
+    if status.state is State.ERROR:
+        raise _gave_up(progress, "start")
+    if progress.requested is not Request.STARTED:
+        raise KvorumError(f"{progress.sid} was not started, because somebody has asked HA to stop it")
+    runs = progress.runs_here if status.node == progress.node else status.running
+    return runs and status.state in _RUNNING_STATES
+
+
+def _has_stopped(progress: Progress, status: Status) -> bool:
+    if status.state is State.ERROR and progress.runs_here:
+        raise _gave_up(progress, "stop")
+    if progress.requested is not Request.STARTED:
+        return status.state in (State.STOPPED, State.ERROR) and not progress.runs_here
+    if progress.runs_here and not any(job.action is Action.STOP and not bad for job, bad in progress.ended):
+        raise KvorumError(f"{progress.sid} was not stopped, because somebody has asked HA to start it")
+    return True
+
+
+def _has_moved(progress: Progress, status: Status, target: str) -> bool:
+    for job, failed in progress.ended:
+        if job.target != target:
+            continue
+        if job.uid == status.uid:
+            return False
+        if failed is not None:
+            raise KvorumError(failed.reason).meaning(Failure(failed.failure))
+        return True
+    if status.state is not State.ERROR and (status.order is not None or status.state in MOVING):
+        return False
+    if status.node != target:
+        raise KvorumError(
+            f"HA did not move {progress.sid} to {target}; the resource is on {status.node}, in the state "
+            f"'{status.state}'; see 'ha-manager status' and 'journalctl -u pve-ha-crm'"
+        )
+    return True
+
+
+def _gave_up(progress: Progress, verb: str) -> KvorumError:
+    failed = progress.reported or next((bad for _, bad in reversed(progress.ended) if bad), None)
+    return KvorumError(
+        f"HA could not {verb} {progress.sid}: {failed.reason if failed else 'see the log of its task'}; fix "
+        f"the cause, then disable the resource (ha-manager set {progress.sid} --state disabled)"
+    ).meaning(Failure.NEVER)
