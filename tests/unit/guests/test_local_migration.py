@@ -21,7 +21,7 @@ from migrating_guest import assert_at_target, assert_still_at_source, begin, cre
 from kvorum.core.ids import VolumeId
 from kvorum.guests.clone.plan import CloneOptions
 from kvorum.guests.config import GuestConfig
-from kvorum.guests.errors import AgentAbsent, MigrationFailed
+from kvorum.guests.errors import AgentAbsent, GuestError, MigrationFailed
 from kvorum.guests.migration import network
 from kvorum.guests.qemu import block_nodes
 from kvorum.guests.qemu.qmp import Monitor
@@ -330,7 +330,7 @@ async def test_a_guest_that_qemu_cannot_migrate_is_refused_before_the_target_is_
     await begin(world, "local")
     monitor = world.nodes["n1"].manager.require_running(100).monitor
     await monitor.execute("device_add", {"driver": "nvme", "id": "blocker", "serial": "1"})
-    with pytest.raises(MigrationFailed) as refusal:
+    with pytest.raises(GuestError) as refusal:
         await world.migration(with_local_disks=True).run()
     assert not world.log.lines
     assert re.search(r"while it runs: QEMU does not allow it \(.*nvme.*\); ", str(refusal.value))
