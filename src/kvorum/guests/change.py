@@ -26,6 +26,7 @@ from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.boot import boot_order_for_new_disk
 from kvorum.guests.config.devices import STATE_DISKS, parse_size, render_size
 from kvorum.guests.config.drives import is_cloudinit, is_disk_key, owned
+from kvorum.guests.config.references import replaced
 from kvorum.guests.errors import GuestError, GuestLocked, QmpRefused, RemovalRequested
 from kvorum.guests.gate import Kind, Operation, Origin, locked
 from kvorum.guests.lifecycle.manager import GuestManager
@@ -34,7 +35,6 @@ from kvorum.guests.qemu.disks import blockdev
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.qemu.hotplug import ApplyMode, Hotplug, apply_mode
 from kvorum.guests.volumes.creation import VolumeCreator
-from kvorum.guests.volumes.references import replaced
 from kvorum.guests.volumes.unfinished import Unfinished
 from kvorum.storage import Storages
 

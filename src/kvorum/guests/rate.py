@@ -11,8 +11,8 @@ from kvorum.core.errors import ParameterError
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import is_disk_key
+from kvorum.guests.config.references import volume_references
 from kvorum.guests.fit.model import target_storage
-from kvorum.guests.volumes.references import volume_references
 from kvorum.interface import Context
 from kvorum.storage import StorageConfig, Storages, UsedStorage
 from kvorum.storage import rate_kib_s as rate_of

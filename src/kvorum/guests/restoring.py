@@ -8,6 +8,8 @@ from dataclasses import dataclass
 
 from kvorum.interface import Context, Work
 
+LIVE_RESTORE = "Start the VM at once from the backup, and restore its disks while it runs."
+
 
 @dataclass(frozen=True, slots=True)
 class RestoreOptions:

@@ -12,6 +12,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.guests.clone.running import cancel_stale_clone_jobs
 from kvorum.guests.fit import offers
 from kvorum.guests.hibernate.hibernation import Hibernator
+from kvorum.guests.late_removals import LateRemovals
 from kvorum.guests.lifecycle.attach import attach_all, stop_if_half_started
 from kvorum.guests.lifecycle.host_boot import HostGuests
 from kvorum.guests.lifecycle.manager import GuestManager
@@ -21,7 +22,6 @@ from kvorum.guests.migration.target import Incoming
 from kvorum.guests.point_in_time import PointsInTime
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.qemu.host_resources import SystemHostResources
-from kvorum.guests.qemu.late_removals import LateRemovals
 from kvorum.guests.qemu.process import end, left_over
 
 log = logging.getLogger(__name__)

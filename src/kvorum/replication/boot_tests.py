@@ -24,8 +24,8 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.intents import SUFFIX, Intent, read_all
 from kvorum.core.recovery import DaemonLog
 from kvorum.guests import GuestConfig, GuestManager
+from kvorum.guests.destroy import Removal
 from kvorum.guests.gate import Origin
-from kvorum.guests.lifecycle.destroy import Removal
 from kvorum.guests.volumes.unfinished import Unfinished
 from kvorum.interface import TaskLog
 from kvorum.replication import notice

@@ -15,10 +15,10 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.memo import MemoEach
 from kvorum.core.recovery import DaemonLog, Finisher, Pending
 from kvorum.guests import GuestConfig, GuestManager, config_path
+from kvorum.guests.config.references import replaced
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.snapshots import tree
 from kvorum.guests.snapshots.disks import Disks
-from kvorum.guests.volumes.references import replaced
 from kvorum.guests.volumes.unfinished import Unfinished
 from kvorum.interface import TaskLog
 from kvorum.replication import failover

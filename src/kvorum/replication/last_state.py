@@ -24,8 +24,8 @@ from kvorum.core.ids import VolumeId
 from kvorum.core.intents import SUFFIX, Intent, read_all
 from kvorum.guests import GuestConfig, GuestManager, config_path
 from kvorum.guests.gate import Kind, Operation, Origin
+from kvorum.guests.leftovers import Keeper, Leftover
 from kvorum.guests.snapshots.disks import Disks
-from kvorum.guests.volumes.leftovers import Keeper, Leftover
 from kvorum.interface import TaskLog
 from kvorum.replication import failover
 from kvorum.replication.failover import Failover

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from kvorum.core.ids import VolumeId
 from kvorum.guests import config_path
-from kvorum.guests.volumes.claims import guests_naming
+from kvorum.guests.claims import guests_naming
 from kvorum.replication.replica import PREFIX, Replica
 from kvorum.replication.replicas import ReplicationError, Volumes
 from kvorum.storage import NotADiskImage, NoVolume, StorageError, StorageKind, Storages

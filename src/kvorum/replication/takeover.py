@@ -18,11 +18,11 @@ import msgspec
 from kvorum.core.ids import VolumeId
 from kvorum.guests import GuestConfig, GuestManager, config_path, owners
 from kvorum.guests.config import Disk
+from kvorum.guests.config.references import replaced
 from kvorum.guests.fit import Guest, Node, ReplicaDisk, Verdict, Way, judge, offers
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.hibernate.state import awake
 from kvorum.guests.registry import missing_folders
-from kvorum.guests.volumes.references import replaced
 from kvorum.guests.volumes.unfinished import Unfinished, VolumeOperation
 from kvorum.interface import TaskLog
 from kvorum.replication import failover

@@ -34,7 +34,7 @@ from kvorum.access import (
 )
 from kvorum.backup import service as backup_service
 from kvorum.backup.jobs import watch as backup_watch
-from kvorum.backup.methods.restore import RestoreWork
+from kvorum.backup.restore.requests import RestoreWork
 from kvorum.backup.restore.restore import Restores
 from kvorum.backup.restore_test.runner import RestoreTests
 from kvorum.backup.vzdump.defaults import DefaultsFile
@@ -64,14 +64,17 @@ from kvorum.core.recovery import Finisher, Recovery, Urgency
 from kvorum.guests import emulation
 from kvorum.guests import service as guests_service
 from kvorum.guests.change import Changes
+from kvorum.guests.claims import ConfigurationClaims
 from kvorum.guests.clone.clone import Clones
 from kvorum.guests.clone.template import Templates
 from kvorum.guests.console import SerialPorts
 from kvorum.guests.console.spice import SpiceSessions
+from kvorum.guests.destroy import Removal
 from kvorum.guests.disk_move.reconcile import DiskReconciler
 from kvorum.guests.gate import Participant
 from kvorum.guests.hibernate.hibernation import Hibernator
-from kvorum.guests.lifecycle.destroy import Removal
+from kvorum.guests.late_removals import LateRemovals
+from kvorum.guests.leftovers import Leftovers
 from kvorum.guests.lifecycle.host_boot import HostGuests
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.lifecycle.stray_qemus import StrayQemus
@@ -82,13 +85,10 @@ from kvorum.guests.migration.session import IncomingClaims
 from kvorum.guests.migration.source import Services as MigrationServices
 from kvorum.guests.migration.target import Incoming
 from kvorum.guests.point_in_time import PointsInTime
-from kvorum.guests.qemu.late_removals import LateRemovals
 from kvorum.guests.qemu.runtime import RunFiles
 from kvorum.guests.qemu.starter import QemuStarter
 from kvorum.guests.restoring import Restoring
 from kvorum.guests.snapshots.snapshots import Snapshots
-from kvorum.guests.volumes.claims import ConfigurationClaims
-from kvorum.guests.volumes.leftovers import Leftovers
 from kvorum.guests.volumes.unfinished import ReassignmentClaims, Unfinished
 from kvorum.ha import notices as ha_notices
 from kvorum.ha import problems as ha_problems

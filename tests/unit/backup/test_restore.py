@@ -18,7 +18,7 @@ from tenants import Rights
 
 from kvorum.access import read_users
 from kvorum.backup.errors import BackupError
-from kvorum.backup.methods.restore import RestoreWork
+from kvorum.backup.restore.requests import RestoreWork
 from kvorum.backup.restore.restore import Restores
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
 from kvorum.guests.errors import GuestError

@@ -29,7 +29,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.core.sections import Section
 from kvorum.guests import GuestError, GuestManager
-from kvorum.guests.lifecycle.destroy import Removal
+from kvorum.guests.destroy import Removal
 from kvorum.guests.nbd import NbdError
 from kvorum.interface import Authority, Services, Work
 from kvorum.storage import Storages, Verification, Volume

@@ -24,8 +24,8 @@ from kvorum.guests.cloudinit.disc import disc
 from kvorum.guests.cloudinit.documents import files, generated
 from kvorum.guests.cloudinit.drive import pending_rows, written_settings
 from kvorum.guests.config import GuestConfig
+from kvorum.guests.config.references import own_volumes
 from kvorum.guests.errors import GuestError
-from kvorum.guests.volumes.references import own_volumes
 
 KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIJ7 admin@example.org"
 TEXT = f"""name: web

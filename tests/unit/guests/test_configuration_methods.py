@@ -16,7 +16,7 @@ from kvorum.guests.config.drives import is_disk_key, kept_volumes, reattached_un
 from kvorum.guests.errors import GuestError
 from kvorum.guests.methods import configuration, disks
 from kvorum.guests.methods.configuration import ConfigParameters
-from kvorum.guests.methods.parameters import emptied, settings_of
+from kvorum.guests.parameters import emptied, settings_of
 from kvorum.guests.preconditions import check_drives
 from kvorum.guests.registry import Registry
 from kvorum.guests.snapshots import tree

@@ -8,7 +8,7 @@ import pytest
 from guests_world import World
 
 from kvorum.core.errors import KvorumError, NoQuorum
-from kvorum.guests.lifecycle.destroy import Removal
+from kvorum.guests.destroy import Removal
 from kvorum.guests.qemu.commandline import NodeFacts
 
 FACTS = NodeFacts("qemu", "10.0.2", "tcg", {"pc": "pc-i440fx-10.0"})

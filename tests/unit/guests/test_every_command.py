@@ -25,6 +25,7 @@ from kvorum.guests.clone.running import copy_running
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.disk_move.move import Mover
 from kvorum.guests.disk_move.options import DiskMoveOptions
+from kvorum.guests.late_removals import LateRemovals
 from kvorum.guests.migration.options import MigrationOptions
 from kvorum.guests.migration.request import Answer
 from kvorum.guests.migration.source import Migration, Services
@@ -33,7 +34,6 @@ from kvorum.guests.qemu.block_nodes import names
 from kvorum.guests.qemu.commandline import NodeFacts
 from kvorum.guests.qemu.disks import fd_set
 from kvorum.guests.qemu.guest import RunningGuest
-from kvorum.guests.qemu.late_removals import LateRemovals
 from kvorum.guests.qemu.qmp import Monitor
 from kvorum.guests.qemu.runtime import RunRecord
 from kvorum.guests.snapshots.quiesce import Quiesce
@@ -221,7 +221,7 @@ async def world(root: Path) -> AsyncIterator[World]:
 async def test_the_guest_matches_its_configuration_whatever_happens_to_a_command(
     tmp_path: Path, operation: str, fate: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("kvorum.guests.qemu.late_removals.RETRY_S", 0.05)
+    monkeypatch.setattr("kvorum.guests.late_removals.RETRY_S", 0.05)
     monkeypatch.setattr("kvorum.guests.snapshots.quiesce.RETRY_INTERVAL_S", 0.05)
     async with world(tmp_path / "rehearsal") as rehearsal:
         await OPERATIONS[operation](rehearsal)

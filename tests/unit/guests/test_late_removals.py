@@ -17,9 +17,9 @@ from guests_world import MemoryStore, Node
 from kvorum.core.errors import ParameterError
 from kvorum.guests.change import Changes, ConfigChange
 from kvorum.guests.config import GuestConfig
+from kvorum.guests.late_removals import LateRemovals
 from kvorum.guests.lifecycle.attach import attach_all
 from kvorum.guests.qemu import block_nodes
-from kvorum.guests.qemu.late_removals import LateRemovals
 from kvorum.store import MakeDirectory, Rename
 
 pytestmark = pytest.mark.skipif(not shutil.which(guests_world.QEMU), reason="no qemu-system-x86_64 here")
@@ -173,7 +173,7 @@ async def test_a_device_that_has_gone_is_removed_at_once(guest: Guest) -> None:
 async def test_a_guest_that_is_still_another_nodes_is_followed_without_a_warning(
     guest: Guest, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr("kvorum.guests.qemu.late_removals.RETRY_S", 0.01)
+    monkeypatch.setattr("kvorum.guests.late_removals.RETRY_S", 0.01)
     await guest.late_removals.close()
     with pytest.raises(ParameterError):
         await guest.change({}, "net0")

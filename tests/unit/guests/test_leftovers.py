@@ -16,7 +16,7 @@ from kvorum.core.ids import VolumeId
 from kvorum.core.intents import Intent
 from kvorum.guests.disk_move.rescan import Rescan
 from kvorum.guests.gate import Kind, Operation, Origin
-from kvorum.guests.volumes.leftovers import Leftovers, strays
+from kvorum.guests.leftovers import Leftovers, strays
 from kvorum.guests.volumes.unfinished import Note
 from kvorum.storage import IncompleteVolumes, StorageError, Volume
 from kvorum.storage.images import disk_files

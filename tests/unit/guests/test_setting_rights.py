@@ -10,7 +10,7 @@ from tenants import MINE, Rights, Tenants
 
 from kvorum.core.errors import KvorumError, PermissionDenied
 from kvorum.guests.config import GuestConfig, options
-from kvorum.guests.methods.setting_rights import check_change
+from kvorum.guests.rights.settings import check_change
 from kvorum.interface import Context, Identity, Services
 
 _VM = "/nodes/{node}/qemu/{vmid}"

@@ -7,10 +7,10 @@ from work_done import lines_run
 
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.document import Document
+from kvorum.guests.config.references import own_volumes
 from kvorum.guests.errors import GuestConfigError, GuestError
 from kvorum.guests.snapshots import tree
 from kvorum.guests.snapshots.tree import Step
-from kvorum.guests.volumes.references import own_volumes
 
 TEXT = """#notes of the guest
 boot: order=scsi0

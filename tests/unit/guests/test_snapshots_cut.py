@@ -22,10 +22,10 @@ from images_world import ImagesWorld, copy_of, fails_at, image_io, moments_of, o
 from kvorum.core.errors import Conflict, OutcomeUnknown
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import GuestConfig
+from kvorum.guests.config.references import own_volumes
 from kvorum.guests.errors import GuestError, GuestLocked
 from kvorum.guests.snapshots import tree
 from kvorum.guests.snapshots.snapshots import Snapshots
-from kvorum.guests.volumes.references import own_volumes
 from kvorum.guests.volumes.unfinished import VolumeOperation
 from kvorum.storage import StorageError
 from kvorum.storage.images import disk_files, operations

@@ -18,12 +18,12 @@ from guests_world import Lines, MemoryStore, Node
 from kvorum.core.errors import Conflict
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import GuestConfig
+from kvorum.guests.config.references import own_volumes
 from kvorum.guests.errors import AgentAbsent, GuestError, QmpError, QmpLost
 from kvorum.guests.gate import Operation
 from kvorum.guests.qemu.runtime import decode_record
 from kvorum.guests.snapshots import memory, quiesce, tree
 from kvorum.guests.snapshots.quiesce import resume_if_left_paused
-from kvorum.guests.volumes.references import own_volumes
 from kvorum.storage import StorageError
 from kvorum.storage.kinds.directory import copied_snapshots
 from kvorum.storage.kinds.directory import storage as directory

@@ -20,10 +20,10 @@ from kvorum.core.errors import Conflict, OutcomeUnknown
 from kvorum.core.ids import VolumeId
 from kvorum.core.intents import Intent
 from kvorum.core.recovery import Recovery
+from kvorum.guests.claims import guests_naming
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.errors import GuestError
 from kvorum.guests.methods import configuration, disks
-from kvorum.guests.volumes.claims import guests_naming
 from kvorum.guests.volumes.unfinished import Note, VolumeOperation
 from kvorum.storage import StorageError
 from kvorum.storage.images import disk_files, operations

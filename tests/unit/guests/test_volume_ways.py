@@ -13,7 +13,7 @@ import pytest
 from sample_archives import write_archive
 from tenants import MINE, THEIRS, Rights, Tenants
 
-from kvorum.backup.methods.restore import RestoreWork
+from kvorum.backup.restore.requests import RestoreWork
 from kvorum.backup.restore.restore import Restores
 from kvorum.core.errors import KvorumError
 from kvorum.guests.restoring import RestoreOptions

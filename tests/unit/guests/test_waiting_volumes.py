@@ -14,8 +14,8 @@ from kvorum.core.ids import VolumeId
 from kvorum.guests.change import Changes
 from kvorum.guests.clone.plan import CloneOptions
 from kvorum.guests.config import Disk, GuestConfig
+from kvorum.guests.config.references import own_volumes, renamed
 from kvorum.guests.disk_move.move import DiskMoveOptions, Mover
-from kvorum.guests.volumes.references import own_volumes, renamed
 
 pytestmark = pytest.mark.skipif(not shutil.which(guests_world.QEMU), reason="no QEMU here")
 MIB = 1 << 20

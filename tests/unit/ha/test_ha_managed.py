@@ -18,8 +18,8 @@ from kvorum.core.errors import Conflict, KvorumError
 from kvorum.guests import config_path
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.methods import clone, configuration, snapshots, status
-from kvorum.guests.methods.parameters import GuestPath
 from kvorum.guests.methods.settings import ConfigParameters
+from kvorum.guests.parameters import GuestPath
 from kvorum.ha.followers import Followers
 from kvorum.ha.managed import ManagedGuests
 from kvorum.ha.reports import CRM, CrmReport, encode

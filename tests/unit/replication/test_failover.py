@@ -24,11 +24,11 @@ from kvorum.core.features import (
 )
 from kvorum.core.ids import VolumeId
 from kvorum.guests import GuestConfig, config_path
+from kvorum.guests.destroy import Removal
 from kvorum.guests.disk_move.rescan import Rescan
 from kvorum.guests.fit import offers
-from kvorum.guests.lifecycle.destroy import Removal
+from kvorum.guests.leftovers import Leftovers
 from kvorum.guests.snapshots import tree
-from kvorum.guests.volumes.leftovers import Leftovers
 from kvorum.ha.daemons.replicas import ReplicaFacts
 from kvorum.ha.round import Lock, Takeover
 from kvorum.replication import failover

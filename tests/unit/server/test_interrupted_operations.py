@@ -18,7 +18,7 @@ from stand_ins import Lines
 
 from kvorum.core.intents import IntentLog
 from kvorum.core.recovery import Recovery, Urgency
-from kvorum.guests.volumes.leftovers import Leftovers
+from kvorum.guests.leftovers import Leftovers
 from kvorum.server.build import Daemon
 from kvorum.store.memory import MemoryStore
 

@@ -19,7 +19,7 @@ from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
 from kvorum.core.sections import Section, SectionFile
 from kvorum.guests import GuestConfig, config_path, owners, read_records
 from kvorum.guests.config.drives import is_cloudinit
-from kvorum.guests.methods.setting_rights import is_root
+from kvorum.guests.rights.settings import is_root
 from kvorum.interface import Boolean, Context, NoParameters, Parameters, Privilege, Schedule, method
 from kvorum.interface.formats import TextList
 from kvorum.tasks.schedule import OFF, enabled

@@ -7,7 +7,7 @@ from collections.abc import Collection
 
 from pydantic import Field
 
-from kvorum.backup.methods.restore import check_content, find_archive
+from kvorum.backup.restore.requests import check_content, find_archive
 from kvorum.backup.restore_test.isolation import next_backup
 from kvorum.backup.restore_test.runner import RestoreTests
 from kvorum.core.errors import KvorumError, ParameterError

@@ -12,9 +12,9 @@ from pydantic import Field
 from kvorum.access import read_users
 from kvorum.backup.errors import BackupError
 from kvorum.backup.methods.options import CHOOSE_GUESTS, BackupParameters, format_value
-from kvorum.backup.methods.restore import find_archive
 from kvorum.backup.methods.restore_test import start_next_test
 from kvorum.backup.restore.plan import CONFIG
+from kvorum.backup.restore.requests import find_archive
 from kvorum.backup.restore_test.isolation import is_test_vm
 from kvorum.backup.vzdump.defaults import BUILT_IN, DEFAULT_STORAGE, BackupDefaults, DefaultsFile
 from kvorum.backup.vzdump.job import BackupJob, BackupJobs
@@ -25,7 +25,7 @@ from kvorum.backup.worker import client
 from kvorum.core.errors import ParameterError, PermissionDenied
 from kvorum.core.sections import Section
 from kvorum.guests import owners
-from kvorum.guests.methods.setting_rights import is_root
+from kvorum.guests.rights.settings import is_root
 from kvorum.interface import (
     Authority,
     Boolean,

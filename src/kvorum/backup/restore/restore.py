@@ -31,13 +31,13 @@ from kvorum.guests.cloudinit import CloudInit
 from kvorum.guests.cluster_files import FIREWALL_FILE
 from kvorum.guests.config import Disk
 from kvorum.guests.config.drives import free_key
+from kvorum.guests.config.references import own_volumes
+from kvorum.guests.destroy import Removal
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.lifecycle import power
-from kvorum.guests.lifecycle.destroy import Removal
 from kvorum.guests.point_in_time import storage_daemon
 from kvorum.guests.restoring import RestoreOptions
 from kvorum.guests.volumes.creation import MAC_PREFIX
-from kvorum.guests.volumes.references import own_volumes
 from kvorum.guests.volumes.unfinished import CREATE_LOCK, Unfinished, VolumeOperation
 from kvorum.interface import TaskLog
 from kvorum.storage import OpenVolume, Source, StorageError, StorageKind, Storages

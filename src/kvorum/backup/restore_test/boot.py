@@ -20,8 +20,8 @@ from kvorum.core import durable
 from kvorum.core.intents import IntentLog
 from kvorum.core.recovery import DaemonLog, Pending
 from kvorum.guests import GuestError, GuestManager
+from kvorum.guests.destroy import Removal
 from kvorum.guests.gate import Origin
-from kvorum.guests.lifecycle.destroy import Removal
 from kvorum.interface import TaskLog
 
 AGENT_DEADLINE_S = 600.0

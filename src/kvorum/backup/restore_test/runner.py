@@ -17,8 +17,8 @@ from kvorum.backup.worker.jobs import Archive
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.guests import GuestError, GuestManager
+from kvorum.guests.destroy import Removal
 from kvorum.guests.gate import Origin
-from kvorum.guests.lifecycle.destroy import Removal
 from kvorum.guests.restoring import RestoreOptions
 from kvorum.interface import TaskLog
 from kvorum.storage import Storages, Verification

@@ -21,12 +21,12 @@ from kvorum.core.recovery import Urgency
 from kvorum.guests.clone import plan
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import is_foreign
+from kvorum.guests.config.references import check_own
 from kvorum.guests.errors import GuestError
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.lifecycle import next_start
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.snapshots import tree
-from kvorum.guests.volumes.references import check_own
 from kvorum.guests.volumes.settling import MarkedGuests
 from kvorum.interface import TaskLog
 from kvorum.storage import Storages

@@ -21,6 +21,7 @@ from pathlib import Path
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import owned
+from kvorum.guests.config.references import check_own
 from kvorum.guests.disk_move import mirror
 from kvorum.guests.disk_move.options import DiskMoveOptions, check, disk_of, moved, volume_of
 from kvorum.guests.errors import GuestError
@@ -31,7 +32,6 @@ from kvorum.guests.qemu.disks import blockdev, fd_set, node_name
 from kvorum.guests.qemu.firmware import guest_visible_bytes
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.qemu.starter import QemuStarter
-from kvorum.guests.volumes.references import check_own
 from kvorum.guests.volumes.unfinished import Unfinished
 from kvorum.interface import TaskLog
 from kvorum.storage import Storages, convert, make_durable

@@ -7,8 +7,8 @@ from dataclasses import dataclass
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import is_foreign, parse_drives
+from kvorum.guests.config.references import replaced
 from kvorum.guests.errors import GuestError
-from kvorum.guests.volumes.references import replaced
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,14 +11,14 @@ from dataclasses import dataclass
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
+from kvorum.guests.claims import guests_naming
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import owned
+from kvorum.guests.config.references import volume_references
 from kvorum.guests.disk_move.options import disk_of, snapshots_with, volume_of
 from kvorum.guests.errors import GuestError
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.lifecycle.manager import GuestManager
-from kvorum.guests.volumes.claims import guests_naming
-from kvorum.guests.volumes.references import volume_references
 from kvorum.guests.volumes.unfinished import Unfinished
 from kvorum.interface import TaskLog
 from kvorum.storage import StorageKind, Storages

@@ -15,13 +15,13 @@ from pathlib import Path
 
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import GuestConfig
+from kvorum.guests.config.references import replaced
 from kvorum.guests.disk_move import mirror
 from kvorum.guests.errors import GuestError, QmpLost
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.qemu import block_nodes, descriptors
 from kvorum.guests.qemu.disks import fd_set, lock_fd_set
 from kvorum.guests.qemu.guest import RunningGuest
-from kvorum.guests.volumes.references import replaced
 from kvorum.storage import Storages
 
 log = logging.getLogger(__name__)

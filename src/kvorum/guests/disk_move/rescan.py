@@ -8,13 +8,13 @@ from pathlib import Path
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
+from kvorum.guests.claims import ConfigurationClaims
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.devices import render_size
 from kvorum.guests.config.drives import is_disk_key
+from kvorum.guests.config.references import replaced, volume_references
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.lifecycle.manager import GuestManager
-from kvorum.guests.volumes.claims import ConfigurationClaims
-from kvorum.guests.volumes.references import replaced, volume_references
 from kvorum.interface import TaskLog
 from kvorum.storage import StorageError, Storages, Volume
 from kvorum.storage.claims import names_in

@@ -14,8 +14,8 @@ from kvorum.core.ids import VolumeId
 from kvorum.guests.config import Cpu, Disk, GuestConfig
 from kvorum.guests.config.cloud import custom
 from kvorum.guests.config.drives import is_cloudinit
+from kvorum.guests.config.references import VolumeReference, volume_references
 from kvorum.guests.qemu.processor import Processor
-from kvorum.guests.volumes.references import VolumeReference, volume_references
 from kvorum.storage import StorageEntry
 
 

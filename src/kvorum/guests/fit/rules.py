@@ -16,12 +16,12 @@ from dataclasses import replace
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import is_cloudinit
+from kvorum.guests.config.references import VolumeReference, foreign_message, volume_references
 from kvorum.guests.fit.model import Code, Finding, Guest, Needs, Node, Run, Verdict, Way, target_storage
 from kvorum.guests.hibernate.state import awake
 from kvorum.guests.qemu import cpu, memory, spice
 from kvorum.guests.qemu.processor import Processor
 from kvorum.guests.snapshots import tree
-from kvorum.guests.volumes.references import VolumeReference, foreign_message, volume_references
 
 _EMPTY_DRIVE = "none,media=cdrom"
 _SHUT_DOWN = "shut the VM down before you migrate it"

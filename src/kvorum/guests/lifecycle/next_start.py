@@ -8,11 +8,11 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from kvorum.core.errors import KvorumError
+from kvorum.guests.claims import holder_of
 from kvorum.guests.cloudinit import CloudInit
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.drives import is_cloudinit, owned
 from kvorum.guests.registry import Registry
-from kvorum.guests.volumes.claims import holder_of
 from kvorum.storage import Storages
 from kvorum.storage.claims import VolumeNeeded
 

@@ -21,13 +21,13 @@ from collections.abc import AsyncIterator, Callable, Iterator
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
+from kvorum.guests.claims import guests_naming
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.errors import DiskLocked, GuestError
 from kvorum.guests.lifecycle.stray_qemus import StrayQemus
 from kvorum.guests.qemu.disks import is_read_only
 from kvorum.guests.qemu.starter import QemuStarter
 from kvorum.guests.registry import Registry
-from kvorum.guests.volumes.claims import guests_naming
 from kvorum.storage.images import image_locks, lock_generations
 from kvorum.store import Delete, Store, Write
 

@@ -14,10 +14,10 @@ from collections.abc import AsyncIterator
 
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.errors import Conflict, KvorumError
+from kvorum.guests.claims import guests_naming
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.errors import GuestError
 from kvorum.guests.qemu.disks import is_read_only
-from kvorum.guests.volumes.claims import guests_naming
 from kvorum.storage import Storages
 from kvorum.store import Store
 

@@ -17,7 +17,7 @@ from kvorum.core.errors import ParameterError
 from kvorum.core.waiting import until_first
 from kvorum.guests.errors import AgentAbsent, GuestError
 from kvorum.guests.lifecycle.manager import GuestManager
-from kvorum.guests.methods.parameters import GuestPath
+from kvorum.guests.parameters import GuestPath
 from kvorum.guests.qemu.agent import AgentChannel
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.interface import Boolean, Command, Context, LoggedIn, Privilege, RootOnly, Where, method

@@ -12,8 +12,8 @@ from pydantic import Field
 from kvorum.core.errors import ParameterError
 from kvorum.core.ids import VolumeId
 from kvorum.guests.methods import configuration
-from kvorum.guests.methods.parameters import GuestPath
 from kvorum.guests.methods.settings import CreateParameters
+from kvorum.guests.parameters import GuestPath
 from kvorum.interface import Boolean, Command, Context, RootOnly, StorageName, TaskLog, Where, Work, method
 from kvorum.storage import Appliance, Storages, machine_settings, read_appliance
 

@@ -13,17 +13,17 @@ from kvorum.guests.clone import plan
 from kvorum.guests.clone.clone import Clones
 from kvorum.guests.clone.plan import CloneOptions
 from kvorum.guests.clone.template import Templates
+from kvorum.guests.cluster_options import mac_prefix
 from kvorum.guests.config import GuestConfig, options
+from kvorum.guests.config.references import own_volumes
 from kvorum.guests.lifecycle.manager import GuestManager
-from kvorum.guests.methods.cluster_options import mac_prefix
-from kvorum.guests.methods.parameters import GuestPath
-from kvorum.guests.methods.setting_rights import check_cloned
-from kvorum.guests.methods.volume_rights import check_copied
+from kvorum.guests.parameters import GuestPath
 from kvorum.guests.preconditions import check_volumes
 from kvorum.guests.rate import rate_kib_s
+from kvorum.guests.rights.settings import check_cloned
+from kvorum.guests.rights.volumes import check_copied
 from kvorum.guests.snapshots import tree
 from kvorum.guests.snapshots.disks import Disks
-from kvorum.guests.volumes.references import own_volumes
 from kvorum.interface import (
     AllOf,
     AnyOf,

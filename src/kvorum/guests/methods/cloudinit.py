@@ -11,7 +11,7 @@ from kvorum.guests.cloudinit.drive import Row, pending_rows
 from kvorum.guests.cloudinit.settings import masked
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.methods.configuration import changes_of
-from kvorum.guests.methods.parameters import GuestPath
+from kvorum.guests.parameters import GuestPath
 from kvorum.guests.registry import Registry
 from kvorum.interface import Command, Context, Privilege, Where, method
 from kvorum.storage import Storages

@@ -24,8 +24,8 @@ from kvorum.guests.lifecycle import power
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.lifecycle.ordered import walk
 from kvorum.guests.methods.bulk import SelectedGuests, check_online, require_all_named
-from kvorum.guests.methods.parameters import GuestPath
 from kvorum.guests.migration.migrations import MigrationRequest, Migrations
+from kvorum.guests.parameters import GuestPath
 from kvorum.guests.registry import owners
 from kvorum.guests.status.statistics import GuestRecord, read_records
 from kvorum.interface import (

@@ -10,17 +10,15 @@ from kvorum.access import put_in_pool, read_users, rights_on_guest
 from kvorum.core.errors import ParameterError
 from kvorum.guests.change import Changes, ConfigChange, LogLine
 from kvorum.guests.cloudinit.settings import MASK
+from kvorum.guests.cluster_options import mac_prefix
 from kvorum.guests.config import Disk, GuestConfig, options, pending
 from kvorum.guests.config.drives import is_disk_key
+from kvorum.guests.destroy import Removal
 from kvorum.guests.errors import GuestError
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.hibernate.hibernation import Hibernator
 from kvorum.guests.lifecycle import power
-from kvorum.guests.lifecycle.destroy import Removal
 from kvorum.guests.lifecycle.manager import GuestManager
-from kvorum.guests.methods.cluster_options import mac_prefix
-from kvorum.guests.methods.parameters import GuestPath, SkipLock, emptied, settings_of, words
-from kvorum.guests.methods.setting_rights import check_change, check_host_resources
 from kvorum.guests.methods.settings import (
     CONFIG_OWN,
     CREATE_OWN,
@@ -28,7 +26,7 @@ from kvorum.guests.methods.settings import (
     ConfigParameters,
     CreateParameters,
 )
-from kvorum.guests.methods.volume_rights import check_drive_rights
+from kvorum.guests.parameters import GuestPath, SkipLock, emptied, settings_of, words
 from kvorum.guests.preconditions import check_drives
 from kvorum.guests.qemu.commandline import Wiring, command_line, socket_names
 from kvorum.guests.qemu.disks import Drive
@@ -36,6 +34,8 @@ from kvorum.guests.qemu.nic.arguments import Link
 from kvorum.guests.rate import import_rates_kib_s
 from kvorum.guests.registry import SUSPENDED, Registry
 from kvorum.guests.restoring import RestoreOptions, Restoring
+from kvorum.guests.rights.settings import check_change, check_host_resources, check_may_create
+from kvorum.guests.rights.volumes import check_drive_rights
 from kvorum.guests.snapshots import tree
 from kvorum.guests.volumes.creation import VolumeCreator, new_identity, with_generated_values
 from kvorum.guests.volumes.unfinished import CREATE_LOCK, Unfinished
@@ -158,18 +158,6 @@ async def _restore_work(ctx: Context, p: CreateParameters, archive: str) -> Work
         pool=p.pool or "", rate_kib_s=p.bwlimit, changes=changes,
     )  # fmt: skip
     return await ctx.service(Restoring).work(ctx, options)
-
-
-def check_may_create(ctx: Context, vmid: int, pool: str | None) -> None:
-    """Check that the caller may create this guest, and that ``pool`` exists if one is given.
-
-    The caller needs ``VM.Allocate`` on the guest or on the pool.
-    """
-    in_pool = pool is not None and ctx.allowed(f"/pool/{pool}", "VM.Allocate")
-    if not in_pool:
-        ctx.require(f"/vms/{vmid}", "VM.Allocate")
-    if pool is not None and pool not in read_users(ctx.store).pools:
-        raise ParameterError({"pool": f"pool '{pool}' does not exist"})
 
 
 @method("GET", f"{_BASE}/config", permission=Privilege("/vms/{vmid}", "VM.Audit"), where=Where.NODE,

@@ -10,7 +10,7 @@ from kvorum.core.errors import ParameterError
 from kvorum.guests.console import SerialPorts
 from kvorum.guests.errors import GuestError
 from kvorum.guests.lifecycle.manager import GuestManager
-from kvorum.guests.methods.parameters import GuestPath, SkipLock
+from kvorum.guests.parameters import GuestPath, SkipLock
 from kvorum.interface import (
     Boolean,
     Command,

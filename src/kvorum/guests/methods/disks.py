@@ -17,10 +17,10 @@ from kvorum.guests.config.drives import is_disk_key
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.methods.configuration import changes_of
-from kvorum.guests.methods.parameters import GuestPath, SkipLock, words
-from kvorum.guests.methods.setting_rights import check_change
-from kvorum.guests.methods.volume_rights import check_resized
+from kvorum.guests.parameters import GuestPath, SkipLock, words
 from kvorum.guests.rate import rate_kib_s
+from kvorum.guests.rights.settings import check_change
+from kvorum.guests.rights.volumes import check_resized
 from kvorum.guests.volumes.unfinished import Unfinished
 from kvorum.interface import (
     Boolean,

@@ -11,8 +11,8 @@ import msgspec
 from pydantic import Field
 
 from kvorum.guests.errors import GuestError
-from kvorum.guests.methods.parameters import GuestPath
 from kvorum.guests.migration.request import Request
+from kvorum.guests.parameters import GuestPath
 from kvorum.interface import Context, NodeOnly, Where, method
 
 if TYPE_CHECKING:

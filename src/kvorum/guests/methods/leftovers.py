@@ -47,7 +47,7 @@ class CleanupParameters(LeftoversParameters):
         protected=True, commands=(Command("qm disk leftovers"),))  # fmt: skip
 async def leftovers(ctx: Context, p: LeftoversParameters) -> list[dict[str, object]]:
     """List the volumes, files and locks that interrupted operations or former guests left on this node."""
-    from kvorum.guests.volumes.leftovers import Leftovers
+    from kvorum.guests.leftovers import Leftovers
 
     return [msgspec.to_builtins(leftover) for leftover in await ctx.service(Leftovers).find()]
 
@@ -56,7 +56,7 @@ async def leftovers(ctx: Context, p: LeftoversParameters) -> list[dict[str, obje
         task=True, commands=(Command("qm disk cleanup"),))  # fmt: skip
 async def cleanup(ctx: Context, p: CleanupParameters) -> Work:
     """Remove what interrupted operations left on a node, without waiting for the automatic clean-up."""
-    from kvorum.guests.volumes.leftovers import Leftovers
+    from kvorum.guests.leftovers import Leftovers
 
     service = ctx.service(Leftovers)
     ctx.service(GuestManager).gate.check_quorum()

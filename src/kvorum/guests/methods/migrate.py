@@ -10,13 +10,13 @@ from typing import Literal
 
 from pydantic import Field
 
+from kvorum.guests.config.references import volume_references
 from kvorum.guests.fit import Code, Finding
 from kvorum.guests.gate import Origin
 from kvorum.guests.lifecycle.manager import GuestManager
-from kvorum.guests.methods.parameters import GuestPath, storage_map
 from kvorum.guests.migration.fit import verdicts
 from kvorum.guests.migration.migrations import MigrationRequest, Migrations
-from kvorum.guests.volumes.references import volume_references
+from kvorum.guests.parameters import GuestPath, storage_map
 from kvorum.interface import (
     Boolean,
     Command,

@@ -8,10 +8,9 @@ from typing import TYPE_CHECKING, Annotated
 from pydantic import Field, model_validator
 
 from kvorum.core.errors import ParameterError
-from kvorum.guests.methods.parameters import GuestPath, SkipLock, refused, with_settings
+from kvorum.guests.parameters import GuestPath, SkipLock, refused, with_settings
+from kvorum.guests.restoring import LIVE_RESTORE
 from kvorum.interface import Boolean, NodeName, Parameters, StorageName, Vmid
-
-LIVE_RESTORE = "Start the VM at once from the backup, and restore its disks while it runs."
 
 
 class _WithSettings(Parameters):

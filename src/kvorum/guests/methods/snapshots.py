@@ -9,7 +9,7 @@ from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.lifecycle import power
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.methods.configuration import shown_settings
-from kvorum.guests.methods.parameters import GuestPath
+from kvorum.guests.parameters import GuestPath
 from kvorum.guests.registry import Registry
 from kvorum.guests.snapshots import tree
 from kvorum.guests.snapshots.snapshots import Snapshots

@@ -10,7 +10,7 @@ from kvorum.guests.console.spice import SpiceSessions, relay_channel
 from kvorum.guests.console.viewer_file import SpiceConfig, spice_config
 from kvorum.guests.errors import GuestError
 from kvorum.guests.lifecycle.manager import GuestManager
-from kvorum.guests.methods.parameters import GuestPath
+from kvorum.guests.parameters import GuestPath
 from kvorum.interface import (
     Anyone,
     Context,

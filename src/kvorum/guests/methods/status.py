@@ -17,7 +17,7 @@ from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.hibernate.hibernation import Hibernator
 from kvorum.guests.lifecycle import power
 from kvorum.guests.lifecycle.manager import GuestManager
-from kvorum.guests.methods.parameters import GuestPath, SkipLock, refused
+from kvorum.guests.parameters import GuestPath, SkipLock, refused
 from kvorum.guests.snapshots.state_volume import default_state_storage as place_of_memory
 from kvorum.guests.status.row import Row, guest_row
 from kvorum.interface import (

@@ -12,6 +12,7 @@ from kvorum.core.features import FILE_SERVER_LOCKS
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import is_cloudinit, is_disk_key
+from kvorum.guests.config.references import volume_references
 from kvorum.guests.errors import GuestError
 from kvorum.guests.fit.model import ON_EVERY_NODE
 from kvorum.guests.lifecycle.manager import GuestManager
@@ -23,7 +24,6 @@ from kvorum.guests.qemu import block_nodes, locks
 from kvorum.guests.qemu.firmware import guest_visible_bytes
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.qemu.peripherals import TPM_BYTES
-from kvorum.guests.volumes.references import volume_references
 from kvorum.interface import TaskLog
 from kvorum.storage import Storages
 from kvorum.storage.names import owner

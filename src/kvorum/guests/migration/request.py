@@ -12,10 +12,10 @@ import msgspec
 
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import migrates_without_copy
+from kvorum.guests.config.references import renamed, volume_references
 from kvorum.guests.fit import Guest, Node, Run, Way, judge
 from kvorum.guests.migration import network
 from kvorum.guests.qemu.processor import Processor
-from kvorum.guests.volumes.references import renamed, volume_references
 from kvorum.storage import StorageEntry
 
 

@@ -29,10 +29,10 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.core.intents import Intent, IntentLog, read_all
 from kvorum.core.recovery import DaemonLog, Finisher, Pending, Urgency
+from kvorum.guests.claims import ConfigurationClaims, guests_naming
 from kvorum.guests.errors import GuestError
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.lifecycle.manager import GuestManager
-from kvorum.guests.volumes.claims import ConfigurationClaims, guests_naming
 from kvorum.interface import TaskLog
 from kvorum.storage import Storages, names
 from kvorum.storage.claims import Claim, RecordClaimant, VolumeNeeded

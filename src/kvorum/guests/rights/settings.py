@@ -1,4 +1,4 @@
-"""Checks whether the caller may set, delete or revert a guest's settings.
+"""Checks whether the caller may create a guest, and set, delete or revert its settings.
 
 For example, changing ``cores`` needs the privilege ``VM.Config.CPU``. Some settings run programs on the node
 or expose the node's devices. Only root may change those settings.
@@ -8,7 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from kvorum.core.errors import PermissionDenied
+from kvorum.access import read_users
+from kvorum.core.errors import ParameterError, PermissionDenied
 from kvorum.guests.config import Disk, GuestConfig, Nic, cloud
 from kvorum.guests.config.drives import is_cloudinit, is_disk_key, parse_drives
 from kvorum.guests.config.hardware import Usb
@@ -46,6 +47,18 @@ BRIDGES = "/sdn/zones/localnetwork"
 def is_root(ctx: Context) -> bool:
     """Returns whether the caller is ``root@pam`` itself, rather than another user or an API token."""
     return ctx.identity.user == "root@pam" and ctx.identity.token is None
+
+
+def check_may_create(ctx: Context, vmid: int, pool: str | None) -> None:
+    """Check that the caller may create this guest, and that ``pool`` exists if one is given.
+
+    The caller needs ``VM.Allocate`` on the guest or on the pool.
+    """
+    in_pool = pool is not None and ctx.allowed(f"/pool/{pool}", "VM.Allocate")
+    if not in_pool:
+        ctx.require(f"/vms/{vmid}", "VM.Allocate")
+    if pool is not None and pool not in read_users(ctx.store).pools:
+        raise ParameterError({"pool": f"pool '{pool}' does not exist"})
 
 
 def privileges(key: str, value: str) -> frozenset[str]:

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import GuestConfig
+from kvorum.guests.config.references import own_volumes
 from kvorum.guests.disk_move.rescan import all_volumes
 from kvorum.guests.errors import GuestError
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.lifecycle.manager import GuestManager
-from kvorum.guests.volumes.references import own_volumes
 from kvorum.guests.volumes.unfinished import Unfinished
 from kvorum.interface import TaskLog
 from kvorum.storage import Storages

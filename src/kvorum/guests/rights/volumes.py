@@ -17,9 +17,9 @@ from kvorum.core.ids import VolumeId
 from kvorum.guests.cloudinit.drive import new_drive_storage
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import content_type_error, is_cloudinit, is_disk_key, parse_drives
+from kvorum.guests.config.references import volume_references
 from kvorum.guests.errors import GuestError
-from kvorum.guests.methods.setting_rights import is_root
-from kvorum.guests.volumes.references import volume_references
+from kvorum.guests.rights.settings import is_root
 from kvorum.interface import Context
 from kvorum.storage.names import base_owner, content, owner
 
