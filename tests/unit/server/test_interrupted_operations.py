@@ -18,7 +18,10 @@ from stand_ins import Lines
 
 from kvorum.core.intents import IntentLog
 from kvorum.core.recovery import Recovery, Urgency
+from kvorum.guests import GuestManager
+from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.leftovers import Leftovers
+from kvorum.guests.snapshots.snapshots import Snapshots
 from kvorum.server.build import Daemon
 from kvorum.store.memory import MemoryStore
 
@@ -150,6 +153,17 @@ async def test_what_cannot_be_finished_is_kept_and_stays_listed(tmp_path: Path, 
     (listed,) = await leftovers.find()
     assert left.says in listed.why and left.says in log.text and "qm unlock" not in log.text
     assert is_locked(store) == bool(left.config) and all((tmp_path / path).exists() for path in left.files)
+
+
+async def test_the_clean_up_of_a_busy_guest_is_tried_again(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("kvorum.guests.gate.gate.BUSY_WAIT_S", 0.0)
+    daemon, store = await restarted(tmp_path, FINISHED["snapshot"])
+    finisher = daemon.services.get(Snapshots).finisher
+    async with daemon.services.get(GuestManager).gate.hold(Operation(Kind.CLEAN_UP, 100, Origin.RECOVERY)):
+        await finisher.finish(None)
+    assert is_locked(store) and finisher.needs_recovery.is_set()
 
 
 async def test_every_intent_log_has_a_finisher(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -57,7 +57,7 @@ class MarkedGuests:
                     async with self.manager.gate.hold(clean_up):
                         await self.finish_or_undo(vmid, task_log or DaemonLog())
             except GuestLocked:
-                continue  # another operation is under way
+                retry.set()  # the mark may be that of a running operation, or the guest may only be busy
             except KvorumError as error:
                 log.info("VM %d: %s: %s", vmid, self.purpose, error)
                 retry.set()
