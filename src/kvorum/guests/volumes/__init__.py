@@ -1,1 +1,1 @@
-"""Creates guests' volumes, finds them in configurations, and removes those that no guest uses."""
+"""Creates guests' volumes, and removes those that no guest uses."""
