@@ -4,7 +4,19 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from kvorum.ha.agent import Action, Agent, Job, Leaving, Policy, finish, leave, may_end, needs_lease, plan
+from kvorum.ha.agent import (
+    FREE_RETRIES,
+    Action,
+    Agent,
+    Job,
+    Leaving,
+    Policy,
+    finish,
+    leave,
+    may_end,
+    needs_lease,
+    plan,
+)
 from kvorum.ha.model import Disarm, ManagerStatus, Mode, NodeState, Resource, Result, State, Status
 
 SID = "vm:100"
@@ -129,3 +141,12 @@ def test_a_node_that_reboots_in_maintenance_waits_for_guests_that_may_still_move
         in_maintenance(State.STARTED, maintenance_node="n1", failed_moves=1),
     ):
         assert plan(agent, status, HERE, [SID])[0].mode is Mode.MAINTENANCE
+
+
+def test_a_start_that_fails_for_a_passing_reason_is_repeated_but_not_for_ever() -> None:
+    agent = Agent("n1")
+    for _ in range(FREE_RETRIES):
+        agent = finish(agent, START, False, HERE, try_again=True)
+    assert not agent.failures and not agent.results
+    assert finish(agent, START, True, HERE) == finish(Agent("n1"), START, True, HERE)
+    assert finish(agent, START, False, HERE, try_again=True).failures == {SID: 1}

@@ -9,7 +9,7 @@ import asyncio
 import contextlib
 import os
 import re
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from dataclasses import dataclass
 from enum import Flag, auto
 from pathlib import Path
@@ -236,6 +236,15 @@ async def test_the_gate_decides_alike_for_every_kind_and_origin(guest: Guest) ->
     assert guest.is_idle()
 
 
+@pytest.mark.parametrize("guest", [Is.BACKED_UP], indirect=True, ids=["BACKED_UP"])
+async def test_a_running_backup_counts_as_an_operation(guest: Guest) -> None:
+    await guest.arrange("stopped")
+    assert await guest.call("GET", f"{OWN}/leftovers") == []
+    with pytest.raises(KvorumError, match=r"VM 100 is busy \(backup\)"):
+        await guest.call("POST", f"{OWN}/qemu/100/unlock")
+    await guest.finish_backup()
+
+
 # The real operations
 
 
@@ -315,7 +324,7 @@ async def try_replica(guest: Guest) -> None:
 async def roll_back_to_point(guest: Guest) -> None:
     await guest.replicate()
     point, *_ = await guest.call("GET", "/kvorum/replication/100-0/points")
-    await guest.call("POST", "/kvorum/nodes/NODE/replication/100-0/rollback", point=point["id"])
+    await guest.call("POST", "/kvorum/nodes/NODE/replication/100-0/rollback", point=point["point"])
 
 
 async def take_over(guest: Guest) -> None:
@@ -332,10 +341,13 @@ async def take_over(guest: Guest) -> None:
 async def fail_over(guest: Guest) -> None:
     await guest.cluster[guest.other].boot()
     add_participant(guest.cluster[guest.other].daemon.services, guest)
+    await guest.replicate()
     await guest.cluster.manage(100)
     guest.situation |= Is.UNDER_HA
     await take_over(guest)
     await until(lambda: guest.cluster.runs_on(100))
+    await guest.call("DELETE", "/cluster/ha/resources/vm:100")
+    guest.situation = Is.REPLICATED
 
 
 def by(origin: Origin, *kinds: Kind) -> tuple[Pair, ...]:
@@ -440,7 +452,7 @@ async def test_every_operation_runs_or_is_refused_and_leaves_nothing_behind(gues
 
 
 @contextlib.contextmanager
-def noted(text: str) -> Any:
+def noted(text: str) -> Iterator[None]:
     try:
         yield
     except BaseException as error:
@@ -468,7 +480,7 @@ async def walk(guest: Guest, way: Way) -> None:
     if way.passes[0][0] is Kind.DESTROY:
         assert "100" not in cluster.store.guests()
         return
-    if is_managed and way.status == "running" and way.passes[0] in (*by(HOST, K.SHUTDOWN), *HIBERNATIONS):
+    if is_managed and (way.passes[0] == (K.SHUTDOWN, HOST) or way.passes[0][0] is K.HIBERNATE):
         await until(lambda: cluster.runs_on(100))  # HA starts the guest again
     if not guest.backup:
         await until(guest.is_idle)
@@ -476,6 +488,3 @@ async def walk(guest: Guest, way: Way) -> None:
     cluster.runs_on(100)  # fails if the guest runs twice
     leftovers = await guest.call("GET", f"{OWN}/leftovers")
     assert not [row for row in leftovers if row["kind"] != "last-state"]
-
-
-HIBERNATIONS = [(Kind.HIBERNATE, USER), (Kind.HIBERNATE, BULK)]
