@@ -26,6 +26,7 @@ from kvorum.guests.config import GuestConfig
 from kvorum.guests.disk_move.move import Mover
 from kvorum.guests.disk_move.options import DiskMoveOptions
 from kvorum.guests.late_removals import LateRemovals
+from kvorum.guests.migration.copies import Copies
 from kvorum.guests.migration.options import MigrationOptions
 from kvorum.guests.migration.request import Answer
 from kvorum.guests.migration.source import Migration, Services
@@ -176,7 +177,8 @@ class World:
         await mover.move(DiskMoveOptions(100, "scsi0", "local", "qcow2"), self.log)
 
     async def migrate(self) -> None:
-        services = Services(self.manager, self.node.storages, Target(), self.node.unfinished)
+        copies = self.node.services.get(Copies)
+        services = Services(self.manager, self.node.storages, Target(), self.node.unfinished, copies)
         options = MigrationOptions(vmid=100, target="n2", online=True, with_local_disks=True)
         await Migration(services, options, self.log).run()
 

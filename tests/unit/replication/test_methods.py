@@ -16,6 +16,7 @@ from built import services_in
 from kvorum.access import AccessAuthority
 from kvorum.core.errors import Conflict, KvorumError, ParameterError, PermissionDenied
 from kvorum.core.features import NODE_RECORD_KEY, Advertised, NodeVersion, NodeVersions, own_advertised
+from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.interface import Context, Identity, NoParameters
 from kvorum.notifications import Event
 from kvorum.replication import replica
@@ -296,11 +297,11 @@ async def test_a_replicated_guest_is_destroyed_only_together_with_its_jobs(ctx: 
     await jobs.create(ctx, CreateParameters(id="100-0", target="n2"))
     requirements = Requirements(ctx.store, ctx.services.get(Storages))
     with pytest.raises(KvorumError, match="replication job '100-0'; remove the job first"):
-        requirements.check_destroy(100, purge=False)
-    requirements.check_destroy(100, purge=True)
+        requirements.check(Operation(Kind.DESTROY, 100, Origin.USER, purge=False))
+    requirements.check(Operation(Kind.DESTROY, 100, Origin.USER, purge=True))
     await declared_files.purge(ctx.store, 100)
     assert "remove_job full" in text(ctx)
-    requirements.check_destroy(100, purge=False)
+    requirements.check(Operation(Kind.DESTROY, 100, Origin.USER, purge=False))
 
 
 async def test_the_first_job_replaces_no_file_that_was_written_meanwhile(
