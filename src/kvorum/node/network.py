@@ -20,7 +20,7 @@ LOCAL_BRIDGES = frozenset({"bridge", "OVSBridge"})
 ALL_BRIDGES = LOCAL_BRIDGES | {"vnet"}
 
 _GUEST_INTERFACE = re.compile(r"(tap|veth|fwbr|fwpr|fwln)\d+[ip]?\d*o?\d*")
-_LOOPBACK, _UP = 0x8, 0x1  # IFF_LOOPBACK, IFF_UP: netdevice(7)
+_LOOPBACK, _UP, _CARRIER = 0x8, 0x1, 0x10000  # IFF_LOOPBACK, IFF_UP, IFF_LOWER_UP: netdevice(7)
 _ETHERNET = 1  # ARPHRD_ETHER: linux/if_arp.h
 _MAIN_TABLE = 254  # RT_TABLE_MAIN: rtnetlink(7)
 _VLAN_RANGES = 0x4  # RTEXT_FILTER_BRVLAN_COMPRESSED: linux/rtnetlink.h
@@ -74,6 +74,8 @@ class Link:
     """The untagged VLAN of a port of a VLAN-aware bridge. ``None`` for any other interface."""
     tagged: tuple[tuple[int, int], ...] = ()
     """The tagged VLANs of such a port, as ranges of the form ``(first, last)``."""
+    carrier: bool = field(default=True, compare=False)
+    """Whether the interface is up and has a signal, as a card has with a cable to a running switch."""
 
     @property
     def has_dynamic_ipv6(self) -> bool:
@@ -221,6 +223,7 @@ def _link(message: object, addresses: tuple[Address, ...], gateways: tuple[str, 
         kind=kind or "",
         up=bool(header["flags"] & _UP),
         loopback=bool(header["flags"] & _LOOPBACK),
+        carrier=bool(header["flags"] & _CARRIER),
         mtu=get("IFLA_MTU") or 0,
         master=get("IFLA_MASTER"),
         parent=get("IFLA_LINK"),

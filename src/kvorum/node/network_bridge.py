@@ -61,6 +61,19 @@ def plan(facts: Facts, bridge: str, card: str | None) -> FirstBridge:
     return FirstBridge(link.name, _with_bridge(facts.file, bridge, link).render())
 
 
+def announcement(running: Running, bridge: str, card: str) -> str:
+    """Returns the task's first line. A card without an address may be the wrong one, so the line says so."""
+    if _has_address(running, card):
+        return f"moving the addresses of {card} to {bridge}; connections pause for a moment"
+    routed = ", ".join(name for name, link in running.links.items() if link.gateways)
+    line = f"creating {bridge} on {card}, which has no address"
+    return f"{line}; the default route uses {routed}" if routed else line
+
+
+def _has_address(running: Running, name: str) -> bool:
+    return any(not own.interface.is_link_local for own in running.links[name].addresses)
+
+
 def _port_of_existing(facts: Facts, bridge: str, card: str | None, *, configured: bool) -> str:
     """Returns the card of a bridge that already is as requested. Refuses any other use of the name."""
     running = facts.running
@@ -72,9 +85,15 @@ def _port_of_existing(facts: Facts, bridge: str, card: str | None, *, configured
     ports = [name for name, link in running.links.items() if running.master(name) == bridge]
     ports = [name for name in ports if running.links[name].kind != "tun"]
     if running.links[bridge].kind != "bridge" or not ports or (card and card not in ports):
+        removal = (
+            f", or remove the bridge first with 'pvesh delete /nodes/localhost/network/{bridge}' and "
+            "'pvesh set /nodes/localhost/network'"
+        )
+        # Nobody should be told to remove the bridge through which they reach the node.
+        is_spare = configured and running.links[bridge].kind == "bridge" and not _has_address(running, bridge)
         raise Conflict(
             f"'{bridge}' already exists, and is not a bridge on {f'{card!r}' if card else 'a card'}; "
-            "choose another name with --bridge"
+            f"choose another name with --bridge{removal if is_spare else ''}"
         )
     if not configured:
         raise Conflict(

@@ -74,6 +74,16 @@ def problems_of(
                 {"vmid": vmid, "bridge": bridge, "node": node},
             )
     for bridge in sorted(bridges):
+        if cards := ", ".join(_unplugged_cards(running, bridge)):
+            yield Problem(
+                "bridge-unplugged",
+                Severity.WARNING,
+                Object.node(node),
+                f"The bridge {bridge} on node {node} has no link on {cards}, so its VMs can't reach the "
+                "network.",
+                f"Check the cable and the switch of {cards}, or give {bridge} another port.",
+                {"node": node, "bridge": bridge, "ports": cards},
+            )
         if _keeps_vlans_on_node(running, bridge):
             yield Problem(
                 "bridge-without-vlans",
@@ -87,6 +97,15 @@ def problems_of(
             )
     if tools.program:
         yield from _problems_of_file(node, file, tools, running, configured)
+
+
+def _unplugged_cards(running: Running, bridge: str) -> list[str]:
+    """Returns the names of a bridge's cards if none of its ports to the outside has a carrier."""
+    ports = [link for name, link in running.links.items() if running.master(name) == bridge]
+    outside = [port for port in ports if not is_guest_interface(port.name)]
+    if any(port.carrier for port in outside):
+        return []
+    return sorted(port.name for port in outside if port.kind != "tun")  # libvirt keeps idle taps
 
 
 def _keeps_vlans_on_node(running: Running, bridge: str) -> bool:

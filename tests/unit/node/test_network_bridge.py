@@ -26,7 +26,7 @@ from network_world import (
 from kvorum.core.errors import Conflict, ParameterError
 from kvorum.node.interfaces import Interfaces
 from kvorum.node.network import Address, Link
-from kvorum.node.network_bridge import WIRELESS, Facts, FirstBridge, plan
+from kvorum.node.network_bridge import WIRELESS, Facts, FirstBridge, announcement, plan
 from kvorum.node.network_config import change, with_port_identity
 from kvorum.node.network_rules import options_of
 from kvorum.node.network_sources import Sourced
@@ -143,6 +143,8 @@ def test_a_second_run_changes_nothing(text: str, included: str) -> None:
         (HEAD, [PORT, replace(BRIDGE, name="br0")], {"card": "eno1"}, "already part of 'br0'"),
         (BRIDGED, [CARD], {}, "'vmbr0' is configured in /etc/network/interfaces, but is not up"),
         (BRIDGED, [PORT, BRIDGE, SPARE], {"card": "eno2"}, "is not a bridge on 'eno2'"),
+        (BRIDGED, [PORT, BRIDGE, SPARE], {"card": "eno2"}, "choose another name with --bridge$"),
+        (BRIDGED, [PORT, replace(BRIDGE, addresses=()), SPARE], {"card": "eno2"}, "remove the bridge first"),
         (BRIDGED, [TAP, BRIDGE], {}, "is not a bridge on a card"),
         (HEAD, [PORT, BRIDGE], {}, "already exists, but is not in /etc/network/interfaces"),
     ],
@@ -152,6 +154,18 @@ def test_a_bridge_that_can_not_work_is_refused(
 ) -> None:
     with pytest.raises(Conflict, match=message):
         planned(text, *links, **options)
+
+
+@pytest.mark.parametrize(
+    ("links", "card", "line"),
+    [
+        ([CARD, SPARE], "eno1", "moving the addresses of eno1 to vmbr0; connections pause for a moment"),
+        ([SPARE], "eno2", "creating vmbr0 on eno2, which has no address"),
+        ([CARD, SPARE], "eno2", "creating vmbr0 on eno2, which has no address; the default route uses eno1"),
+    ],
+)
+def test_the_log_says_whether_the_card_has_addresses(links: list[Link], card: str, line: str) -> None:
+    assert announcement(running(*links), "vmbr0", card) == line
 
 
 @pytest.mark.parametrize(

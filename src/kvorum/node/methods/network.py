@@ -458,7 +458,7 @@ async def create_bridge(ctx: Context, p: NewBridge) -> Work:
             if await asyncio.to_thread(_read_current_and_pending, files) != (current, pending):
                 raise Conflict("the network configuration was changed in the meantime; try again")
             await durable.in_thread(files.remove, PENDING)
-            log.line(f"moving the addresses of {planned.card} to {p.bridge}; connections pause for a moment")
+            log.line(network_bridge.announcement(running, p.bridge, planned.card))
             try:
                 await change.apply(
                     planned.text, log, remote=False, confirm_s=p.revert_after, same_addresses=True
