@@ -84,6 +84,20 @@ def test_a_guest_stays_on_a_bridge_that_ifupdown_changes(server):
     assert_guest_keeps_its_network(server, mtu=1400)
 
 
+def test_the_boot_with_ifupdown_waits_for_a_late_card(server):
+    server.run("qm", "stop", str(VMID))
+    rule = "install virtio_net sleep 30; modprobe --ignore-install virtio_net\n"
+    server.run("tee", "/etc/modprobe.d/late-card.conf", input=rule)
+    server.lab.reboot(server.name)
+    server.until(f"qm status {VMID} | grep -q running", timeout_s=300)
+    journal = server.shell(f"journalctl -b -o cat | grep -E 'Waiting for a max|{CARD}: renamed'")
+    server.run("rm", "/etc/modprobe.d/late-card.conf")
+    assert journal.index("Waiting for a max") < journal.index(f"{CARD}: renamed")
+    assert_connected(server, "vmbr0")
+    Guest(server.lab, VMID).report()
+    assert server.run("systemctl", "--failed", "--plain", "--no-legend") == ""
+
+
 def test_the_boot_with_ifupdown2_waits_for_a_slow_bridge(server):
     server.run("qm", "stop", str(VMID))
     server.shell(
