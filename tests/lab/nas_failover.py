@@ -323,6 +323,8 @@ async def a_migration_and_a_second_failure(cluster: Cluster, n2: Client, n3: Cli
 
 
 async def disks_move(n2: Client) -> None:
+    for name in ("first", "second"):
+        await n2.snapshots.delete(100, name, who=ROOT, log=LOG)
     mover = Mover(n2.manager, n2.storages, n2.unfinished)
     for key in ("scsi0", "efidisk0"):
         old = n2.volume(100, key)
