@@ -243,7 +243,9 @@ class ManagedGuests(Participant, Fencing):
         return Progress(
             sid,
             store.node,
-            Request.IGNORED if resource is None else resource.request,
+            resource.request
+            if resource and daemons_run(store) and is_ha_managed(resource, record)
+            else Request.IGNORED,
             status,
             is_queued=order is not None
             and queue is not None

@@ -21,6 +21,7 @@ class Progress:
     node: str
     """This node."""
     requested: Request
+    """``IGNORED`` if commands for the guest no longer go through HA, for whatever reason."""
     status: Status | None
     is_queued: bool = False
     """Whether the request's order is still in ha/crm_commands."""

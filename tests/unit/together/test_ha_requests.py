@@ -75,6 +75,16 @@ async def test_a_request_gives_up_if_ha_makes_no_progress(
     await until(lambda: three_nodes.runs_on(100))
 
 
+async def test_a_request_ends_when_the_guest_leaves_ha(three_nodes: ThreeNodes) -> None:
+    await three_nodes.create(100)
+    await three_nodes.manage(100, "stopped")
+    async with three_nodes["n1"].service(GuestManager).gate.hold(Operation(Kind.RESIZE, 100, Origin.USER)):
+        start = await three_nodes.call("POST", f"{VM}/status/start")
+        await until(lambda: three_nodes.ha_state(100) == "started")
+        await three_nodes.call("DELETE", "/cluster/ha/resources/vm:100")
+        assert "HA no longer manages vm:100" in (await three_nodes.wait(start)).status
+
+
 async def test_a_stop_of_a_busy_guest_is_repeated_instead_of_ending_in_error(
     three_nodes: ThreeNodes, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -19,7 +19,7 @@ from unittest.mock import AsyncMock
 import msgspec
 import pytest
 from built import add_participant
-from three_nodes import TaskFailed, ThreeNodes, until
+from three_nodes import DEADLINE_S, TaskFailed, ThreeNodes, until
 
 from kvorum.backup.restore_test import boot
 from kvorum.backup.worker import client
@@ -30,6 +30,7 @@ from kvorum.guests.lifecycle import manager as manager_module
 from kvorum.guests.lifecycle.host_boot import HostGuests
 from kvorum.guests.snapshots import memory, quiesce
 from kvorum.interface import Work
+from kvorum.replication import failover
 from kvorum.replication.jobs import jobs
 from kvorum.tasks import TaskRunner
 
@@ -156,6 +157,7 @@ class Guest(Participant):
     async def replicate(self) -> None:
         """Wait until the guest's job points away from the guest's node, and run it."""
         await until(lambda: jobs(self.cluster.store)["100-0"].target == self.other)
+        await until(lambda: not failover.pending(self.cluster.store, 100))
         await self.cluster.run_replication(100)
 
     async def newest_backup(self) -> str:
@@ -342,7 +344,11 @@ async def fail_over(guest: Guest) -> None:
     await guest.cluster[guest.other].boot()
     add_participant(guest.cluster[guest.other].daemon.services, guest)
     await guest.replicate()
-    await guest.cluster.manage(100)
+    async with asyncio.timeout(DEADLINE_S):
+        while not guest.cluster.ha_state(100):
+            with contextlib.suppress(KvorumError):  # HA refuses until the target has announced its replica
+                await guest.cluster.manage(100)
+            await asyncio.sleep(0.05)
     guest.situation |= Is.UNDER_HA
     await take_over(guest)
     await until(lambda: guest.cluster.runs_on(100))
