@@ -348,7 +348,7 @@ async def test_only_the_removal_of_the_last_state_removes_an_old_raw_disk(lost: 
     await Rescan(node.manager, node.storages).run([100], log, "root@pam")
     assert str(volume) not in node.manager.registry.file(100).text
     removal = Removal(node.manager, node.storages, node.unfinished)
-    await removal.destroy(100, unreferenced=True, who="root@pam", log=log)
+    await removal.destroy(100, purge=True, unreferenced=True, who="root@pam", log=log)
     await leftovers.clean(log, orphans=True)
     assert path.exists()
     await leftovers.forget(100, log)

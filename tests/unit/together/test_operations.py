@@ -469,7 +469,7 @@ def noted(text: str) -> Iterator[None]:
 async def walk(guest: Guest, way: Way) -> None:
     cluster, is_managed = guest.cluster, Is.UNDER_HA in guest.situation
     outcome = expected(*way.passes[0], guest.situation)
-    if guest.backup and outcome == "HA":
+    if Is.BACKED_UP in guest.situation and outcome == "HA":
         return  # HA waits for the end of the backup
     await guest.arrange(way.status)
     guest.passed.clear()

@@ -182,10 +182,10 @@ class Gate:
 
     def _check_all(self, operation: Operation) -> None:
         self.ask_participants(operation)
-        if self.take_over(operation) is not None:
-            raise GuestLocked(f"VM {operation.vmid} has come under HA in the meantime; try again")
         self._check_quorum_for(operation)
         self._check_free(operation)
+        if self.take_over(operation) is not None:
+            raise GuestLocked(f"VM {operation.vmid} has come under HA in the meantime; try again")
 
     def _check_quorum_for(self, operation: Operation) -> None:
         if not operation.kind.rules.needs_quorum or operation.without_quorum:
