@@ -17,6 +17,7 @@ import fake_events
 import fake_ha
 import fake_node
 import fake_notifications
+import fake_operations
 import fake_problems
 import fake_replication
 import fake_rights
@@ -178,6 +179,7 @@ def application(world: World) -> web.Application:
     fake_notifications.add_routes(app, api)
     fake_backup_jobs.add_routes(app, api)
     fake_problems.add_routes(app, api)
+    fake_operations.add_routes(app, api)
     app.router.add_post(f"{api}/kvorum/nodes/{{node}}/ha/enable", fake_ha.enable)
     app.router.add_get(f"{api}/storage/{{storage}}", fake_storage.entry)
     app.router.add_put(f"{api}/storage/{{storage}}", fake_storage.change)

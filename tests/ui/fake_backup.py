@@ -13,7 +13,7 @@ async def make(request: web.Request) -> web.Response:
     vmid, storage = str(form.get("vmid", "100")), str(form["storage"])
     name = f"backup/vzdump-qemu-{vmid}-2026_03_13-21_00_04.vma.zst"
     row: Json = {"volid": f"{storage}:{name}", "content": "backup", "format": "vma.zst", "size": GIB}
-    row |= {"vmid": int(vmid), "ctime": 1_773_435_604, "notes": form.get("notes-template", "")}
+    row |= {"vmid": int(vmid.split(",")[0]), "ctime": 1_773_435_604, "notes": form.get("notes-template", "")}
     lines = ["INFO: Backup job finished successfully"]
     node = request.match_info["node"]
     return data(world.begin(node, "vzdump", vmid, lines, lambda: world.volumes.append(row)))

@@ -52,17 +52,12 @@ async def uncovered(request: web.Request) -> web.Response:
     return data([] if any(job.get("all") for job in world.backup_jobs.values()) else rows)
 
 
-async def pools(request: web.Request) -> web.Response:
-    return data([{"poolid": "web"}])
-
-
 def add_routes(app: web.Application, api: str) -> None:
     """Add all paths of backup jobs."""
     path = f"{api}/cluster/backup"
     app.router.add_get(path, jobs)
     app.router.add_get(f"{path}/{{id}}", read)
     app.router.add_get(f"{api}/cluster/backup-info/not-backed-up", uncovered)
-    app.router.add_get(f"{api}/pools", pools)
     app.router.add_post(path, write)
     app.router.add_put(f"{path}/{{id}}", write)
     app.router.add_delete(f"{path}/{{id}}", write)

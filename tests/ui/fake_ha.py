@@ -24,6 +24,8 @@ async def status(request: web.Request) -> web.Response:
         row: Json = {"id": f"lrm:{node}", "type": "lrm", "node": node}
         is_active = any(world.guests[int(sid[3:])]["node"] == node for sid in ha.resources)
         state = "active, watchdog active" if is_active else "idle, watchdog standby"
+        if node in ha.in_maintenance:
+            state = "maintenance mode, watchdog standby"
         agent_status = {"status": f"{node} ({state}, {_TIME})", "timestamp": 9}
         rows.append(
             row | (agent_status if node in ha.agents else {"status": f"{node} (unable to read lrm status)"})

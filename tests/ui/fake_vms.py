@@ -74,6 +74,7 @@ async def set_guest_config(request: web.Request) -> web.Response:
     def on_done() -> None:
         details.change(form, guest["status"] == "running")
         guest["name"] = details.settings.get("name", guest["name"])
+        guest["tags"] = details.settings.get("tags")
 
     if request.method == "POST":
         return data(world.begin(guest["node"], "qmconfig", vmid, ["update VM"], on_done))

@@ -101,6 +101,7 @@ class Ha:
     rules: list[Json] = field(default_factory=list)
     refuse: str = ""
     """When set, changes are refused with this message."""
+    in_maintenance: set[str] = field(default_factory=set)
     log: list[str] = field(default_factory=list)
     """The messages in the cluster's log."""
 
@@ -226,6 +227,10 @@ class World:
     """Files and disks on storages."""
     problems: list[Json] = field(default_factory=list)
     """The list of problems, without the entries for offline nodes."""
+    pools: dict[str, str] = field(default_factory=lambda: {"web": ""})
+    """The comment of each pool."""
+    has_samples: bool = True
+    """Whether the nodes have recorded any usage."""
     refuse_scans: str = ""
     """When set, questions to file servers fail with this message."""
     refuse_settings: dict[str, str] = field(default_factory=dict)

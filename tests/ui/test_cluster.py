@@ -248,7 +248,9 @@ class TestJoin:
         assert changes(server)[0][2]["keep-guests"] == "1"
 
     def test_a_refusal_names_the_check_box_and_no_option_of_a_command(self, standalone: Page) -> None:
-        (refusal,) = join_refusals(HostFacts("pve", (), False, False, False, guests=("VM 100",)), {})
+        (refusal,) = join_refusals(
+            HostFacts("pve", ("10.0.0.9",), False, False, False, guests=("VM 100",)), {}
+        )
         standalone.route(
             "**/cluster/config/join", lambda route: route.fulfill(status=500, json={"message": refusal})
         )

@@ -196,5 +196,5 @@ def test_an_auditor_can_change_nothing(open_page: Any, logged_in: Any, server: A
     page = logged_in(open_page())
     managed = open_tab(page)
     expect(managed.get_by_role("row", name="100 web")).to_be_visible()
-    for button in managed.get_by_role("button").all():
+    for button in managed.locator("button:not(.kv-sort)").all():
         expect(button).to_be_disabled()

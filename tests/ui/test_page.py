@@ -424,6 +424,19 @@ def test_nothing_is_fetched_from_elsewhere_and_the_browser_has_nothing_to_compla
     assert browser_errors.all == []
 
 
+def test_the_login_page_weighs_less_than_300_kib(open_page: Any) -> None:
+    page = open_page()
+    expect(page.locator("#password")).to_be_visible()
+    sizes = page.evaluate(
+        """async () => {
+            await document.fonts.ready;
+            const entries = ["navigation", "resource"].flatMap(type => performance.getEntriesByType(type));
+            return entries.map(entry => entry.encodedBodySize);
+        }"""
+    )
+    assert 100 * 1024 < sum(sizes) < 300 * 1024, sizes
+
+
 def test_a_server_that_stops_answering_leaves_the_last_state_and_says_so(page: Page, server: Any) -> None:
     page.route("**/api2/**", lambda route: route.abort())
     server.world.events = "cut"

@@ -157,7 +157,7 @@ def test_a_read_only_user_is_offered_no_actions(open_page: Any, logged_in: Any, 
     page.evaluate("location.hash = '#/storage/pve/local'")
     panel = page.get_by_role("region", name="Content")
     expect(panel.get_by_role("row", name="debian-13.iso")).to_be_visible()
-    for button in panel.get_by_role("button").all():
+    for button in panel.locator("button:not(.kv-sort)").all():
         expect(button).to_be_disabled()
 
 

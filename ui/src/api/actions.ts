@@ -1,7 +1,8 @@
-/** The requests that change a guest's power state, migrate a guest, or stop a task. */
+/** The requests that change the power state of guests and nodes, migrate guests, or stop a task. */
 
+import type { Parameters } from "./client";
 import { callAndRefresh } from "./live";
-import { guestPath, taskPath } from "./paths";
+import { guestPath, nodePath, taskPath } from "./paths";
 
 export type PowerAction = "start" | "resume" | "shutdown" | "reboot" | "hibernate" | "stop" | "reset";
 
@@ -36,6 +37,20 @@ export async function migrate(node: string, vmid: number, migration: Migration):
     online: migration.online ? 1 : undefined,
     "with-local-disks": migration.withLocalDisks ? 1 : undefined,
   });
+}
+
+/** Starts one task that acts on all these guests, wherever they are, and returns the task's UPID. */
+export function actOnMany(
+  action: "start" | "shutdown" | "migrate",
+  vmids: readonly number[],
+  options: Parameters = {},
+): Promise<string> {
+  return callAndRefresh("POST", `/cluster/bulk-action/guest/${action}`, { vms: vmids.join(), ...options });
+}
+
+/** Reboots a node, or powers it off. The node first shuts its guests down. */
+export async function powerNode(node: string, command: "reboot" | "shutdown"): Promise<void> {
+  await callAndRefresh("POST", `${nodePath(node)}/status`, { command });
 }
 
 /** Stops a running task. */

@@ -29,7 +29,6 @@ export interface Uncovered {
 export const useJobs = () => useLive<BackupJob[]>(["backup jobs"], PATH);
 export const useUncovered = () =>
   useLive<Uncovered[]>(["backup jobs", "uncovered"], "/cluster/backup-info/not-backed-up", { missing: [] });
-export const usePools = () => useLive<{ poolid: string }[]>(["pools"], "/pools", { missing: [] });
 
 export const jobPath = (id: string): string => `${PATH}/${encodeURIComponent(id)}`;
 

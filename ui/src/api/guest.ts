@@ -130,6 +130,19 @@ export async function setOptions(node: string, vmid: number, settings: Settings)
   await call<null>("PUT", `${guestPath(node, vmid)}/config`, settings).finally(() => void refreshAll());
 }
 
+/** Replaces a guest's tags with what `change` makes of the present ones. */
+export async function changeTags(
+  node: string,
+  vmid: number,
+  change: (tags: string) => string,
+): Promise<void> {
+  const path = `${guestPath(node, vmid)}/config`;
+  const { tags: before = "", digest } = await call<Settings>("GET", path);
+  const tags = change(String(before));
+  if (tags !== String(before))
+    await call("PUT", path, tags === "" ? { delete: "tags", digest } : { tags, digest });
+}
+
 /** Changes settings in a task, which may create or remove volumes. Returns its UPID. */
 export async function setDevices(node: string, vmid: number, settings: Settings): Promise<string> {
   return startTask("POST", `${guestPath(node, vmid)}/config`, settings);

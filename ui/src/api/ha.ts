@@ -172,12 +172,20 @@ const LOG_POLL_MS = 60_000;
 /** Starts the HA services on a node, now and at every boot. */
 export async function enableHa(node: string): Promise<void> {
   await callAndRefresh("POST", `/kvorum${nodePath(node)}/ha/enable`);
-  setTimeout(() => void liveData.invalidateQueries({ queryKey: ["ha"] }), FIRST_REPORT_MS);
+  refreshAfterReport();
 }
-/** Roughly how long the HA services need for their first report, which no event announces. */
-const FIRST_REPORT_MS = 3_000;
-export const setMaintenance = (node: string, enable: boolean): Promise<null> =>
-  callAndRefresh("POST", "/kvorum/cluster/ha/maintenance", { node, enable: enable ? 1 : 0 });
+
+function refreshAfterReport(): void {
+  setTimeout(() => void liveData.invalidateQueries({ queryKey: ["ha"] }), REPORT_MS);
+}
+/** Roughly how long the HA services need for their next report, which no event announces. */
+const REPORT_MS = 3_000;
+
+/** Begins or ends a node's maintenance, during which HA keeps its guests on other nodes. */
+export async function setMaintenance(node: string, enable: boolean): Promise<void> {
+  await callAndRefresh("POST", "/kvorum/cluster/ha/maintenance", { node, enable: enable ? 1 : 0 });
+  refreshAfterReport();
+}
 
 /** Adds a guest to HA. Returns the server's warnings about what limits HA for this guest. */
 export async function addResource(sid: string, settings: Parameters): Promise<readonly string[]> {

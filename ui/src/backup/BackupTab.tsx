@@ -21,7 +21,8 @@ import { Dialog } from "../shell/Dialog";
 import { CheckField, plain, SelectField } from "../shell/fields";
 import { Field, useAttempt } from "../shell/form";
 import { Act, Panel } from "../shell/parts";
-import { Table, wide } from "../shell/Table";
+import { SortedTable } from "../shell/SortedTable";
+import { wide } from "../shell/Table";
 import { useTaskFocus } from "../tasks/focus";
 import type { Guest, Node } from "../tree/model";
 import { lastTestText } from "./lastTest";
@@ -72,49 +73,52 @@ export default function BackupTab({ guest, nodes, refusal }: Props) {
         <p className="kv-quiet">{t.backup.silent(unreachable.map(nameOf).join(", "))}</p>
       )}
       {rows.length > 0 && (
-        <Table
+        <SortedTable
+          rows={rows}
           columns={[
-            t.backup.made,
-            t.backup.storage,
-            wide(t.backup.size),
-            wide(t.backup.notes),
-            t.backup.tested,
+            [t.backup.made, ({ ctime }) => ctime],
+            [t.backup.storage, ({ volid }) => volid],
+            [wide(t.backup.size), ({ size }) => size],
+            [wide(t.backup.notes), ({ notes }) => notes],
+            [t.backup.tested],
           ]}
         >
-          {rows.map((row) => {
-            const created = dateAndTime(row.ctime ?? 0, language);
-            return (
-              <tr key={row.volid}>
-                <th scope="row">{created}</th>
-                <td>{nameOf({ node: row.node, storage: row.volid.split(":")[0] ?? "" })}</td>
-                <td className="kv-wide">{row.size !== undefined && bytes(row.size, language)}</td>
-                <td className="kv-wide kv-notes">{row.notes}</td>
-                <LastTestCell row={row} now={backups.dataUpdatedAt / 1000} />
-                <td className="kv-acts">
-                  <span>
-                    {actionButton(t.backup.restore, t.backup.restoreOf(created), () =>
-                      setDialog({ action: "restore", row }),
-                    )}
-                    {actionButton(
-                      t.backup.test,
-                      t.backup.testOf(created),
-                      () => void attempt(async () => follow(await testBackup(row.node, row.volid))),
-                    )}
-                    {actionButton(
-                      row.protected ? t.backup.release : t.backup.protect,
-                      row.protected ? t.backup.releaseOf(created) : t.backup.protectOf(created),
-                      () => void attempt(() => protect(row.node, row.volid, !row.protected)),
-                    )}
-                    {!row.protected &&
-                      actionButton(t.backup.delete, t.backup.deleteOf(created), () =>
-                        setDialog({ action: "delete", row }),
+          {(shown) =>
+            shown.map((row) => {
+              const created = dateAndTime(row.ctime ?? 0, language);
+              return (
+                <tr key={row.volid}>
+                  <th scope="row">{created}</th>
+                  <td>{nameOf({ node: row.node, storage: row.volid.split(":")[0] ?? "" })}</td>
+                  <td className="kv-wide">{row.size !== undefined && bytes(row.size, language)}</td>
+                  <td className="kv-wide kv-notes">{row.notes}</td>
+                  <LastTestCell row={row} now={backups.dataUpdatedAt / 1000} />
+                  <td className="kv-acts">
+                    <span>
+                      {actionButton(t.backup.restore, t.backup.restoreOf(created), () =>
+                        setDialog({ action: "restore", row }),
                       )}
-                  </span>
-                </td>
-              </tr>
-            );
-          })}
-        </Table>
+                      {actionButton(
+                        t.backup.test,
+                        t.backup.testOf(created),
+                        () => void attempt(async () => follow(await testBackup(row.node, row.volid))),
+                      )}
+                      {actionButton(
+                        row.protected ? t.backup.release : t.backup.protect,
+                        row.protected ? t.backup.releaseOf(created) : t.backup.protectOf(created),
+                        () => void attempt(() => protect(row.node, row.volid, !row.protected)),
+                      )}
+                      {!row.protected &&
+                        actionButton(t.backup.delete, t.backup.deleteOf(created), () =>
+                          setDialog({ action: "delete", row }),
+                        )}
+                    </span>
+                  </td>
+                </tr>
+              );
+            })
+          }
+        </SortedTable>
       )}
       {dialog?.action === "make" && <BackupDialog guest={guest} storages={storages} onClose={close} />}
       {dialog?.action === "restore" && (

@@ -2,7 +2,8 @@
 
 import { useState } from "react";
 import { FormGroup } from "@patternfly/react-core";
-import { addJob, changeJob, jobPath, usePools, type BackupJob } from "../api/backupJobs";
+import { addJob, changeJob, jobPath, type BackupJob } from "../api/backupJobs";
+import { usePools } from "../api/pools";
 import { useDigest } from "../api/digest";
 import { useStorageEntries } from "../api/storages";
 import { useText } from "../i18n/text";

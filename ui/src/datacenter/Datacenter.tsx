@@ -17,6 +17,7 @@ const ClusterTab = laterView(async () => (await import("../cluster/ClusterTab"))
 const StoragesTab = laterView(async () => (await import("../storage/StoragesTab")).StoragesTab);
 const JobsTab = laterView(async () => (await import("../backup/JobsTab")).JobsTab);
 const HaTab = laterView(async () => (await import("../ha/HaTab")).HaTab);
+const PoolsTab = laterView(async () => (await import("../pools/PoolsTab")).PoolsTab);
 const RealmsTab = laterView(async () => (await import("../realms/RealmsTab")).RealmsTab);
 const NotificationsTab = laterView(
   async () => (await import("../notifications/NotificationsTab")).NotificationsTab,
@@ -28,7 +29,7 @@ export function Datacenter({ cluster, tab = "summary" }: { cluster: Cluster; tab
   const guestsPanel = () => (
     <Panel title={t.guests}>
       {cluster.guests.length > 0 ? (
-        <GuestsTable guests={cluster.guests} showNode />
+        <GuestsTable guests={cluster.guests} cluster={cluster} showNode />
       ) : (
         <p className="kv-quiet">{t.noGuests}</p>
       )}
@@ -49,6 +50,7 @@ export function Datacenter({ cluster, tab = "summary" }: { cluster: Cluster; tab
     backups: () => <JobsTab cluster={cluster} />,
     ha: () => <HaTab cluster={cluster} />,
     notifications: () => <NotificationsTab />,
+    pools: () => <PoolsTab cluster={cluster} />,
     realms: () => <RealmsTab />,
     guests: guestsPanel,
   };

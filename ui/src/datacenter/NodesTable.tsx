@@ -3,6 +3,8 @@
 import { useText } from "../i18n/text";
 import { duration } from "../i18n/units";
 import { hrefOf } from "../shell/route";
+import { SortedTable } from "../shell/SortedTable";
+import { wide } from "../shell/Table";
 import { ByteUsage, CpuUsage } from "../shell/parts";
 import { NodeIcon, StateText } from "../tree/icons";
 import type { Node } from "../tree/model";
@@ -12,46 +14,37 @@ export function NodesTable({ nodes, voters }: { nodes: Node[]; voters: Voter[] }
   const t = useText();
   const votes = new Map(voters.map((voter) => [voter.name, voter.votes]));
   return (
-    <div className="kv-scroll">
-      <table className="kv-table">
-        <thead>
-          <tr>
-            <th scope="col">{t.column.name}</th>
-            <th scope="col" className="kv-wide">
-              {t.column.state}
+    <SortedTable
+      rows={nodes}
+      hasActions={false}
+      columns={[
+        [t.column.name, ({ name }) => name],
+        [wide(t.column.state), ({ state }) => t.state[state]],
+        [wide(t.column.address), ({ address }) => address],
+        [t.column.cpu, ({ resource }) => resource?.cpu],
+        [t.column.memory, ({ resource }) => resource?.mem],
+        [wide(t.column.uptime), ({ resource }) => resource?.uptime],
+        [{ name: t.column.votes, className: "kv-number" }, ({ name }) => votes.get(name)],
+      ]}
+    >
+      {(shown) =>
+        shown.map((node) => (
+          <tr key={node.name}>
+            <th scope="row">
+              <a href={hrefOf({ view: "node", node: node.name })}>
+                <NodeIcon node={node} /> {node.name}
+              </a>
             </th>
-            <th scope="col" className="kv-wide">
-              {t.column.address}
-            </th>
-            <th scope="col">{t.column.cpu}</th>
-            <th scope="col">{t.column.memory}</th>
-            <th scope="col" className="kv-wide">
-              {t.column.uptime}
-            </th>
-            <th scope="col" className="kv-number">
-              {t.column.votes}
-            </th>
+            <td className="kv-wide">
+              <StateText state={node.state} text={t.state[node.state]} />
+            </td>
+            <td className="kv-wide kv-mono">{node.address}</td>
+            <NodeLoad node={node} />
+            <td className="kv-number">{votes.get(node.name)}</td>
           </tr>
-        </thead>
-        <tbody>
-          {nodes.map((node) => (
-            <tr key={node.name}>
-              <th scope="row">
-                <a href={hrefOf({ view: "node", node: node.name })}>
-                  <NodeIcon node={node} /> {node.name}
-                </a>
-              </th>
-              <td className="kv-wide">
-                <StateText state={node.state} text={t.state[node.state]} />
-              </td>
-              <td className="kv-wide kv-mono">{node.address}</td>
-              <NodeLoad node={node} />
-              <td className="kv-number">{votes.get(node.name)}</td>
-            </tr>
-          ))}
-        </tbody>
-      </table>
-    </div>
+        ))
+      }
+    </SortedTable>
   );
 }
 

@@ -1,14 +1,16 @@
 /** The view of one guest: its state, its configuration, its tasks, and its actions. */
 
-import type { ReactNode } from "react";
-import { Alert } from "@patternfly/react-core";
+import { useState, type ReactNode } from "react";
+import { Alert, Button } from "@patternfly/react-core";
 import { hasAgent, useAddresses } from "../api/addresses";
 import { useHistory, type TaskScope } from "../api/history";
 import { useGuestConfig, useGuestStatus, type Live } from "../api/live";
+import { guestPath } from "../api/paths";
 import { useRights } from "../api/rights";
 import type { GuestConfig, GuestStatus } from "../api/types";
 import { Failures } from "../ha/Failures";
 import { stateLabel } from "../ha/model";
+import { Graphs } from "../graphs/Graphs";
 import { DeviceFacts } from "../hardware/DeviceFacts";
 import { useText } from "../i18n/text";
 import { duration } from "../i18n/units";
@@ -22,8 +24,11 @@ import { TasksPanel } from "../tasks/TasksPanel";
 import { GuestIcon, guestState, StateText } from "../tree/icons";
 import { isOffline, stateOf, type Cluster, type Guest } from "../tree/model";
 import { ActionButtons } from "./ActionButtons";
+import { reachedBy } from "./bulk";
+import { BulkDialog } from "./BulkButtons";
 import { Protection } from "./Protection";
 import { HARDWARE_RIGHTS, useRefusal } from "./refusal";
+import { Tags } from "./Tags";
 
 const RECENT_TASKS = 6;
 /**
@@ -131,42 +136,45 @@ function Summary({ guest, cluster, status, config, scope }: SummaryProps) {
   const t = useText();
   const notes = config.data?.description;
   return (
-    <div className="kv-columns">
-      <div className="kv-stack">
-        <ProblemsOf object={{ type: "guest", id: String(guest.vmid) }} cluster={cluster} />
+    <div className="kv-stack">
+      <ProblemsOf object={{ type: "guest", id: String(guest.vmid) }} cluster={cluster} />
+      <div className="kv-columns">
         <Panel title={t.guest.status}>
-          <StatusFacts guest={guest} status={status} config={config.data} />
+          <StatusFacts guest={guest} cluster={cluster} status={status} config={config.data} />
         </Panel>
-        {notes !== undefined && notes !== "" && (
-          <Panel title={t.guest.notes}>
-            <p className="kv-notes">{notes}</p>
+        <div className="kv-stack">
+          <Protection guest={guest} cluster={cluster} />
+          <Panel title={t.guest.configuration}>
+            {config.data && <DeviceFacts config={config.data} />}
+            {isOffline(cluster, guest.node) ? (
+              <p className="kv-quiet">{t.outage.offline(guest.node)}</p>
+            ) : (
+              config.error && <p className="kv-quiet">{config.error.message}</p>
+            )}
           </Panel>
+          {notes !== undefined && notes !== "" && (
+            <Panel title={t.guest.notes}>
+              <p className="kv-notes">{notes}</p>
+            </Panel>
+          )}
+        </div>
+      </div>
+      {guest.state !== "template" && !isOffline(cluster, guest.node) && (
+        <Graphs kind="guest" path={guestPath(guest.node, guest.vmid)} />
+      )}
+      <Failures vmid={guest.vmid} enabled={guest.resource.hastate !== undefined} />
+      <Panel title={t.guest.tasks}>
+        {tasks && tasks.length > 0 && (
+          <div className="kv-scroll">
+            <TaskList tasks={tasks} compact />
+          </div>
         )}
-        <Failures vmid={guest.vmid} enabled={guest.resource.hastate !== undefined} />
-        <Panel title={t.guest.tasks}>
-          {tasks && tasks.length > 0 && (
-            <div className="kv-scroll">
-              <TaskList tasks={tasks} compact />
-            </div>
-          )}
-          {tasks?.length === 0 && (
-            <p className="kv-quiet">
-              {unreachableNodes.length > 0 ? t.tasks.silent(unreachableNodes.join(", ")) : emptyText}
-            </p>
-          )}
-        </Panel>
-      </div>
-      <div className="kv-stack">
-        <Protection guest={guest} cluster={cluster} />
-        <Panel title={t.guest.configuration}>
-          {config.data && <DeviceFacts config={config.data} />}
-          {isOffline(cluster, guest.node) ? (
-            <p className="kv-quiet">{t.outage.offline(guest.node)}</p>
-          ) : (
-            config.error && <p className="kv-quiet">{config.error.message}</p>
-          )}
-        </Panel>
-      </div>
+        {tasks?.length === 0 && (
+          <p className="kv-quiet">
+            {unreachableNodes.length > 0 ? t.tasks.silent(unreachableNodes.join(", ")) : emptyText}
+          </p>
+        )}
+      </Panel>
     </div>
   );
 }
@@ -200,12 +208,23 @@ function useAddressFact(guest: Guest, config: GuestConfig | undefined): ReactNod
 
 function StatusFacts({
   guest,
+  cluster,
   status,
   config,
-}: Pick<SummaryProps, "guest" | "status"> & { config: GuestConfig | undefined }) {
+}: Pick<SummaryProps, "guest" | "cluster" | "status"> & { config: GuestConfig | undefined }) {
   const t = useText();
+  const may = useRights();
   const addresses = useAddressFact(guest, config);
+  const editable = (action: "tags" | "pool", value: ReactNode) =>
+    cluster.quorate && reachedBy(action, [guest], may).length > 0 ? (
+      <Editable action={action} guest={guest} cluster={cluster}>
+        {value}
+      </Editable>
+    ) : (
+      value
+    );
   const running = guest.state === "running";
+  const isKnown = guest.state !== "unknown";
   const haState = status?.ha?.managed ? (status.ha.state ?? "-") : guest.resource.hastate;
   const figures = { ...status, ...guest.resource };
   const differingQmpStatus =
@@ -225,11 +244,15 @@ function StatusFacts({
         [t.fact.lock, guest.lock],
         [
           t.fact.cpu,
-          <CpuUsage share={running ? figures.cpu : 0} cpus={status?.cpus ?? guest.resource.maxcpu} />,
+          isKnown ? (
+            <CpuUsage share={running ? figures.cpu : 0} cpus={status?.cpus ?? guest.resource.maxcpu} />
+          ) : undefined,
         ],
         [
           t.fact.memory,
-          <ByteUsage name={t.fact.memory} used={running ? (figures.mem ?? 0) : 0} total={figures.maxmem} />,
+          isKnown ? (
+            <ByteUsage name={t.fact.memory} used={running ? (figures.mem ?? 0) : 0} total={figures.maxmem} />
+          ) : undefined,
         ],
         [t.fact.uptime, running && figures.uptime !== undefined ? duration(figures.uptime) : undefined],
         [
@@ -237,8 +260,31 @@ function StatusFacts({
           [status?.["running-machine"], status?.["running-qemu"]].filter(Boolean).join(", QEMU "),
         ],
         [t.fact.process, status?.pid],
-        [t.fact.tags, figures.tags?.split(/[;, ]/).join(", ")],
+        [t.fact.tags, editable("tags", guest.resource.tags ? <Tags guest={guest} /> : undefined)],
+        [t.pools.pool, editable("pool", guest.resource.pool)],
       ]}
     />
+  );
+}
+
+interface EditableProps extends Pick<SummaryProps, "guest" | "cluster"> {
+  action: "tags" | "pool";
+  children: ReactNode;
+}
+
+/** A guest's tags or pool, with a button that changes them. */
+function Editable({ action, guest, cluster, children }: EditableProps) {
+  const t = useText();
+  const [open, setOpen] = useState(false);
+  return (
+    <span className="kv-inline">
+      {children}
+      <Button variant="link" isInline onClick={() => setOpen(true)}>
+        {t.bulk.choose[action]}
+      </Button>
+      {open && (
+        <BulkDialog action={action} selected={[guest]} cluster={cluster} onClose={() => setOpen(false)} />
+      )}
+    </span>
   );
 }

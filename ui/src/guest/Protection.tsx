@@ -34,7 +34,13 @@ export function Protection({ guest, cluster }: { guest: Guest; cluster: Cluster 
     return link("replication", t.guest.replicaOn(target, dateAndTime(last_sync, language)));
   };
   if (backup === undefined && !canMove) return null;
-  const ha = resource.hastate === undefined ? t.guest.notManaged : stateLabel(resource.hastate, t);
+  const { hastate } = resource;
+  const ha =
+    hastate === undefined
+      ? t.guest.notManaged
+      : hastate === "started"
+        ? t.guest.managed
+        : stateLabel(hastate, t);
   return (
     <Panel title={t.guest.protection}>
       <Facts

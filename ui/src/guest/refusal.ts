@@ -3,8 +3,9 @@
  * the user lacks a privilege.
  */
 
-import { useRights } from "../api/rights";
+import { useRights, type May } from "../api/rights";
 import type { DeviceKind } from "../hardware/model";
+import type { Dictionary } from "../i18n/en";
 import { useText } from "../i18n/text";
 import { isOffline, type Cluster, type Guest } from "../tree/model";
 
@@ -14,9 +15,11 @@ import { isOffline, type Cluster, type Guest } from "../tree/model";
  */
 export type Refusal = (...privileges: string[]) => string | undefined;
 
-export function useRefusal({ vmid, node }: Guest, cluster: Cluster): Refusal {
-  const t = useText();
-  const may = useRights();
+export function useRefusal(guest: Guest, cluster: Cluster): Refusal {
+  return refusalOf(guest, cluster, useRights(), useText());
+}
+
+export function refusalOf({ vmid, node }: Guest, cluster: Cluster, may: May, t: Dictionary): Refusal {
   return (...privileges) => {
     if (!cluster.quorate) return t.quorum.actionRefused;
     // Sys.* privileges are checked on the path /.

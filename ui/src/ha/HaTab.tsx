@@ -7,7 +7,8 @@ import { useRights } from "../api/rights";
 import { useText } from "../i18n/text";
 import { Act, Facts, Panel } from "../shell/parts";
 import { hrefOf } from "../shell/route";
-import { Table, wide } from "../shell/Table";
+import { SortedTable } from "../shell/SortedTable";
+import { wide } from "../shell/Table";
 import { StateText } from "../tree/icons";
 import type { Cluster, Guest } from "../tree/model";
 import { ConfirmOffDialog, RemoveDialog, ResourceDialog } from "./dialogs";
@@ -130,57 +131,68 @@ function Resources({ ha, receivedAt, guests, refused, onOpen }: ResourcesProps) 
   );
   const waitText = (reason: string | undefined) => reason && t.outage.waits(reason);
   return (
-    <Table columns={[t.column.name, t.column.state, wide(t.column.node), t.ha.waitsFor, wide(t.ha.comment)]}>
-      {ha.managed.map((managed) => {
-        const name = nameOf(managed.sid, guests);
-        return (
-          <tr key={managed.sid}>
-            <th scope="row">
-              <a href={hrefOf({ view: "guest", vmid: vmidOf(managed.sid) })}>{name}</a>
-            </th>
-            <td>
-              <StateText
-                state={COLOUR_STATES[managed.state] ?? managed.state}
-                text={stateLabel(managed.state, t)}
-              />
-            </td>
-            <td className="kv-wide">{managed.node}</td>
-            <td>
-              {waitText(waitReason(managed, ha, t, elapsed)) ?? (
-                <span className="kv-bad">{riskOf(managed, t)}</span>
-              )}
-              {managed.lack && <span className="kv-line kv-quiet">{managed.lack}</span>}
-            </td>
-            <td className="kv-wide">{managed.comment}</td>
-            <td className="kv-acts">
-              {managed.request !== undefined && (
-                <span>
-                  {awaitsConfirmation(managed, ha) && (
+    <SortedTable
+      rows={ha.managed}
+      columns={[
+        [t.column.name, ({ sid }) => nameOf(sid, guests)],
+        [t.column.state, ({ state }) => stateLabel(state, t)],
+        [wide(t.column.node), ({ node }) => node],
+        [t.ha.waitsFor],
+        [wide(t.ha.comment), ({ comment }) => comment],
+      ]}
+    >
+      {(shown) =>
+        shown.map((managed) => {
+          const name = nameOf(managed.sid, guests);
+          return (
+            <tr key={managed.sid}>
+              <th scope="row">
+                <a href={hrefOf({ view: "guest", vmid: vmidOf(managed.sid) })}>{name}</a>
+              </th>
+              <td>
+                <StateText
+                  state={COLOUR_STATES[managed.state] ?? managed.state}
+                  text={stateLabel(managed.state, t)}
+                />
+              </td>
+              <td className="kv-wide">{managed.node}</td>
+              <td>
+                {waitText(waitReason(managed, ha, t, elapsed)) ?? (
+                  <span className="kv-bad">{riskOf(managed, t)}</span>
+                )}
+                {managed.lack && <span className="kv-line kv-quiet">{managed.lack}</span>}
+              </td>
+              <td className="kv-wide">{managed.comment}</td>
+              <td className="kv-acts">
+                {managed.request !== undefined && (
+                  <span>
+                    {awaitsConfirmation(managed, ha) && (
+                      <Act
+                        name={t.ha.isOff(managed.node)}
+                        refused={refused}
+                        onClick={() => onOpen({ action: "confirm", managed })}
+                      />
+                    )}
                     <Act
-                      name={t.ha.isOff(managed.node)}
+                      name={t.ha.edit}
+                      label={t.ha.editThis(name)}
                       refused={refused}
-                      onClick={() => onOpen({ action: "confirm", managed })}
+                      onClick={() => onOpen({ action: "edit", managed })}
                     />
-                  )}
-                  <Act
-                    name={t.ha.edit}
-                    label={t.ha.editThis(name)}
-                    refused={refused}
-                    onClick={() => onOpen({ action: "edit", managed })}
-                  />
-                  <Act
-                    name={t.account.remove}
-                    label={t.ha.removeThis(name)}
-                    refused={refused}
-                    onClick={() => onOpen({ action: "remove", managed })}
-                  />
-                </span>
-              )}
-            </td>
-          </tr>
-        );
-      })}
-    </Table>
+                    <Act
+                      name={t.account.remove}
+                      label={t.ha.removeThis(name)}
+                      refused={refused}
+                      onClick={() => onOpen({ action: "remove", managed })}
+                    />
+                  </span>
+                )}
+              </td>
+            </tr>
+          );
+        })
+      }
+    </SortedTable>
   );
 }
 

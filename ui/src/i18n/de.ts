@@ -2,7 +2,9 @@ import { deBackupJobs } from "./deBackupJobs";
 import { deCluster } from "./deCluster";
 import { deGuest } from "./deGuest";
 import { deHa } from "./deHa";
+import { deLists } from "./deLists";
 import { deNetwork } from "./deNetwork";
+import { deNode } from "./deNode";
 import { deNotifications } from "./deNotifications";
 import { deParts } from "./deParts";
 import { deProblems } from "./deProblems";
@@ -45,6 +47,7 @@ export const de: Dictionary = {
     backups: "Sicherungen",
     ha: "HA",
     notifications: "Benachrichtigungen",
+    pools: "Pools",
     realms: "Realms",
     guests: "VMs",
     tasks: "Tasks",
@@ -62,7 +65,9 @@ export const de: Dictionary = {
   ...deCluster,
   ...deGuest,
   ...deHa,
+  ...deLists,
   ...deNetwork,
+  ...deNode,
   ...deNotifications,
   ...deParts,
   ...deProblems,
@@ -109,9 +114,6 @@ export const de: Dictionary = {
   shell: {
     skip: "Zum Inhalt springen",
     openTree: "Knoten und VMs",
-    search: "VMs suchen",
-    searchHint: "VMs suchen ( / )",
-    noMatch: (text) => `Keine VM passt zu „${text}“.`,
     userMenu: (user) => `Menü von ${user}`,
     dark: "Dunkel",
     light: "Hell",
@@ -301,6 +303,7 @@ export const de: Dictionary = {
     replicaOn: (node, when) => `auf ${node}, Stand ${when}`,
     replicaPending: (node) => `auf ${node}, noch nicht vollständig`,
     replicaFailed: (node) => `nach ${node} fehlgeschlagen`,
+    managed: "unter HA",
     notManaged: "nicht unter HA",
     notes: "Notizen",
     tasks: "Letzte Tasks",
@@ -473,6 +476,9 @@ export const de: Dictionary = {
       startall: "Alle VMs starten",
       stopall: "Alle VMs stoppen",
       migrateall: "Alle VMs migrieren",
+      bulkstart: "Mehrere VMs starten",
+      bulkshutdown: "Mehrere VMs herunterfahren",
+      bulkmigrate: "Mehrere VMs migrieren",
       download: "Herunterladen",
       srvstart: "Dienst {id} starten",
       srvstop: "Dienst {id} stoppen",

@@ -2,7 +2,9 @@ import { enBackupJobs } from "./enBackupJobs";
 import { enCluster } from "./enCluster";
 import { enGuest } from "./enGuest";
 import { enHa } from "./enHa";
+import { enLists } from "./enLists";
 import { enNetwork } from "./enNetwork";
+import { enNode } from "./enNode";
 import { enNotifications } from "./enNotifications";
 import { enParts } from "./enParts";
 import { enProblems } from "./enProblems";
@@ -44,6 +46,7 @@ export const en = {
     backups: "Backup",
     ha: "HA",
     notifications: "Notifications",
+    pools: "Pools",
     realms: "Realms",
     guests: "VMs",
     tasks: "Tasks",
@@ -61,7 +64,9 @@ export const en = {
   ...enCluster,
   ...enGuest,
   ...enHa,
+  ...enLists,
   ...enNetwork,
+  ...enNode,
   ...enNotifications,
   ...enParts,
   ...enProblems,
@@ -103,9 +108,6 @@ export const en = {
   shell: {
     skip: "Skip to the content",
     openTree: "Nodes and VMs",
-    search: "Search VMs",
-    searchHint: "Search VMs ( / )",
-    noMatch: (text: string) => `No VM matches “${text}”.`,
     userMenu: (user: string) => `Menu of ${user}`,
     dark: "Dark",
     light: "Light",
@@ -292,6 +294,7 @@ export const en = {
     replicaOn: (node: string, when: string) => `on ${node}, as of ${when}`,
     replicaPending: (node: string) => `on ${node}, not complete yet`,
     replicaFailed: (node: string) => `to ${node} failed`,
+    managed: "under HA",
     notManaged: "not under HA",
     notes: "Notes",
     tasks: "Recent tasks",
@@ -456,6 +459,9 @@ export const en = {
       startall: "Start all VMs",
       stopall: "Stop all VMs",
       migrateall: "Migrate all VMs",
+      bulkstart: "Start several VMs",
+      bulkshutdown: "Shut down several VMs",
+      bulkmigrate: "Migrate several VMs",
       download: "Download",
       srvstart: "Start service",
       srvstop: "Stop service",

@@ -6,17 +6,19 @@ import { useNodeStatus } from "../api/live";
 import { nodePath } from "../api/paths";
 import { useRights } from "../api/rights";
 import type { NodeStatus } from "../api/types";
+import { Graphs } from "../graphs/Graphs";
 import { GuestsTable } from "../guest/GuestsTable";
 import { NodeOutlookPanel } from "../ha/Outlook";
 import { useLanguage, useText } from "../i18n/text";
 import { decimal, duration } from "../i18n/units";
 import { ProblemsOf } from "../problems/ProblemsPanel";
 import { laterView } from "../shell/later";
-import { ByteUsage, CpuUsage, Facts, Panel } from "../shell/parts";
+import { Act, ByteUsage, CpuUsage, Facts, Panel } from "../shell/parts";
 import { PlaceTabs } from "../shell/PlaceTabs";
 import type { Tab } from "../shell/route";
 import { TasksPanel } from "../tasks/TasksPanel";
 import { NodeIcon, StateText } from "../tree/icons";
+import { useBeginNodeAction, useNodeChoices } from "./NodeActions";
 import { StoragesTable } from "./StoragesTable";
 import type { Cluster, Node } from "../tree/model";
 
@@ -34,6 +36,8 @@ export function NodeView({
 }) {
   const t = useText();
   const status = useNodeStatus(node.name);
+  const choices = useNodeChoices(node, cluster);
+  const begin = useBeginNodeAction();
   const offline = node.state === "offline";
   const canAudit = useRights()(`/nodes/${node.name}`, "Sys.Audit");
   const views: Record<Tab<"node">, () => ReactNode> = {
@@ -49,6 +53,19 @@ export function NodeView({
           <NodeIcon node={node} /> {node.name}
         </h1>
         <StateText state={node.state} text={t.state[node.state]} />
+        {choices.some(({ action }) => action === "endMaintenance") && (
+          <StateText state="paused" text={t.ha.agents.maintenance} />
+        )}
+        <div className="kv-actions" role="toolbar" aria-label={t.guest.actions}>
+          {choices.map(({ action, refused }) => (
+            <Act
+              key={action}
+              name={t.power.names[action]}
+              refused={refused}
+              onClick={() => begin(node.name, action)}
+            />
+          ))}
+        </div>
       </header>
       {offline && <Alert isInline variant="warning" title={t.nodeView.offline(node.name)} />}
       {status.error && !offline && canAudit && (
@@ -83,11 +100,12 @@ function Summary({
       )}
       <Panel title={t.guests}>
         {node.guests.length > 0 ? (
-          <GuestsTable guests={node.guests} />
+          <GuestsTable guests={node.guests} cluster={cluster} />
         ) : (
           <p className="kv-quiet">{t.nodeView.noGuests}</p>
         )}
       </Panel>
+      {canAudit && node.state !== "offline" && <Graphs kind="node" path={nodePath(node.name)} />}
       {canAuditCluster && <NodeOutlookPanel node={node.name} cluster={cluster} />}
       {node.storages.length > 0 && (
         <Panel title={t.storages}>

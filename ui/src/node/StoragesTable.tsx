@@ -5,34 +5,27 @@ import type { Dictionary } from "../i18n/en";
 import { useText } from "../i18n/text";
 import { ByteUsage } from "../shell/parts";
 import { hrefOf } from "../shell/route";
+import { SortedTable } from "../shell/SortedTable";
+import { wide } from "../shell/Table";
 import { contentText } from "../storage/model";
 import { StateText, StorageIcon } from "../tree/icons";
 
 export function StoragesTable({ storages }: { storages: Storage[] }) {
   const t = useText();
   return (
-    <div className="kv-scroll">
-      <table className="kv-table">
-        <thead>
-          <tr>
-            <th scope="col">{t.column.storage}</th>
-            <th scope="col">{t.column.state}</th>
-            <th scope="col" className="kv-wide">
-              {t.fact.kind}
-            </th>
-            <th scope="col" className="kv-wide">
-              {t.fact.content}
-            </th>
-            <th scope="col">{t.fact.room}</th>
-          </tr>
-        </thead>
-        <tbody>
-          {storages.map((storage) => (
-            <StorageRow key={storage.name} storage={storage} />
-          ))}
-        </tbody>
-      </table>
-    </div>
+    <SortedTable
+      rows={storages}
+      hasActions={false}
+      columns={[
+        [t.column.storage, ({ name }) => name],
+        [t.column.state, ({ available }) => Number(available)],
+        [wide(t.fact.kind), ({ resource }) => resource.plugintype],
+        [wide(t.fact.content), (storage) => contentLabels(storage, t)],
+        [t.fact.room, ({ resource }) => resource.disk],
+      ]}
+    >
+      {(shown) => shown.map((storage) => <StorageRow key={storage.name} storage={storage} />)}
+    </SortedTable>
   );
 }
 

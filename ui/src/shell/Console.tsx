@@ -14,6 +14,7 @@ import { GuestActionsProvider, useGuestActions } from "../guest/GuestActions";
 import { GuestView } from "../guest/GuestView";
 import { Outages } from "../ha/Outages";
 import { useText } from "../i18n/text";
+import { NodeActionsProvider } from "../node/NodeActions";
 import { NodeView } from "../node/NodeView";
 import { StorageView } from "../node/StorageView";
 import { TaskDrawer } from "../tasks/TaskDrawer";
@@ -47,34 +48,36 @@ export function Console({ user }: { user: string }) {
   return (
     <TaskFocusProvider>
       <GuestActionsProvider cluster={cluster}>
-        <div className="kv-console" data-stale={silent} data-tree={treeOpen ? "open" : "closed"}>
-          <a className="kv-skip" href="#main" onClick={skipToContent}>
-            {t.shell.skip}
-          </a>
-          <Masthead
-            user={user}
-            cluster={cluster}
-            treeOpen={treeOpen}
-            onToggleTree={() => setTreeOpen(!treeOpen)}
-          />
-          <nav className="kv-side" id="tree" aria-label={t.tree.label}>
-            <Tree cluster={cluster} route={route} onChosen={() => setTreeOpen(false)} />
-          </nav>
-          <div className="kv-shade" onClick={() => setTreeOpen(false)} aria-hidden="true" />
-          <main className="kv-main" id="main" tabIndex={-1}>
-            <Banners cluster={cluster} silent={silent} failure={failure} status={status.data} />
-            <Outages cluster={cluster} />
-            <ActionError />
-            {loaded ? (
-              <Boundary resetKey={hrefOf(route)}>
-                <CurrentView route={route} cluster={cluster} />
-              </Boundary>
-            ) : (
-              !failure && <Spinner aria-label={t.loading} />
-            )}
-          </main>
-          <TaskDrawer />
-        </div>
+        <NodeActionsProvider cluster={cluster}>
+          <div className="kv-console" data-stale={silent} data-tree={treeOpen ? "open" : "closed"}>
+            <a className="kv-skip" href="#main" onClick={skipToContent}>
+              {t.shell.skip}
+            </a>
+            <Masthead
+              user={user}
+              cluster={cluster}
+              treeOpen={treeOpen}
+              onToggleTree={() => setTreeOpen(!treeOpen)}
+            />
+            <nav className="kv-side" id="tree" aria-label={t.tree.label}>
+              <Tree cluster={cluster} route={route} onChosen={() => setTreeOpen(false)} />
+            </nav>
+            <div className="kv-shade" onClick={() => setTreeOpen(false)} aria-hidden="true" />
+            <main className="kv-main" id="main" tabIndex={-1}>
+              <Banners cluster={cluster} silent={silent} failure={failure} status={status.data} />
+              <Outages cluster={cluster} />
+              <ActionError />
+              {loaded ? (
+                <Boundary resetKey={hrefOf(route)}>
+                  <CurrentView route={route} cluster={cluster} />
+                </Boundary>
+              ) : (
+                !failure && <Spinner aria-label={t.loading} />
+              )}
+            </main>
+            <TaskDrawer />
+          </div>
+        </NodeActionsProvider>
       </GuestActionsProvider>
     </TaskFocusProvider>
   );

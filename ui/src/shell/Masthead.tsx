@@ -7,11 +7,11 @@ import BarsIcon from "@patternfly/react-icons/dist/esm/icons/bars-icon";
 import { isGrantedWithin, useGranted } from "../api/rights";
 import { useText } from "../i18n/text";
 import { ProblemCount } from "../problems/ProblemsPanel";
+import { Search } from "../search/Search";
 import type { Cluster } from "../tree/model";
 import { laterDialog } from "./later";
 import { Logo } from "./Logo";
 import { hrefOf, useRoute } from "./route";
-import { Search } from "./Search";
 import { UserMenu } from "./UserMenu";
 
 const CreateWizard = laterDialog(async () => (await import("../create/CreateWizard")).default);
@@ -25,6 +25,14 @@ interface Props {
 
 export function Masthead({ user, cluster, treeOpen, onToggleTree }: Props) {
   const t = useText();
+  const route = useRoute();
+  const [creating, setCreating] = useState(false);
+  // The wizard preselects the node being viewed, or else the node that serves the page.
+  const localNode = cluster.nodes.find(({ local }) => local) ?? cluster.nodes[0];
+  const node = "node" in route ? route.node : localNode?.name;
+  const granted = useGranted().data;
+  const mayCreate = ["/vms", "/pool"].some((path) => isGrantedWithin(granted, path, "VM.Allocate"));
+  const onCreate = mayCreate ? () => setCreating(true) : undefined;
   return (
     <header className="kv-masthead">
       <Button
@@ -41,27 +49,19 @@ export function Masthead({ user, cluster, treeOpen, onToggleTree }: Props) {
         <span className="kv-product">{t.product}</span>
         <span className="kv-cluster">{cluster.name ?? cluster.nodes[0]?.name}</span>
       </a>
-      <Search guests={cluster.guests} />
+      <Search cluster={cluster} onCreate={onCreate} />
       <ProblemCount cluster={cluster} />
-      <CreateButton cluster={cluster} />
+      <CreateButton onCreate={onCreate} />
+      {creating && node !== undefined && (
+        <CreateWizard cluster={cluster} node={node} onClose={() => setCreating(false)} />
+      )}
       <UserMenu user={user} />
     </header>
   );
 }
 
-/**
- * The button that opens the VM wizard.
- * It preselects the node being viewed, or else the node that serves the page.
- */
-function CreateButton({ cluster }: { cluster: Cluster }) {
+function CreateButton({ onCreate }: { onCreate: (() => void) | undefined }) {
   const t = useText();
-  const route = useRoute();
-  const [open, setOpen] = useState(false);
-  const localNode = cluster.nodes.find(({ local }) => local) ?? cluster.nodes[0];
-  const node = "node" in route ? route.node : localNode?.name;
-  const granted = useGranted().data;
-  const allowed =
-    isGrantedWithin(granted, "/vms", "VM.Allocate") || isGrantedWithin(granted, "/pool", "VM.Allocate");
   const button = (
     <Button
       className="kv-create"
@@ -69,18 +69,11 @@ function CreateButton({ cluster }: { cluster: Cluster }) {
       variant="secondary"
       aria-label={t.wizard.open}
       icon={<PlusIcon />}
-      isAriaDisabled={!allowed}
-      onClick={() => setOpen(true)}
+      isAriaDisabled={onCreate === undefined}
+      onClick={onCreate}
     >
       <span className="kv-create-word">{t.wizard.open}</span>
     </Button>
   );
-  return (
-    <>
-      {allowed ? button : <Tooltip content={t.rights.lacks("VM.Allocate")}>{button}</Tooltip>}
-      {open && node !== undefined && (
-        <CreateWizard cluster={cluster} node={node} onClose={() => setOpen(false)} />
-      )}
-    </>
-  );
+  return onCreate ? button : <Tooltip content={t.rights.lacks("VM.Allocate")}>{button}</Tooltip>;
 }

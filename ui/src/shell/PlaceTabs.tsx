@@ -4,19 +4,7 @@ import { useEffect, useRef } from "react";
 import { Tab, Tabs, TabsComponent, TabTitleText } from "@patternfly/react-core";
 import { useText } from "../i18n/text";
 import { useRights } from "../api/rights";
-import { hrefOf, TABS, type Route, type Tab as TabName } from "./route";
-
-/** The privilege that each tab needs to show anything. Users who lack it don't see the tab. */
-const TAB_PRIVILEGES: Partial<Record<TabName, string>> = {
-  cluster: "Sys.Audit",
-  backups: "Sys.Audit",
-  ha: "Sys.Audit",
-  notifications: "Mapping.Audit",
-  realms: "Sys.Audit",
-  network: "Sys.Audit",
-  shell: "Sys.Console",
-  console: "VM.Console",
-};
+import { hrefOf, TAB_PRIVILEGES, TABS, type Route } from "./route";
 
 export function PlaceTabs({ route }: { route: Exclude<Route, { view: "storage" }> }) {
   const t = useText();

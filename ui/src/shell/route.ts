@@ -10,7 +10,17 @@ import { useSyncExternalStore } from "react";
  * A new tab also needs a label under `tab` in the dictionaries, and a component in its view.
  */
 export const TABS = {
-  datacenter: ["summary", "guests", "cluster", "storage", "backups", "ha", "notifications", "realms"],
+  datacenter: [
+    "summary",
+    "guests",
+    "cluster",
+    "storage",
+    "backups",
+    "ha",
+    "notifications",
+    "pools",
+    "realms",
+  ],
   node: ["summary", "network", "shell", "tasks"],
   guest: [
     "summary",
@@ -26,6 +36,19 @@ export const TABS = {
 } as const;
 
 export type Tab<View extends keyof typeof TABS = keyof typeof TABS> = (typeof TABS)[View][number];
+
+/** The privilege that each tab needs to show anything. Users who lack it don't see the tab. */
+export const TAB_PRIVILEGES: Partial<Record<Tab, string>> = {
+  cluster: "Sys.Audit",
+  backups: "Sys.Audit",
+  ha: "Sys.Audit",
+  notifications: "Mapping.Audit",
+  pools: "Pool.Audit",
+  realms: "Sys.Audit",
+  network: "Sys.Audit",
+  shell: "Sys.Console",
+  console: "VM.Console",
+};
 
 export type Route =
   | { view: "datacenter"; tab?: Tab<"datacenter"> }

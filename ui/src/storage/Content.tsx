@@ -14,7 +14,8 @@ import { bytes, percent } from "../i18n/units";
 import { Dialog } from "../shell/Dialog";
 import { useAttempt } from "../shell/form";
 import { Panel } from "../shell/parts";
-import { Table, wide } from "../shell/Table";
+import { SortedTable } from "../shell/SortedTable";
+import { wide } from "../shell/Table";
 import { useTaskFocus } from "../tasks/focus";
 import type { Node, Storage } from "../tree/model";
 import { DownloadDialog } from "./DownloadDialog";
@@ -182,57 +183,69 @@ function Volumes({ rows, now, guests, onRestore, onDelete }: VolumesProps) {
   const { t, language } = useLanguage();
   const types = t.files.types as Readonly<Record<string, string>>;
   return (
-    <Table columns={[t.column.name, wide(t.files.type), t.files.size, wide(t.files.date)]}>
-      {rows.map((row) => {
-        const { volid, content = "", size, ctime, vmid } = row;
-        const owner = vmid !== undefined && content === "images" && guests.includes(vmid) ? vmid : undefined;
-        return (
-          <tr key={volid}>
-            <th scope="row" className="kv-file-name">
-              {fileName(volid)}
-              {content === "backup" && <BackupDetails row={row} now={now} />}
-            </th>
-            <td className="kv-wide">{types[content] ?? content}</td>
-            <td>{size !== undefined && bytes(size, language)}</td>
-            <td className="kv-wide">
-              {ctime ? new Date(ctime * 1000).toLocaleDateString(language, { dateStyle: "medium" }) : ""}
-            </td>
-            <td className="kv-acts">
-              <span>
-                {content === "backup" && onRestore && (
-                  <Button
-                    variant="link"
-                    isInline
-                    aria-label={t.files.restoreOf(fileName(volid))}
-                    onClick={() => onRestore(row)}
-                  >
-                    {t.backup.restore}
-                  </Button>
-                )}
-                {owner !== undefined ? (
-                  <span className="kv-quiet" title={t.files.ofGuest(owner)}>
-                    VM {owner}
-                  </span>
-                ) : (
-                  onDelete &&
-                  !(row as BackupVolume).protected && (
+    <SortedTable
+      rows={rows}
+      columns={[
+        [t.column.name, ({ volid }) => fileName(volid)],
+        [wide(t.files.type), ({ content = "" }) => types[content] ?? content],
+        [t.files.size, ({ size }) => size],
+        [wide(t.files.date), ({ ctime }) => ctime],
+      ]}
+      keywords={(row: BackupVolume) => row.notes ?? ""}
+    >
+      {(shown) =>
+        shown.map((row) => {
+          const { volid, content = "", size, ctime, vmid } = row;
+          const owner =
+            vmid !== undefined && content === "images" && guests.includes(vmid) ? vmid : undefined;
+          return (
+            <tr key={volid}>
+              <th scope="row" className="kv-file-name">
+                {fileName(volid)}
+                {content === "backup" && <BackupDetails row={row} now={now} />}
+              </th>
+              <td className="kv-wide">{types[content] ?? content}</td>
+              <td>{size !== undefined && bytes(size, language)}</td>
+              <td className="kv-wide">
+                {ctime ? new Date(ctime * 1000).toLocaleDateString(language, { dateStyle: "medium" }) : ""}
+              </td>
+              <td className="kv-acts">
+                <span>
+                  {content === "backup" && onRestore && (
                     <Button
                       variant="link"
                       isInline
-                      isDanger
-                      aria-label={t.files.deleteOf(fileName(volid))}
-                      onClick={() => onDelete(row)}
+                      aria-label={t.files.restoreOf(fileName(volid))}
+                      onClick={() => onRestore(row)}
                     >
-                      {t.files.deleteWord}
+                      {t.backup.restore}
                     </Button>
-                  )
-                )}
-              </span>
-            </td>
-          </tr>
-        );
-      })}
-    </Table>
+                  )}
+                  {owner !== undefined ? (
+                    <span className="kv-quiet" title={t.files.ofGuest(owner)}>
+                      VM {owner}
+                    </span>
+                  ) : (
+                    onDelete &&
+                    !(row as BackupVolume).protected && (
+                      <Button
+                        variant="link"
+                        isInline
+                        isDanger
+                        aria-label={t.files.deleteOf(fileName(volid))}
+                        onClick={() => onDelete(row)}
+                      >
+                        {t.files.deleteWord}
+                      </Button>
+                    )
+                  )}
+                </span>
+              </td>
+            </tr>
+          );
+        })
+      }
+    </SortedTable>
   );
 }
 

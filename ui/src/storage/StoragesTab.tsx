@@ -9,7 +9,8 @@ import { Dialog } from "../shell/Dialog";
 import { useAttempt } from "../shell/form";
 import { Menu } from "../shell/Menu";
 import { Panel } from "../shell/parts";
-import { Table, wide } from "../shell/Table";
+import { SortedTable } from "../shell/SortedTable";
+import { wide } from "../shell/Table";
 import { StateText } from "../tree/icons";
 import type { Cluster } from "../tree/model";
 import { DirectoryDialog } from "./DirectoryDialog";
@@ -46,49 +47,52 @@ export function StoragesTab({ cluster }: { cluster: Cluster }) {
     >
       {entries.data.length === 0 && <p className="kv-quiet">{t.storageEntries.none}</p>}
       {entries.data.length > 0 && (
-        <Table
+        <SortedTable
+          rows={entries.data}
           columns={[
-            t.column.storage,
-            t.column.state,
-            wide(t.fact.kind),
-            t.storageEntries.place,
-            wide(t.fact.content),
+            [t.column.storage, ({ storage }) => storage],
+            [t.column.state],
+            [wide(t.fact.kind), ({ type }) => type],
+            [t.storageEntries.place, locationOf],
+            [wide(t.fact.content), ({ content }) => contentText(content, t.files.types)],
           ]}
         >
-          {entries.data.map((entry) => (
-            <tr key={entry.storage}>
-              <th scope="row">{entry.storage}</th>
-              <td>
-                <State entry={entry} cluster={cluster} />
-              </td>
-              <td className="kv-wide">{entry.type}</td>
-              <td className="kv-mono kv-notes">{locationOf(entry)}</td>
-              <td className="kv-wide">{contentText(entry.content, t.files.types)}</td>
-              <td className="kv-acts">
-                {canEdit && (
-                  <span>
-                    <Button
-                      variant="link"
-                      isInline
-                      aria-label={t.storageEntries.editOf(entry.storage)}
-                      onClick={() => setEntryToEdit(entry)}
-                    >
-                      {t.ha.edit}
-                    </Button>
-                    <Button
-                      variant="link"
-                      isInline
-                      aria-label={t.storageEntries.removeOf(entry.storage)}
-                      onClick={() => setEntryToRemove(entry)}
-                    >
-                      {t.storageEntries.remove}
-                    </Button>
-                  </span>
-                )}
-              </td>
-            </tr>
-          ))}
-        </Table>
+          {(shown) =>
+            shown.map((entry) => (
+              <tr key={entry.storage}>
+                <th scope="row">{entry.storage}</th>
+                <td>
+                  <State entry={entry} cluster={cluster} />
+                </td>
+                <td className="kv-wide">{entry.type}</td>
+                <td className="kv-mono kv-notes">{locationOf(entry)}</td>
+                <td className="kv-wide">{contentText(entry.content, t.files.types)}</td>
+                <td className="kv-acts">
+                  {canEdit && (
+                    <span>
+                      <Button
+                        variant="link"
+                        isInline
+                        aria-label={t.storageEntries.editOf(entry.storage)}
+                        onClick={() => setEntryToEdit(entry)}
+                      >
+                        {t.ha.edit}
+                      </Button>
+                      <Button
+                        variant="link"
+                        isInline
+                        aria-label={t.storageEntries.removeOf(entry.storage)}
+                        onClick={() => setEntryToRemove(entry)}
+                      >
+                        {t.storageEntries.remove}
+                      </Button>
+                    </span>
+                  )}
+                </td>
+              </tr>
+            ))
+          }
+        </SortedTable>
       )}
       {typeToAdd === "dir" && (
         <DirectoryDialog

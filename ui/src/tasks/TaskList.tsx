@@ -8,9 +8,7 @@ import { taskTitle } from "./model";
 import { StateMark } from "./StateMark";
 
 export function TaskList({ tasks, compact = false }: { tasks: TaskRow[]; compact?: boolean }) {
-  const { t, language } = useLanguage();
-  const { upid, show } = useTaskFocus();
-  const now = new Date();
+  const { t } = useLanguage();
   return (
     <table className="kv-table kv-dense">
       <thead>
@@ -34,23 +32,30 @@ export function TaskList({ tasks, compact = false }: { tasks: TaskRow[]; compact
         </tr>
       </thead>
       <tbody>
-        {tasks.map((task) => (
-          <tr key={task.upid} aria-selected={task.upid === upid} onClick={() => show(task.upid)}>
-            <th scope="row">
-              <button type="button" className="kv-link">
-                {taskTitle(task, t)}
-              </button>
-            </th>
-            <td className="kv-result">
-              <StateMark task={task} showLabel />
-            </td>
-            <td>{moment(task.starttime, language, now)}</td>
-            {!compact && <td className="kv-wide">{task.endtime && moment(task.endtime, language, now)}</td>}
-            {!compact && <td className="kv-wide">{task.node}</td>}
-            <td className="kv-wide">{task.user}</td>
-          </tr>
-        ))}
+        <TaskRows tasks={tasks} compact={compact} />
       </tbody>
     </table>
   );
+}
+
+export function TaskRows({ tasks, compact = false }: { tasks: readonly TaskRow[]; compact?: boolean }) {
+  const { t, language } = useLanguage();
+  const { upid, show } = useTaskFocus();
+  const now = new Date();
+  return tasks.map((task) => (
+    <tr key={task.upid} aria-selected={task.upid === upid} onClick={() => show(task.upid)}>
+      <th scope="row">
+        <button type="button" className="kv-link">
+          {taskTitle(task, t)}
+        </button>
+      </th>
+      <td className="kv-result">
+        <StateMark task={task} showLabel />
+      </td>
+      <td>{moment(task.starttime, language, now)}</td>
+      {!compact && <td className="kv-wide">{task.endtime && moment(task.endtime, language, now)}</td>}
+      {!compact && <td className="kv-wide">{task.node}</td>}
+      <td className="kv-wide">{task.user}</td>
+    </tr>
+  ));
 }

@@ -6,8 +6,10 @@ import { useHistory, type TaskScope } from "../api/history";
 import { useText } from "../i18n/text";
 import { CheckField } from "../shell/fields";
 import { Panel } from "../shell/parts";
-import { sortTasks } from "./model";
-import { TaskList } from "./TaskList";
+import { SortedTable } from "../shell/SortedTable";
+import { wide } from "../shell/Table";
+import { sortTasks, taskTitle } from "./model";
+import { TaskRows } from "./TaskList";
 
 const PAGE_SIZE = 50;
 
@@ -29,9 +31,21 @@ export function TasksPanel({ scope, emptyText }: { scope: TaskScope; emptyText: 
       )}
       {tasks === undefined && <Spinner aria-label={t.loading} />}
       {tasks && tasks.length > 0 && (
-        <div className="kv-scroll">
-          <TaskList tasks={sortTasks(tasks)} />
-        </div>
+        <SortedTable
+          rows={sortTasks(tasks)}
+          look="kv-dense"
+          hasActions={false}
+          columns={[
+            [t.column.task, (task) => taskTitle(task, t)],
+            [t.column.result, ({ status }) => status],
+            [t.column.start, ({ starttime }) => starttime],
+            [wide(t.column.end), ({ endtime }) => endtime],
+            [wide(t.column.node), ({ node }) => node],
+            [wide(t.column.user), ({ user }) => user],
+          ]}
+        >
+          {(shown) => <TaskRows tasks={shown} />}
+        </SortedTable>
       )}
       {tasks?.length === 0 && !error && unreachableNodes.length === 0 && (
         <p className="kv-quiet">{onlyFailed ? t.tasks.noneFailed : emptyText}</p>

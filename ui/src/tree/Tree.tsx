@@ -3,10 +3,11 @@
 import { memo, useCallback, useEffect, useMemo, useRef, useState } from "react";
 import AngleRightIcon from "@patternfly/react-icons/dist/esm/icons/angle-right-icon";
 import ClusterIcon from "@patternfly/react-icons/dist/esm/icons/cluster-icon";
+import { Tags } from "../guest/Tags";
 import { useText } from "../i18n/text";
 import { goTo, hrefOf, type Route } from "../shell/route";
-import { GuestMenu, type MenuAnchor } from "./GuestMenu";
 import { GuestIcon, NodeIcon, StorageIcon } from "./icons";
+import { GuestMenu, NodeMenu, type MenuAnchor } from "./menus";
 import {
   DATACENTER_KEY,
   guestKey,
@@ -33,7 +34,7 @@ export function Tree({ cluster, route, onChosen }: Props) {
   const selectedKey = keyOf(route, cluster);
   const [focusedKey, setFocusedKey] = useState<string>();
   const [menu, setMenu] = useState<MenuAnchor>();
-  const menuKey = menu && guestKey(menu.guest.vmid);
+  const menuKey = menu?.key;
   const closeMenu = useCallback(() => {
     setMenu(undefined);
     if (menuKey) document.getElementById(`tree-${menuKey}`)?.focus({ preventScroll: true });
@@ -42,7 +43,7 @@ export function Tree({ cluster, route, onChosen }: Props) {
   useEffect(() => {
     document.getElementById(`tree-${selectedKey}`)?.scrollIntoView({ block: "nearest" });
   }, [selectedKey, isListed]);
-  const guest = menu && cluster.guests.find(({ vmid }) => vmid === menu.guest.vmid);
+  const menuRow = menu && rows.find(({ key }) => key === menu.key);
   const tabStop =
     [focusedKey, selectedKey].find((key) => rows.some((row) => row.key === key)) ?? DATACENTER_KEY;
 
@@ -90,7 +91,12 @@ export function Tree({ cluster, route, onChosen }: Props) {
           />
         ))}
       </ul>
-      {menu && guest && <GuestMenu anchor={{ ...menu, guest }} cluster={cluster} onClose={closeMenu} />}
+      {menu && menuRow?.kind === "guest" && (
+        <GuestMenu guest={menuRow.guest} anchor={menu} cluster={cluster} onClose={closeMenu} />
+      )}
+      {menu && menuRow?.kind === "node" && (
+        <NodeMenu node={menuRow.node} anchor={menu} cluster={cluster} onClose={closeMenu} />
+      )}
     </>
   );
 }
@@ -125,12 +131,12 @@ const TreeRow = memo(function TreeRow({
       data-level={row.level}
       tabIndex={tabStop ? 0 : -1}
       onContextMenu={(event) => {
-        if (row.kind !== "guest") return;
+        if (row.kind !== "guest" && row.kind !== "node") return;
         event.preventDefault();
         const { left, bottom } = event.currentTarget.getBoundingClientRect();
         const byPointer = event.clientX > 0 || event.clientY > 0;
         onMenu({
-          guest: row.guest,
+          key: row.key,
           x: byPointer ? event.clientX : left + 24,
           y: byPointer ? event.clientY : bottom,
         });
@@ -188,6 +194,7 @@ function RowLabel({ row, name }: { row: Row; name: string }) {
       <GuestIcon guest={row.guest} />
       <span className="kv-vmid">{row.guest.vmid}</span>
       <span className="kv-label">{row.guest.name}</span>
+      <Tags guest={row.guest} asDots />
     </>
   );
 }

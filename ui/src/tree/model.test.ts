@@ -1,6 +1,6 @@
 import { describe, expect, test } from "vitest";
 import type { ClusterStatusRow, Resource } from "../api/types";
-import { DATACENTER_KEY, matchGuests, readCluster, stepOnKey, visibleRows } from "./model";
+import { DATACENTER_KEY, readCluster, stepOnKey, visibleRows } from "./model";
 
 const status: ClusterStatusRow[] = [
   { type: "cluster", id: "cluster", name: "home", version: 2, nodes: 2, quorate: 1 },
@@ -91,18 +91,4 @@ test("a shared storage is listed once, from a node that can use it", () => {
     ["storage/n10/local", "n10"],
     ["storage/nas", "n2"],
   ]);
-});
-
-describe("search", () => {
-  const search = (text: string, limit = 9) => matchGuests(cluster.guests, text, limit).map((g) => g.vmid);
-  test("by id, name, node, tag; all words must match", () => {
-    expect(search("100")).toEqual([100, 1000]);
-    expect(search("PROD")).toEqual([100]);
-    expect(search("vm n10")).toEqual([101]);
-    expect(search("vm nowhere")).toEqual([]);
-  });
-  test("an empty search finds nothing, and the limit shortens the list", () => {
-    expect(search("  ")).toEqual([]);
-    expect(search("vm", 1)).toEqual([100]);
-  });
 });

@@ -233,23 +233,3 @@ function childOf(rows: Row[], index: number): Row | undefined {
 function focusOn(row: Row | undefined): Step {
   return row ? { focus: row.key } : null;
 }
-
-/**
- * Returns the guests that match every word of `text` in their id, name, node or tags.
- * Guests whose id begins with the first word come first.
- */
-export function matchGuests(guests: Guest[], text: string, limit: number): Guest[] {
-  const words = text.toLowerCase().split(/\s+/).filter(Boolean);
-  if (words.length === 0) return [];
-  const firstWord = words[0] ?? "";
-  return guests
-    .filter((guest) => {
-      const searchText =
-        `${guest.vmid} ${guest.name} ${guest.node} ${guest.resource.tags ?? ""}`.toLowerCase();
-      return words.every((word) => searchText.includes(word));
-    })
-    .map((guest) => ({ guest, rank: String(guest.vmid).startsWith(firstWord) ? 0 : 1 }))
-    .sort((a, b) => a.rank - b.rank || a.guest.vmid - b.guest.vmid)
-    .slice(0, limit)
-    .map(({ guest }) => guest);
-}

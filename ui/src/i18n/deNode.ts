@@ -1,0 +1,63 @@
+import type { Shape } from "./en";
+import type { enNode } from "./enNode";
+
+export const deNode: Shape<typeof enNode> = {
+  power: {
+    names: {
+      maintenance: "Wartung",
+      endMaintenance: "Wartung beenden",
+      reboot: "Neu starten",
+      shutdown: "Herunterfahren",
+    },
+    titles: {
+      maintenance: (node) => `Wartung von ${node} beginnen?`,
+      endMaintenance: (node) => `Wartung von ${node} beenden?`,
+      reboot: (node) => `Knoten ${node} neu starten?`,
+      shutdown: (node) => `Knoten ${node} herunterfahren?`,
+    },
+    texts: {
+      maintenance:
+        "HA verschiebt seine laufenden VMs auf andere Knoten und lässt sie dort, bis Sie die Wartung beenden.",
+      endMaintenance: "HA holt die VMs zurück, die es verschoben hat.",
+      reboot: "Nach dem Neustart startet der Knoten die VMs, die mit ihm starten sollen.",
+      shutdown: "Diese Seite kann den Knoten nicht wieder einschalten.",
+    },
+    begin: "Wartung beginnen",
+    local: "Dieser Knoten liefert die Seite aus, daher verliert sie ihre Verbindung.",
+    quorumStays: "Die anderen Knoten behalten das Quorum.",
+    quorumEnds: (node) =>
+      `Ohne ${node} verliert der Cluster das Quorum, und es sind keine Änderungen möglich.`,
+    othersRun: "Die VMs auf den anderen Knoten laufen weiter.",
+    shutDown: "VMs, die stoppen",
+    moves: "VMs, die umziehen",
+    stays: "VMs, die bleiben",
+    staysText:
+      "Die VMs, die bleiben, sind nicht unter HA. Um sie zu verschieben, wählen Sie sie in der Tabelle des Knotens aus und klicken auf „Migrieren“.",
+  },
+  graphs: {
+    title: "Auslastung",
+    period: "Zeitraum",
+    periods: { hour: "Stunde", day: "Tag", week: "Woche", month: "Monat", year: "Jahr" },
+    empty: "In diesem Zeitraum wurde nichts gemessen. Der Knoten zeichnet jede Minute einen Wert auf.",
+    titles: {
+      cpu: "CPU",
+      memory: "Arbeitsspeicher",
+      network: "Netzwerk",
+      disks: "Festplatten",
+      root: "Systemfestplatte",
+      space: "Platz",
+    },
+    lines: {
+      cpu: "Last",
+      iowait: "I/O-Wartezeit",
+      mem: "belegt",
+      memused: "belegt",
+      rootused: "belegt",
+      used: "belegt",
+      netin: "empfangen",
+      netout: "gesendet",
+      diskread: "gelesen",
+      diskwrite: "geschrieben",
+    },
+  },
+};

@@ -1,0 +1,51 @@
+/** Offers a node's actions to its view, to the tree's menu and to the search, and shows their dialog. */
+
+import { createContext, useContext, useState, type ReactNode } from "react";
+import { useHaStatus } from "../api/ha";
+import { useRights } from "../api/rights";
+import { readHa } from "../ha/model";
+import { useText } from "../i18n/text";
+import { laterDialog } from "../shell/later";
+import type { Cluster, Node } from "../tree/model";
+import { nodeRefusal, type NodeAction } from "./refusal";
+
+const NodeDialog = laterDialog(async () => (await import("./NodeDialog")).NodeDialog);
+const Context = createContext<(node: string, action: NodeAction) => void>(() => undefined);
+
+/** Returns the function that opens the dialog of a node's action. */
+export const useBeginNodeAction = () => useContext(Context);
+
+export function NodeActionsProvider({ cluster, children }: { cluster: Cluster; children: ReactNode }) {
+  const [dialog, setDialog] = useState<{ name: string; action: NodeAction }>();
+  const node = cluster.nodes.find(({ name }) => name === dialog?.name);
+  return (
+    <Context value={(name, action) => setDialog({ name, action })}>
+      {children}
+      {dialog && node && (
+        <NodeDialog
+          node={node}
+          action={dialog.action}
+          cluster={cluster}
+          onClose={() => setDialog(undefined)}
+        />
+      )}
+    </Context>
+  );
+}
+
+/** Returns a node's actions in the order of their buttons. */
+export function useNodeChoices(
+  node: Node,
+  cluster: Cluster,
+): { action: NodeAction; refused: string | undefined }[] {
+  const t = useText();
+  const may = useRights();
+  const hasPeers = cluster.nodes.length > 1;
+  const rows = useHaStatus(hasPeers && may("/", "Sys.Audit")).data;
+  const inMaintenance = rows && readHa(rows, [node]).agents[0]?.state === "maintenance";
+  const maintenance: NodeAction[] = hasPeers ? [inMaintenance ? "endMaintenance" : "maintenance"] : [];
+  return [...maintenance, "reboot" as const, "shutdown" as const].map((action) => ({
+    action,
+    refused: nodeRefusal(node, action, cluster, may, t),
+  }));
+}

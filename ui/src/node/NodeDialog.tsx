@@ -1,0 +1,117 @@
+/** Says what a reboot, a shutdown or a maintenance means for quorum and guests, and asks for confirmation. */
+
+import { Alert } from "@patternfly/react-core";
+import { powerNode } from "../api/actions";
+import { setMaintenance, useHaStatus, useOutlook } from "../api/ha";
+import { useRights } from "../api/rights";
+import { EnableHa } from "../ha/EnableHa";
+import { readHa, withoutQuorumText } from "../ha/model";
+import { useArmedNodes } from "../ha/status";
+import { useText } from "../i18n/text";
+import { Dialog } from "../shell/Dialog";
+import { useAttempt } from "../shell/form";
+import { Facts } from "../shell/parts";
+import { labelsOf, type Cluster, type Guest, type Node } from "../tree/model";
+import type { NodeAction } from "./refusal";
+
+const MAX_NAMED = 12;
+
+interface Props {
+  node: Node;
+  action: NodeAction;
+  cluster: Cluster;
+  onClose: () => void;
+}
+
+export function NodeDialog({ action, ...props }: Props) {
+  return action === "reboot" || action === "shutdown" ? (
+    <PowerDialog {...props} action={action} />
+  ) : (
+    <MaintenanceDialog {...props} action={action} />
+  );
+}
+
+/** Returns the labels of a node's running guests: those that HA manages, and the others. */
+function runningOn({ guests }: Node): [managed: string, others: string] {
+  const running = guests.filter(({ state }) => state === "running" || state === "paused");
+  const isManaged = ({ resource }: Guest) => (resource.hastate ?? "ignored") !== "ignored";
+  return [
+    labelsOf(running.filter(isManaged), MAX_NAMED),
+    labelsOf(
+      running.filter((guest) => !isManaged(guest)),
+      MAX_NAMED,
+    ),
+  ];
+}
+
+function PowerDialog({ node, action, cluster, onClose }: Props & { action: "reboot" | "shutdown" }) {
+  const t = useText();
+  const { attempt, ...state } = useAttempt();
+  const { data, isPending } = useOutlook();
+  const outlook = data?.find((row) => row.node === node.name);
+  const armed = useArmedNodes(cluster).filter(({ name }) => name !== node.name);
+  const [managed, others] = runningOn(node);
+  const hasPeers = cluster.nodes.length > 1;
+  const endsQuorum = hasPeers && cluster.quorate && outlook !== undefined && !outlook.quorate;
+  const haOutcome = hasPeers && outlook?.quorate ? t.ha.outlook.then[outlook[action]] : undefined;
+  const stopping = [others, haOutcome ? "" : managed].filter(Boolean).join(", ");
+  const quorumText = outlook === undefined ? t.unknown : outlook.quorate ? t.power.quorumStays : undefined;
+  return (
+    <Dialog
+      title={t.power.titles[action](node.name)}
+      attempt={state}
+      submit={t.power.names[action]}
+      danger
+      ready={!isPending}
+      onSubmit={() => void attempt(() => powerNode(node.name, action).then(onClose))}
+      onClose={onClose}
+    >
+      {endsQuorum && (
+        <Alert isInline variant="danger" title={t.power.quorumEnds(node.name)}>
+          {armed.length > 0 ? withoutQuorumText(armed, t) : t.power.othersRun}
+        </Alert>
+      )}
+      <Facts
+        facts={[
+          [t.quorum.title, hasPeers && cluster.quorate && !isPending ? quorumText : undefined],
+          [t.power.shutDown, stopping || (managed ? undefined : t.ha.outlook.empty)],
+          [t.ha.resources, managed && haOutcome && `${managed} (${haOutcome})`],
+        ]}
+      />
+      <p>
+        {t.power.texts[action]} {node.local && t.power.local}
+      </p>
+    </Dialog>
+  );
+}
+
+function MaintenanceDialog({ node, action, cluster, onClose }: Props) {
+  const t = useText();
+  const { attempt, ...state } = useAttempt();
+  const rows = useHaStatus(useRights()("/", "Sys.Audit")).data;
+  const ha = rows && readHa(rows, cluster.nodes);
+  const begins = action === "maintenance";
+  const [managed, others] = runningOn(node);
+  return (
+    <Dialog
+      title={t.power.titles[action](node.name)}
+      attempt={state}
+      submit={begins ? t.power.begin : t.power.names.endMaintenance}
+      ready={ha?.agents.some(({ state: agent }) => agent !== "missing" && agent !== "offline") ?? true}
+      onSubmit={() => void attempt(() => setMaintenance(node.name, begins).then(onClose))}
+      onClose={onClose}
+    >
+      {ha && <EnableHa ha={ha} />}
+      <p>{t.power.texts[action]}</p>
+      {begins && (
+        <Facts
+          facts={[
+            [t.power.moves, managed || t.ha.outlook.nobody],
+            [t.power.stays, others],
+          ]}
+        />
+      )}
+      {begins && others && <p>{t.power.staysText}</p>}
+    </Dialog>
+  );
+}

@@ -1,0 +1,69 @@
+import { expect, test } from "vitest";
+import type { Resource } from "../api/types";
+import { de } from "../i18n/de";
+import { en } from "../i18n/en";
+import { readCluster } from "../tree/model";
+import { find, type Scope } from "./find";
+
+const vm = (vmid: number, name: string, node: string, more: Partial<Resource> = {}): Resource => ({
+  id: `qemu/${vmid}`,
+  type: "qemu",
+  vmid,
+  name,
+  node,
+  status: "running",
+  ...more,
+});
+const cluster = readCluster(
+  [
+    { type: "node", id: "node/n1", name: "n1", nodeid: 1, online: 1, ip: "192.0.2.1" },
+    { type: "node", id: "node/n2", name: "n2", nodeid: 2, online: 1, ip: "192.0.2.2" },
+  ],
+  [
+    vm(1000, "db", "n2", { status: "stopped", pool: "sales" }),
+    vm(100, "web", "n1", { tags: "prod" }),
+    vm(2100, "old-web", "n2", { status: "stopped" }),
+    ...["n1", "n2"].map((node): Resource => ({
+      id: `storage/${node}/nas`,
+      type: "storage",
+      node,
+      storage: "nas",
+      shared: 1,
+    })),
+  ],
+);
+const addresses = new Map([[100, ["BC:24:11:00:00:01", "192.0.2.20"]]]);
+const search = (text: string, more: Partial<Scope> = {}, limit = 9) =>
+  find(text, { cluster, may: () => true, mayCreate: true, addresses, t: en, ...more }, limit).map(
+    ({ label, detail }) => `${label}|${detail}`.trim(),
+  );
+
+test.each([
+  ["100", ["100 web|on n1", "1000 db|on n2", "2100 old-web|on n2"]],
+  ["PROD", ["100 web|on n1"]],
+  ["sales", ["1000 db|on n2"]],
+  ["web n2", ["2100 old-web|on n2"]],
+  ["stopped web", ["2100 old-web|on n2"]],
+  ["web nowhere", []],
+  ["  ", []],
+  ["192.0.2.2", ["n2|Node, 192.0.2.2", "100 web|on n1, 192.0.2.20"]],
+  ["bc:24:11", ["100 web|on n1, BC:24:11:00:00:01"]],
+  ["nas", ["nas|Storage"]],
+  ["ldap", ["Realms|Datacenter"]],
+  ["new vm", ["Create VM|"]],
+  ["start web", ["Start|2100 old-web"]],
+  ["start", []],
+  ["db snap", ["Snapshots|1000 db"]],
+  ["reboot n2", ["Reboot|Node n2"]],
+])("%j finds %j", (text, results) => {
+  expect(search(text)).toEqual(results);
+});
+
+test("the search speaks the user's language, and the limit shortens the list", () => {
+  expect(search("db migrieren", { t: de })).toEqual(["Migrieren…|1000 db"]);
+  expect(search("100", {}, 1)).toEqual(["100 web|on n1"]);
+});
+
+test.each(["start web", "reboot n2", "ldap", "console db", "new vm"])("%j needs a privilege", (text) => {
+  expect(search(text, { may: () => false, mayCreate: false })).toEqual([]);
+});
