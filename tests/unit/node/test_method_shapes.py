@@ -66,6 +66,7 @@ A join token replaces both the fingerprint and the password. A join without a fi
 error shows the fingerprint for the administrator to compare.
 """
 BEYOND = {
+    ("DELETE", "/nodes/{node}/storage/{storage}/content/{volume}"): {"force"},
     ("POST", "/cluster/config/join"): {"token", "keep-guests", "renumber"},
     ("POST", "/cluster/config/nodes/{node}"): {"brought", "withdrawal"},
     ("PUT", "/nodes/{node}/network"): {"revert-after"},
