@@ -73,3 +73,19 @@ async def test_a_refused_operation_does_not_disturb_a_reader() -> None:
         async with gate.hold(operation(Kind.START)):
             pass
     assert not reasons and gate.use_count(100) == 0
+
+
+@pytest.mark.parametrize("kind", [Kind.BACKUP, Kind.ROLLBACK_TO_POINT], ids=lambda kind: kind.name)
+async def test_beside_a_long_job_a_reader_gives_way_only_to_that_job(
+    kind: Kind, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(gate_module, "READER_GRACE_S", 0.0)
+    gate, job = Gate(Registry(MemoryStore("n1")), list), operation(kind)
+    with contextlib.ExitStack() as stack:
+        async with gate.hold(job):
+            stack.enter_context(gate.job(job))
+        reasons = await start_reader(gate)
+        async with gate.hold(operation(Kind.CLEAN_UP)):
+            assert not reasons
+        async with gate.hold(job):
+            assert len(reasons) == 1

@@ -215,8 +215,8 @@ class Gate:
             )
 
     async def _end_reader(self, operation: Operation) -> None:
-        """End the job that reads the guest's disks, unless it reads them for another long job."""
-        jobs = self._jobs.get(operation.vmid, [])
+        """End the job that reads the guest's disks, unless it may read them for another long job."""
+        jobs = [job for job in self._jobs.get(operation.vmid, ()) if job.operation is not operation]
         if len(jobs) != 1 or (reader := jobs[0]).give_way is None:
             return
         with contextlib.suppress(TimeoutError):
