@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from kvorum.core.errors import Failure, KvorumError
 from kvorum.ha.agent import Action, Job
-from kvorum.ha.model import MOVING, Request, State, Status
+from kvorum.ha.model import MOVING, Move, Request, State, Status
 from kvorum.ha.reports import FailedJob
 
 _RUNNING_STATES = frozenset({State.STARTED, State.MIGRATE, State.FREEZE})
@@ -56,25 +56,32 @@ def _has_started(progress: Progress, status: Status) -> bool:
         raise _gave_up(progress, "start")
     if progress.requested is not Request.STARTED:
         raise KvorumError(f"{progress.sid} was not started, because somebody has asked HA to stop it")
-    runs = progress.runs_here if status.node == progress.node else status.running
-    return runs and status.state in _RUNNING_STATES
+    # A guest may switch itself off at once, again and again.
+    return _has_succeeded(progress, Action.START) or (
+        _runs(progress, status) and status.state in _RUNNING_STATES
+    )
 
 
 def _has_stopped(progress: Progress, status: Status) -> bool:
-    if status.state is State.ERROR and progress.runs_here:
+    is_off_here = status.node == progress.node and not progress.runs_here
+    if status.state is State.ERROR and not is_off_here:
         raise _gave_up(progress, "stop")
     if progress.requested is not Request.STARTED:
-        return status.state in (State.STOPPED, State.ERROR) and not progress.runs_here
-    if progress.runs_here and not any(job.action is Action.STOP and not bad for job, bad in progress.ended):
+        if status.state in (State.ERROR, State.FREEZE):  # HA won't record a stop in these states
+            return is_off_here
+        return status.state is State.STOPPED and not progress.runs_here
+    if _runs(progress, status) and not _has_succeeded(progress, Action.STOP):
         raise KvorumError(f"{progress.sid} was not stopped, because somebody has asked HA to start it")
     return True
 
 
 def _has_moved(progress: Progress, status: Status, target: str) -> bool:
-    for job, failed in progress.ended:
+    is_ordered = isinstance(status.order, Move) and status.order.target == target
+    is_under_way = status.target == target or (is_ordered and status.state is not State.ERROR)
+    for job, failed in reversed(progress.ended):
         if job.target != target:
             continue
-        if job.uid == status.uid:
+        if job.uid == status.uid or (failed is not None and is_under_way):
             return False
         if failed is not None:
             raise KvorumError(failed.reason).meaning(Failure(failed.failure))
@@ -87,6 +94,14 @@ def _has_moved(progress: Progress, status: Status, target: str) -> bool:
             f"'{status.state}'; see 'ha-manager status' and 'journalctl -u pve-ha-crm'"
         )
     return True
+
+
+def _runs(progress: Progress, status: Status) -> bool:
+    return progress.runs_here if status.node == progress.node else status.running
+
+
+def _has_succeeded(progress: Progress, action: Action) -> bool:
+    return any(job.action is action and failed is None for job, failed in progress.ended)
 
 
 def _gave_up(progress: Progress, verb: str) -> KvorumError:
