@@ -8,7 +8,10 @@ from typing import Any
 import pytest
 from three_nodes import Task, ThreeNodes, until
 
+from kvorum.backup.vzdump.hold import Record
 from kvorum.core.errors import Failure, KvorumError
+from kvorum.core.intents import IntentLog
+from kvorum.core.recovery import Recovery, Urgency
 from kvorum.guests import GuestManager
 from kvorum.guests.gate import Kind, Operation, Origin, gate
 from kvorum.guests.lifecycle import manager as manager_module
@@ -123,3 +126,23 @@ async def test_a_reboot_does_not_undo_a_stop(
     assert "somebody has asked HA to stop it" in (await post(three_nodes, "status/reboot")).status
     await until(lambda: three_nodes.ha_state(100) == "stopped")
     assert not three_nodes.runs_on(100)
+
+
+@pytest.mark.parametrize("is_managed", [True, False])
+async def test_the_recovery_of_a_backup_leaves_the_start_to_ha(
+    three_nodes: ThreeNodes, is_managed: bool
+) -> None:
+    await three_nodes.create(100)
+    if is_managed:
+        await three_nodes.manage(100, "stopped")
+    node = three_nodes["n1"]
+    gate, recovery = node.service(GuestManager).gate, node.service(Recovery)
+    uses = gate.use_count(100)
+    with IntentLog(node.paths.state / "backups", Record).operation("100") as intent:
+        intent.write(Record(vmid=100, file="", needs_start=True))
+    assert await recovery.pending()
+    await recovery.catch_up(Urgency.BEFORE_GUESTS)
+    async with asyncio.timeout(60):
+        while await recovery.pending():
+            await asyncio.sleep(0.05)
+    assert (gate.use_count(100) - uses, three_nodes.runs_on(100)) == ((0, "") if is_managed else (1, "n1"))

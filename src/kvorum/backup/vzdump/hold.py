@@ -17,7 +17,7 @@ import msgspec
 from kvorum.core import durable
 from kvorum.core.errors import Conflict
 from kvorum.core.intents import Intent, IntentLog
-from kvorum.core.recovery import Pending, Urgency
+from kvorum.core.recovery import DaemonLog, Pending, Urgency
 from kvorum.guests import GuestManager
 from kvorum.guests.gate import BACKUP_LOCK, Kind, Operation, Origin
 from kvorum.storage import Storages
@@ -102,7 +102,7 @@ class Holds:
         await self._unlock(record.vmid)
         if record.needs_start and self._manager.registry.exists(record.vmid):
             if self._manager.running(record.vmid) is None:
-                await self._manager.start(record.vmid, origin=Origin.BACKUP)
+                await self._start(record.vmid)
             else:
                 await self._manager.resume(record.vmid, origin=Origin.BACKUP)
         if not record.file:
@@ -111,6 +111,14 @@ class Holds:
             # On an unmounted storage, the file would seem to be gone already.
             await self._storages.get(record.storage).activate()
         await asyncio.to_thread(programs.run, ("rm", "--force", "--", record.file), REMOVE_DEADLINE_S)
+
+    async def _start(self, vmid: int) -> None:
+        """Start a guest again. After an interruption, HA may be about to start it on another node."""
+        gate = self._manager.gate
+        if not gate.runs(vmid, Kind.BACKUP) and await gate.started_by_others([vmid]):
+            DaemonLog().line(f"VM {vmid} was shut down for its backup; HA decides about its start")
+        else:
+            await self._manager.start(vmid, origin=Origin.BACKUP)
 
     async def _unlock(self, vmid: int) -> None:
         registry = self._manager.registry
