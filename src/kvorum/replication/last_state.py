@@ -12,9 +12,10 @@ last state.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import hashlib
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from pathlib import Path
 
 import msgspec
@@ -34,7 +35,9 @@ from kvorum.replication.replicas import ReplicationError
 from kvorum.replication.storages import LAST_STATE, snapshot_format
 from kvorum.replication.target import Receiver, Request
 from kvorum.storage import NotADiskImage, NoVolume, StorageError, Storages, convert, names
-from kvorum.storage.claims import Claim, RecordClaimant, VolumeNeeded
+from kvorum.storage.claims import Claim, Claimant, RecordClaimant, VolumeNeeded
+from kvorum.storage.storages import CONTENT_DEADLINE_S
+from kvorum.store import Store
 
 CONVERT_WAIT_S = 60.0
 """How long a replication run waits for this node to turn a failed-over VM's old disks into a replica.
@@ -81,6 +84,31 @@ class LastStateClaims(RecordClaimant[LastState]):
                 reason=f"it has the last state of {key} of VM {record.vmid} before this node failed",
                 remedy=f"remove the last state instead (qm disk cleanup --last-state {record.vmid})",
             )  # fmt: skip
+
+
+class FailoverClaims(Claimant):
+    """The claims on the disks that VMs have left on this node at a failover.
+
+    They last until the VM has a replica again. By then, a ``LastState`` with the same holder has the disks.
+    """
+
+    label = "failover"
+
+    def __init__(self, store: Store) -> None:
+        self._store = store
+
+    async def claims(self, hints: Collection[str]) -> Iterable[Claim]:
+        return [
+            Claim(
+                name=name, type=self.label, holder=_last_state(record, {}, {}).id,
+                reason=f"VM {record.vmid} had it as {key} when this node failed, so it may have data that "
+                "was not replicated",
+                remedy=f"run 'pvesr run {record.job}' to turn it into a replica that keeps this data",
+            )
+            for record in failover.read_all(self._store)
+            if record.source == self._store.node
+            for key, name in record.volumes.items()
+        ]  # fmt: skip
 
 
 class LastStates(Keeper):
@@ -254,6 +282,15 @@ class LastStates(Keeper):
                 for volumes, form in forms
                 for key, volume in volumes.items()
             ]  # fmt: skip
+        listed = {leftover.volume for leftover in leftovers}
+        for claim in await FailoverClaims(self._manager.store).claims(()):
+            with contextlib.suppress(StorageError, TimeoutError, ValueError):
+                volume = VolumeId.parse(claim.name)
+                async with asyncio.timeout(CONTENT_DEADLINE_S):
+                    if claim.name not in listed and await self._storages.of(volume).exists(volume):
+                        why = f"'{volume}' is kept, because {claim.reason}; {claim.remedy}"
+                        vmid = names.owner(volume) or 0
+                        leftovers.append(Leftover(kind="unnamed", vmid=vmid, volume=claim.name, why=why))
         return leftovers
 
     async def remove(self, vmid: int, log: TaskLog) -> None:
@@ -305,14 +342,18 @@ class LastStates(Keeper):
     def _write_record(
         self, record: Failover, volumes: Mapping[str, str], unchanged: Mapping[str, str]
     ) -> None:
-        state = LastState(
-            vmid=record.vmid, job=record.job, snapshot=_snapshot(record), volumes=volumes,
-            unchanged_volumes=unchanged,
-        )  # fmt: skip
+        state = _last_state(record, volumes, unchanged)
         self._intent(state).write(state)
 
     def _intent(self, state: LastState) -> Intent[LastState]:
         return Intent(self._folder / f"{state.id}{SUFFIX}", LastState)
+
+
+def _last_state(record: Failover, volumes: Mapping[str, str], unchanged: Mapping[str, str]) -> LastState:
+    return LastState(
+        vmid=record.vmid, job=record.job, snapshot=_snapshot(record), volumes=volumes,
+        unchanged_volumes=unchanged,
+    )  # fmt: skip
 
 
 def _snapshot(record: Failover) -> str:

@@ -123,7 +123,7 @@ from kvorum.replication import service as replication_service
 from kvorum.replication.boot_tests import BootTests
 from kvorum.replication.copies import ReplicaCopies, clean_up_arrived
 from kvorum.replication.failover_disks import Failovers
-from kvorum.replication.last_state import LastStateClaims, LastStates
+from kvorum.replication.last_state import FailoverClaims, LastStateClaims, LastStates
 from kvorum.replication.problems import failed_jobs
 from kvorum.replication.replicas import Replicas
 from kvorum.replication.requirements import Requirements
@@ -315,6 +315,7 @@ def _claimants(store: Store, state: Path) -> list[Claimant]:
         ConfigurationClaims(store),
         ReplicaClaims(state / "replicas"),
         LastStateClaims(state / "last-states"),
+        FailoverClaims(store),
         IncomingClaims(state / "incoming"),
         ReassignmentClaims(state / "unfinished"),
     ]

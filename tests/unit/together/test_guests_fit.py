@@ -112,3 +112,13 @@ async def test_a_stopped_guests_migration_logs_what_its_next_start_would_lack(
     assert all(f"note for the next start: {message}" in there.log for message in foreseen.values()), there.log
     back = await three_nodes.run("POST", "/nodes/n2/qemu/100/migrate", {"target": "n1"})
     assert there.status == "OK" and "note for" not in back.log
+
+
+async def test_a_clone_for_another_node_is_judged_as_it_will_be(three_nodes: ThreeNodes) -> None:
+    await three_nodes.create(100, scsi0="local:0.001", ide2="local:cloudinit", net0="virtio,bridge=vmbr1")
+    await give_bridges(three_nodes, "n2", "vmbr0")
+    clone = {"newid": 101, "target": "n2", "storage": "shared", "full": 1}
+    task = await three_nodes.run("POST", "/nodes/n1/qemu/100/clone", clone)
+    assert "net0: bridge 'vmbr1' does not exist on node 'n2'" in task.log
+    assert three_nodes.node_of(101) == "n2"
+    assert {disk.file.partition(":")[0] for disk in three_nodes.config(101).disks.values()} == {"shared"}

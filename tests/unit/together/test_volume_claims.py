@@ -11,6 +11,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from dataclasses import dataclass, replace
 from pathlib import Path
 
+import msgspec
 import pytest
 from built import services_in
 from three_nodes import TaskFailed, ThreeNodes, until
@@ -23,6 +24,7 @@ from kvorum.guests.migration.request import Request
 from kvorum.guests.migration.target import Incoming
 from kvorum.guests.status.statistics import read_records
 from kvorum.guests.volumes.unfinished import Note, Unfinished
+from kvorum.replication import failover
 from kvorum.replication.last_state import LastState
 from kvorum.replication.replica import Replica
 from kvorum.replication.target import Receiver
@@ -267,6 +269,17 @@ async def cloned(case: Case) -> AsyncIterator[None]:
         yield
 
 
+@contextlib.asynccontextmanager
+async def failed_over(case: Case) -> AsyncIterator[None]:
+    record = failover.Failover(
+        vmid=OTHER + 2, job=f"{OTHER + 2}-0", source="n1", target="n2", at=0, lost_s=0, settled=True,
+        volumes={"scsi0": str(case.volume)},
+    )  # fmt: skip
+    await case.cluster.store.write(failover.path(record.vmid), msgspec.json.encode(record).decode())
+    yield
+    await case.cluster.store.transact([Delete(failover.path(record.vmid))])
+
+
 CLAIMS: dict[str, dict[str, MakeClaim]] = {
     "configuration": {
         "VM 901 has it as scsi0": configured("scsi0: {volume}\n"),
@@ -285,6 +298,7 @@ CLAIMS: dict[str, dict[str, MakeClaim]] = {
         "the last state of scsi0 of VM 900": recorded(lambda case: _last_state(case, OTHER)),
         "the damaged record": recorded(_damaged),
     },
+    "failover": {"VM 902 had it as scsi0 when this node failed": failed_over},
     "migration": {"which is migrating from 'n2'": migrating},
     "reassignment": {"being reassigned to VM 901": reassigned},
     "operation": {
@@ -367,6 +381,45 @@ async def test_a_guest_on_another_node_claims_only_shared_disks(cluster: ThreeNo
     assert namesake.volume == cluster.config(100).disks["scsi0"].volume
     await namesake.free()
     assert not namesake.survived and cluster["n2"].images()
+
+
+async def test_a_node_without_quorum_frees_only_local_disks(cluster: ThreeNodes) -> None:
+    """The other nodes may have attached a shared disk meanwhile."""
+    local = await Case.new(cluster, 100)
+    kind = local.storages.get("shared")
+    shared = await kind.allocate(100, 1 << 20, "raw")
+    for name in ("n2", "n3"):
+        cluster.set_online(name, False)
+    with pytest.raises(KvorumError, match="quorum"):
+        await cluster.run("DELETE", f"/nodes/n1/storage/shared/content/{shared}")
+    assert await kind.exists(shared)
+    await local.free()
+    await cluster.run("DELETE", f"/nodes/n1/storage/shared/content/{shared}", {"force": 1})
+    assert not local.survived and not await kind.exists(shared)
+
+
+async def test_a_recovery_keeps_the_local_disks_of_a_guest_that_was_taken_from_the_node(
+    cluster: ThreeNodes,
+) -> None:
+    """The node died during a disk move. A failover or an administrator then moved the configuration."""
+    case = await Case.new(cluster, 100)
+    shared = await case.storages.get("shared").allocate(100, 1 << 20, "raw")
+    case.record(
+        "unfinished/died", Note(vmid=100, purpose="move disk", volumes=(str(case.volume), str(shared)))
+    )
+    await cluster.store.write("nodes/n2/qemu-server/100.conf", f"{TINY}scsi0: {case.volume}\n")
+    await cluster.run("POST", "/kvorum/nodes/n1/leftovers")
+    assert case.survived and not await case.storages.get("shared").exists(shared)
+    leftovers = await cluster.call("GET", "/kvorum/nodes/n1/leftovers")
+    assert [(item["kind"], item["volume"]) for item in leftovers] == [("unnamed", str(case.volume))]
+
+
+async def test_a_failed_operation_for_a_guest_of_another_node_leaves_no_disk(cluster: ThreeNodes) -> None:
+    case = await Case.new(cluster, OTHER)
+    with pytest.raises(KvorumError):
+        async with cluster["n1"].service(Unfinished).operation(OTHER, "take over", volumes=[case.volume]):
+            raise KvorumError("failed")
+    assert not case.survived
 
 
 async def test_rescan_tells_replicas_from_live_disks_by_their_claims(cluster: ThreeNodes) -> None:

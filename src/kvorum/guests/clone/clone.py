@@ -21,10 +21,11 @@ from kvorum.guests.clone.running import copy_running
 from kvorum.guests.cloudinit.drive import CloudInit
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.devices import STATE_DISKS
-from kvorum.guests.config.drives import is_disk_key
+from kvorum.guests.config.drives import is_cloudinit, parse_drives
 from kvorum.guests.errors import GuestError
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.migration.fit import warnings_at_source
 from kvorum.guests.qemu import block_nodes
 from kvorum.guests.qemu.firmware import guest_visible_bytes
 from kvorum.guests.registry import config_path, missing_folders
@@ -113,6 +114,10 @@ class Clones:
             await self._finish(options, clone, disks, who)
         if options.pool:
             await put_in_pool(self._store, options.pool, options.newid, who=who)
+        if options.node not in ("", self._store.node):
+            moved = clone.edit({key: str(disk) for key, disk in disks.items()})
+            for warning in warnings_at_source(self._manager, self._storages, moved, options.node, {}):
+                log.line(f"note for the first start: {warning}")
         where = f" on node '{options.node}'" if options.node else ""
         log.line(f"VM {options.newid} is a clone of VM {options.vmid}{where}")
 
@@ -168,12 +173,10 @@ class Clones:
             return
         if options.node not in (nodes := self._store.membership.nodes):
             raise GuestError(unknown_node(options.node, nodes))
-        shared = [
-            Disk.parse(value)
-            for key, value in plan.original(config, options.snapshot).items()
-            if is_disk_key(key) and key not in {copy.key for copy in copies}
-        ]
-        used = {copy.target.id for copy in copies} | {d.volume.storage for d in shared if d.volume}
+        used, copied = {copy.target.id for copy in copies}, {copy.key for copy in copies}
+        for key, disk in parse_drives(plan.original(config, options.snapshot)).items():
+            if key not in copied and disk.volume is not None:
+                used.add(options.storage if options.storage and is_cloudinit(disk) else disk.volume.storage)
         for name in sorted(used):
             entry = self._storages.config().get(name)
             if not (entry.shared and entry.available_on(options.node)):

@@ -68,6 +68,8 @@ class Note(msgspec.Struct, frozen=True, kw_only=True):
     """
     creates_guest: bool = msgspec.field(default=False, name="created")
     """Whether the operation creates or clones a guest. The clean-up removes a half-created guest."""
+    is_elsewhere: bool = False
+    """Whether the guest was on another node when the operation began, as it is in a take-over."""
 
 
 class ReassignmentClaims(RecordClaimant[Note]):
@@ -211,6 +213,7 @@ class Unfinished:
             reassigned=tuple((str(old), str(new)) for old, new in reassigned),
             creates_guest=creates_guest,
             commit=(commit, ""),
+            is_elsewhere=self._is_elsewhere(vmid),
         )
         task_log = log or DaemonLog()
         with self._intents.operation(f"{vmid}-{secrets.token_hex(8)}") as intent:
@@ -299,6 +302,7 @@ class Unfinished:
                 await self._restore(note.vmid, [VolumeId.parse(name) for name in note.volumes])
             if note.creates_guest and await self._remove_configuration(note.vmid):
                 task_log.line(f"{prefix} was not completed; the configuration was removed")
+            kept = [] if committed else self._left_behind(note)
         except KvorumError as error:
             task_log.warn(f"{prefix}: can't clean up yet: {error}")
             return note
@@ -307,9 +311,12 @@ class Unfinished:
         unrenamed = [
             pair for pair in note.reassigned if not await self._hand_over(prefix, note.vmid, *pair, task_log)
         ]
+        for name in kept:
+            task_log.line(f"{prefix}: keeping '{name}', because the VM was taken from this node meanwhile")
         unremoved = [
             name
             for name in note.volumes
+            if name not in kept
             if is_own(note.vmid, VolumeId.parse(name)) and not await self._remove(prefix, name, task_log)
         ]
         if not (unremoved or unrenamed):
@@ -317,6 +324,19 @@ class Unfinished:
         return msgspec.structs.replace(
             note, volumes=tuple(unremoved), reassigned=tuple(unrenamed), creates_guest=False
         )
+
+    def _is_elsewhere(self, vmid: int) -> bool:
+        return self._manager.registry.owner(vmid) not in (None, self._store.node)
+
+    def _left_behind(self, note: Note) -> list[str]:
+        """Returns the operation's local volumes if a failover or an administrator has moved its guest away.
+
+        No configuration on this node then tells which of them has the guest's data.
+        """
+        if note.commit[0] or note.creates_guest or note.is_elsewhere or not self._is_elsewhere(note.vmid):
+            return []
+        shared = {entry.id for entry in self._storages.config().entries if entry.shared}
+        return [name for name in note.volumes if VolumeId.parse(name).storage not in shared]
 
     async def _remove(self, prefix: str, name: str, task_log: TaskLog) -> bool:
         """Remove a volume unless somebody keeps it. Returns ``False`` if the removal must be retried."""

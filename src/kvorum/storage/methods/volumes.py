@@ -27,6 +27,7 @@ from kvorum.interface import (
     method,
     split_list,
 )
+from kvorum.storage import names
 from kvorum.storage.claims import Strength, VolumeNeeded
 from kvorum.storage.errors import StorageError
 from kvorum.storage.half_made import IncompleteVolumes
@@ -267,6 +268,9 @@ async def free(ctx: Context, p: FreeParameters) -> Work:
     kind.location(volume)
 
     async def run(log: TaskLog) -> None:
+        if kind.entry.shared and names.content(volume) == "images" and not p.force:
+            # Guests of any node may claim a shared disk, so this node's copy of the store must be up to date.
+            await ctx.store.transact((), who=ctx.identity.name)
         try:
             await storages.volumes.remove(volume, insist=p.force)
         except VolumeNeeded as error:
