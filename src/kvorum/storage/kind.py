@@ -81,6 +81,8 @@ class StorageKind(KindDeclaration, ABC):
     """The name of the kind in storage.cfg."""
     supported_content: ClassVar[tuple[str, ...]]
     """The types of content that the kind supports."""
+    command_deadline_s: ClassVar[float] = 0.0
+    """How long one of the kind's commands may take on a busy storage. Opening a volume may take as long."""
 
     @classmethod
     def find_invalid_setting(cls, entry: StorageEntry) -> InvalidSetting | None:

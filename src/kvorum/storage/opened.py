@@ -11,7 +11,7 @@ import logging
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Protocol
+from typing import ClassVar, Protocol
 from weakref import WeakValueDictionary
 
 from kvorum.core.errors import KvorumError
@@ -27,6 +27,8 @@ DEADLINE_S = 30.0
 
 class Activator(Protocol):
     """The methods of ``StorageKind`` that open and close a volume."""
+
+    command_deadline_s: ClassVar[float]
 
     def path(self, volume: VolumeId) -> Path: ...
     def format(self, volume: VolumeId) -> str: ...
@@ -80,8 +82,9 @@ class OpenVolumes:
         Raises ``StorageError``. A missing volume is no error here; the program that uses it reports that.
         """
         path, use = kind.path(volume), None
+        deadline_s = max(DEADLINE_S, kind.command_deadline_s)
         try:
-            async with asyncio.timeout(DEADLINE_S):
+            async with asyncio.timeout(deadline_s):
                 await kind.activate()
                 async with self.lock(path):
                     use = self.count(kind, volume, user)
@@ -92,7 +95,7 @@ class OpenVolumes:
             if isinstance(error, TimeoutError):
                 raise StorageError(
                     f"'{volume}' can't be opened, because its storage did not answer within "
-                    f"{DEADLINE_S:g} s; check storage '{volume.storage}'"
+                    f"{deadline_s:g} s; check storage '{volume.storage}'"
                 ) from None
             raise
         return use

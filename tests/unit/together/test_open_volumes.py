@@ -20,7 +20,8 @@ from kvorum.guests.migration.source import Migration
 from kvorum.guests.snapshots import memory
 from kvorum.replication.target import Receiver
 from kvorum.storage import StorageError, Storages, opened
-from kvorum.storage.kinds.registry import KINDS
+from kvorum.storage.kinds.registry import KINDS, entry_of
+from kvorum.storage.kinds.zfspool.storage import ZfsPoolStorage
 
 SIZE = 1 / 1024
 """1 MiB, in GiB."""
@@ -252,3 +253,17 @@ async def test_an_activation_that_hangs_ends_in_a_sentence_and_is_undone(
     with pytest.raises(StorageError, match="did not answer within"):
         async with storages.volumes.open(volume, "a test"):
             pytest.fail("the volume was opened")
+
+
+async def test_a_busy_zfs_pool_gets_the_time_of_a_zfs_command_to_open_a_volume(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    async def slow(*arguments: object) -> None:
+        await asyncio.sleep(0.05)
+
+    monkeypatch.setattr(ZfsPoolStorage, "activate", slow)
+    monkeypatch.setattr(ZfsPoolStorage, "activate_volume", slow)
+    monkeypatch.setattr(opened, "DEADLINE_S", 0.01)
+    kind = ZfsPoolStorage(entry_of("zfspool", "zp", {"pool": "tank"}))
+    async with opened.OpenVolumes().using(kind, VolumeId("zp", "vm-100-disk-0"), "a backup") as volume:
+        assert "vm-100-disk-0" in volume.path.parts

@@ -73,6 +73,7 @@ class ZfsPoolStorage(DiskStorage):
     type = "zfspool"
     settings = (Setting("pool"), Setting("sparse", bool), Setting("blocksize"), Setting("mountpoint"))
     supported_content = ("images", "rootdir")
+    command_deadline_s = zfs.DEADLINE_S
 
     @classmethod
     def needed_programs(cls, entry: StorageEntry) -> Mapping[str, str]:
