@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection, Mapping
 from typing import Annotated
 
@@ -52,12 +53,22 @@ def _resources(text: str) -> str:
     return ",".join(dict.fromkeys(resource_id(word) for word in split_list(text)))
 
 
+def _config_id(text: str) -> str:
+    if not re.fullmatch(_CONFIG_ID, text):
+        raise ValueError(
+            f"{text!r} is not a valid name; use two or more characters, and start with a letter, then use "
+            "letters, digits, _ and -"
+        )
+    return text
+
+
+_CONFIG_ID = r"[A-Za-z][A-Za-z0-9_-]+"
 _SID = rf"(?:(?:vm|ct):)?{ids.VMID}"
 ResourceId = Annotated[str, AfterValidator(resource_id), SchemaPattern(_SID)]
 OneLine = Annotated[str, AfterValidator(_one_line)]
 NodeList = Annotated[str, AfterValidator(_nodes), SchemaPattern(list_of(rf"{ids.NODE}(?::[0-9]+)?"))]
 ResourceList = Annotated[str, AfterValidator(_resources), SchemaPattern(list_of(_SID))]
-ConfigId = Annotated[str, Field(pattern=r"^[A-Za-z][A-Za-z0-9_-]+$", max_length=128)]
+ConfigId = Annotated[str, Field(max_length=128), AfterValidator(_config_id), SchemaPattern(_CONFIG_ID)]
 
 
 class ResourcePath(Parameters):
