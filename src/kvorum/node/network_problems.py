@@ -50,11 +50,8 @@ def problems_of(
     uplinks = (
         running.master(name) for name, link in running.links.items() if link.kind in ("", "bond", "vlan")
     )
-    if (
-        not configured
-        and not any(name.startswith("vmbr") for name in bridges)
-        and bridges.isdisjoint(uplinks)
-    ):
+    has_uplink = not bridges.isdisjoint(uplinks)
+    if not configured and not any(name.startswith("vmbr") for name in bridges) and not has_uplink:
         yield Problem(
             "no-bridge",
             Severity.WARNING,
@@ -65,12 +62,15 @@ def problems_of(
         )
     for vmid, needed in guests.items():
         for bridge in sorted(needed - bridges):
+            command = f"pvenode network bridge --bridge {bridge}"
+            # The command's default card is probably the port of the bridge that exists.
+            creation = f"'{command} --card CARD' with a free card" if has_uplink else f"'{command}'"
             yield Problem(
                 "guest-bridge-missing",
                 Severity.ERROR,
                 Object.guest(vmid),
                 f"VM {vmid} uses the bridge {bridge}, which does not exist on its node {node}.",
-                f"Run 'pvenode network bridge --bridge {bridge}' on {node}, or give the VM another bridge.",
+                f"Run {creation} on {node}, or give the VM another bridge.",
                 {"vmid": vmid, "bridge": bridge, "node": node},
             )
     for bridge in sorted(bridges):

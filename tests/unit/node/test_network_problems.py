@@ -56,7 +56,12 @@ def test_a_node_has_exactly_the_problems_of_its_network(
 def test_a_missing_bridge_is_a_problem_of_the_guest_that_uses_it() -> None:
     (problem,) = problems(BRIDGED, [PORT, BRIDGE], ONE, "vmbr0", "vmbr1")
     assert (problem.code, problem.object) == ("guest-bridge-missing", Object.guest(100))
-    assert "pvenode network bridge --bridge vmbr1" in problem.remedy
+    assert "'pvenode network bridge --bridge vmbr1 --card CARD' with a free card" in problem.remedy
+
+
+def test_the_remedy_for_the_first_bridge_needs_no_card() -> None:
+    _, problem = problems(DHCP, [CARD], ONE, "vmbr0")
+    assert "'pvenode network bridge --bridge vmbr0' on n1" in problem.remedy
 
 
 def test_dhcp_that_will_fail_at_the_next_boot_names_the_package() -> None:

@@ -67,6 +67,8 @@ export const deProblems: Shape<typeof enProblems> = {
       "VM {vmid} verwendet die Bridge {bridge}, die es auf {node} nicht gibt.|Erstellen Sie die Bridge, oder geben Sie der VM eine andere.",
     "bridge-port-missing":
       "Die Bridge {bridge} auf {node} ist nicht mit ihrem Port {port} verbunden.|Prüfen Sie, ob „ip link“ {port} zeigt, und wenden Sie die Netzwerkkonfiguration erneut an.",
+    "bridge-unplugged":
+      "Die Bridge {bridge} auf {node} hat keinen Link auf {ports}. Ihre VMs erreichen das Netzwerk nicht.|Prüfen Sie Kabel und Switch, oder geben Sie der Bridge einen anderen Port.",
     "network-package-missing":
       "Ohne das Paket {package} fehlt {iface} nach dem nächsten Start von {node}.|Führen Sie dort „apt install {package}“ aus.",
     "no-watchdog":
