@@ -145,10 +145,9 @@ class Recovery:
 
     @contextlib.asynccontextmanager
     async def running(self) -> AsyncIterator[None]:
-        """Run the finishers while the context is open. With quorum, entering waits for the most urgent."""
+        """Run the finishers while the context is open. Entering waits for the most urgent."""
         try:
-            if self._store.membership.quorate:
-                await self.catch_up(Urgency.BEFORE_REQUESTS)
+            await self.catch_up(Urgency.BEFORE_REQUESTS, quorate=self._store.membership.quorate)
             async with cancelled_on_exit(keep_running("recovery", self.run)):
                 yield
         finally:
@@ -166,13 +165,13 @@ class Recovery:
                     if finisher.follows_membership:
                         finisher.needs_recovery.set()
 
-    async def catch_up(self, urgency: Urgency) -> None:
-        """Call each finisher that is at least this urgent. The node must have quorum.
+    async def catch_up(self, urgency: Urgency, *, quorate: bool = True) -> None:
+        """Call each finisher that is at least this urgent. Unless ``quorate``, skip those that need quorum.
 
         A finisher that takes longer than ``CATCH_UP_S`` goes on in the background.
         """
         for runner in self._runners:
-            if runner.finisher.urgency <= urgency:
+            if runner.finisher.urgency <= urgency and (quorate or not runner.finisher.needs_quorum):
                 attempt = start_task(runner.attempt(None), keep_in=self._attempts)
                 await asyncio.wait([attempt], timeout=CATCH_UP_S)
                 if not attempt.done():

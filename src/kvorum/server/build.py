@@ -71,6 +71,7 @@ from kvorum.guests.console import SerialPorts
 from kvorum.guests.console.spice import SpiceSessions
 from kvorum.guests.destroy import Removal
 from kvorum.guests.disk_move.reconcile import DiskReconciler
+from kvorum.guests.found_running import FoundRunning
 from kvorum.guests.gate import Participant
 from kvorum.guests.hibernate.hibernation import Hibernator
 from kvorum.guests.late_removals import LateRemovals
@@ -197,7 +198,6 @@ class _Base:
 class _Guests:
     manager: GuestManager
     unfinished: Unfinished
-    hibernator: Hibernator
     points: PointsInTime
     finishers: Sequence[Finisher]
     part: Part
@@ -273,7 +273,7 @@ def build(
         "storage": storage_service.running(storages, store),
         "attach": guests.part,
         "recovery": recovery.running(),
-        "guests": guests_service.running(manager, host, guests.hibernator, guests.points),
+        "guests": guests_service.running(manager, host),
         "notifications": notifications.part,
         "replication": replication.part,
         "backup": backup.part,
@@ -351,18 +351,22 @@ def _guests(base: _Base, machine: Machine, participants: Sequence[Participant]) 
     add(SpiceSessions, SpiceSessions())
     base.services.checks.add("kvm", lambda: emulation.check_kvm(manager), every_s=emulation.CHECK_EVERY_S)
     incoming = add(Incoming, Incoming(manager, storages, state))
+    unlock_stopped = stopped_finisher(manager)
+    found = add(FoundRunning, FoundRunning(manager, hibernator, points, unlock_stopped))
     finishers = [
+        found.finisher,  # first, because QEMU must let go of the volumes that the others remove
         incomplete.finisher,
         unfinished.finisher,
         add(Snapshots, Snapshots(manager, storages, unfinished)).finisher,
         hibernator.finisher,
         add(Templates, Templates(manager, storages, state / "templates")).finisher,
-        stopped_finisher(manager),
+        unlock_stopped,
+        found.migrations_finisher,
         incoming.finisher,
     ]
     late_removals = add(LateRemovals, LateRemovals(manager, Changes(manager, storages, unfinished)))
-    part = guests_service.attached(manager, incoming, late_removals, hibernator, points)
-    return _Guests(manager, unfinished, hibernator, points, finishers, part)
+    part = guests_service.attached(manager, incoming, late_removals, found)
+    return _Guests(manager, unfinished, points, finishers, part)
 
 
 def _notifications(base: _Base, machine: Machine) -> _Notifications:

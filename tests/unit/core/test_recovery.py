@@ -198,3 +198,18 @@ async def test_the_loop_starts_again_after_an_unexpected_error(monkeypatch: pyte
 
     async with recovery_of(memberships, kind.finisher("copies")).running():
         await kind.until_called(1)
+
+
+async def test_without_quorum_requests_wait_only_for_the_finishers_that_need_none() -> None:
+    async def not_quorate() -> AsyncIterator[Membership]:
+        yield Membership(False)
+        await asyncio.Event().wait()
+
+    local, shared, urgency = Kind(), Kind(), Urgency.BEFORE_REQUESTS
+    finishers = [
+        local.finisher("a", urgency=urgency, needs_quorum=False),
+        shared.finisher("b", urgency=urgency),
+    ]
+    store = SimpleNamespace(membership=Membership(False), watch_membership=not_quorate)
+    async with Recovery(store, finishers).running():
+        assert (local.calls, shared.calls) == (1, 0)

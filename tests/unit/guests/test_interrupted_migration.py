@@ -7,6 +7,7 @@ import shutil
 import signal
 from collections.abc import AsyncIterator
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import guests_world
 import msgspec
@@ -15,7 +16,10 @@ from guests_world import World
 from migrating_guest import assert_at_target, assert_still_at_source, begin, create
 
 from kvorum.core.errors import Conflict, NoQuorum, OutcomeUnknown, Unreachable
-from kvorum.guests.errors import MigrationFailed
+from kvorum.core.recovery import Recovery
+from kvorum.guests.errors import GuestLocked, MigrationFailed
+from kvorum.guests.found_running import FoundRunning
+from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.lifecycle.attach import attach_all
 from kvorum.guests.migration import recovery
 from kvorum.guests.migration import target as target_module
@@ -335,6 +339,53 @@ async def test_the_next_daemon_ends_its_qemu_if_the_commit_lands_late(
     source = world.nodes["n1"].manager
     await recover_source(source, source.require_running(100))
     assert source.running(100) is None
+
+
+@pytest.mark.parametrize("obstacle", ["no quorum", "no answer", "the unlock fails"])
+async def test_the_recovery_repeats_the_clean_up_until_the_guest_runs_unlocked(
+    world: World, monkeypatch: pytest.MonkeyPatch, obstacle: str
+) -> None:
+    monkeypatch.setattr("kvorum.core.recovery.MIN_PAUSE_S", 0.0)
+    await begin(world)
+    await die_before_the_commit(world)
+    node, membership = world.nodes["n1"], world.shared.membership
+    guest, found = node.manager.require_running(100), node.services.get(FoundRunning)
+    finishers = [found.finisher, found.migrations_finisher]
+    assert all(finisher in node.services.get(Recovery).finishers for finisher in finishers)
+    daemons_recovery, log = Recovery(node.store, finishers), world.log
+    found.note([guest])
+    with monkeypatch.context() as patch:
+        if obstacle == "no quorum":
+            world.shared.set_membership(msgspec.structs.replace(membership, quorate=False))
+        elif obstacle == "no answer":
+            patch.setattr(guest, "responsive", asyncio.Event())
+        else:
+            patch.setattr(node.manager.registry, "edit", AsyncMock(side_effect=Conflict("changed")))
+        await found.finisher.finish(None)
+        await daemons_recovery.finish_now(log)
+        assert await guest.refresh() == ("running" if obstacle == "the unlock fails" else "postmigrate")
+        (pending,) = await daemons_recovery.pending()
+        assert pending.text == "a migration of VM 100 was not completed"
+        assert node.manager.gate.busy(100) is None
+    world.shared.set_membership(membership)
+    async with daemons_recovery.running(), asyncio.timeout(60):
+        while node.manager.registry.lock(100):
+            await asyncio.sleep(0.01)
+    assert await guest.refresh() == "running" and await daemons_recovery.pending() == []
+
+
+async def test_the_next_daemon_leaves_a_busy_guest_alone(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await begin(world)
+    await die_before_the_commit(world)
+    monkeypatch.setattr("kvorum.guests.gate.gate.BUSY_WAIT_S", 0.0)
+    manager = world.nodes["n1"].manager
+    guest = manager.require_running(100)
+    async with manager.gate.hold(Operation(Kind.UNLOCK, 100, Origin.USER)):
+        with pytest.raises(GuestLocked):
+            await recover_source(manager, guest)
+    assert await guest.refresh() == "postmigrate"
 
 
 @pytest.mark.parametrize("paused", [True, False])

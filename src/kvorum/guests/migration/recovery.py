@@ -13,7 +13,8 @@ from pathlib import Path
 
 from kvorum.core.errors import Conflict, KvorumError, OutcomeUnknown
 from kvorum.core.recovery import Finisher, Urgency
-from kvorum.guests.errors import MigrationFailed
+from kvorum.guests.errors import GuestError, MigrationFailed
+from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.migration import secret
 from kvorum.guests.migration.handover import settle
@@ -73,7 +74,19 @@ async def recover_source(manager: GuestManager, guest: RunningGuest) -> None:
     finds out whether the migration was committed. If it was, the guest's QEMU on this node is ended. If it
     was not, ``handover.settle`` makes sure that the commit can no longer succeed. The guest then stays on
     this node, and is resumed unless it was paused before the migration.
+
+    Raises ``KvorumError`` if the clean-up must be repeated, for instance when the node has quorum again.
     """
+    vmid, registry = guest.vmid, manager.registry
+    if registry.owner(vmid) == manager.store.node and registry.lock(vmid) != "migrate":
+        return
+    operation = Operation(Kind.CLEAN_UP, vmid, Origin.RECOVERY, "clean up after a migration")
+    async with manager.gate.hold(operation):
+        if manager.running(vmid) is guest:
+            await _end_or_keep(manager, guest)
+
+
+async def _end_or_keep(manager: GuestManager, guest: RunningGuest) -> None:
     vmid, registry = guest.vmid, manager.registry
     owner, file = registry.owner(vmid), registry.find_file(vmid)
     is_local = owner == manager.store.node
@@ -97,9 +110,7 @@ async def recover_source(manager: GuestManager, guest: RunningGuest) -> None:
     try:
         await registry.edit(vmid, {}, frozenset({"lock"}), who="root@pam")
     except KvorumError as error:
-        log.warning(
-            "VM %d stays locked (migrate): %s; remove the lock with 'qm unlock %d'", vmid, error, vmid
-        )
+        raise GuestError(f"VM {vmid} stays locked (migrate): {error}") from error
     log.info("VM %d: its migration was interrupted; the VM stays on this node", vmid)
 
 
@@ -117,8 +128,11 @@ async def _was_handed_over(manager: GuestManager, vmid: int, version: int) -> bo
 
     The answer is final, because this function blocks any move that is still on its way to the store.
     ``version`` is the configuration's store version from before the move.
+
+    Raises ``NoQuorum`` instead of waiting for quorum, so that the guest can be stopped meanwhile.
     """
     while True:
+        manager.gate.check_quorum()
         try:
             await settle(manager, vmid, version, "the target")
         except OutcomeUnknown:
