@@ -14,7 +14,8 @@ from guests_world import QEMU, Node, World
 from replication_world import KEYS, MIB, DirectPeers, Replication
 
 from kvorum.core.errors import Conflict
-from kvorum.guests.errors import GuestError, MigrationFailed
+from kvorum.guests.errors import GuestError, GuestLocked, MigrationFailed
+from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.migration.copies import Copy
 from kvorum.guests.migration.options import MigrationOptions
 from kvorum.guests.migration.source import Migration, Services
@@ -131,6 +132,22 @@ async def test_disks_that_were_used_since_the_run_are_copied_in_full(replication
     assert "copied completely" in replication.log.text
     config = replication.world.nodes["n2"].manager.registry.config(100)
     assert "replica" not in config.document.render()
+
+
+async def test_the_guest_is_busy_while_a_migration_renews_its_replica(replication: BothWays) -> None:
+    gate, before, seen = replication.source.manager.gate, replication.run_job, []
+
+    async def and_ask(id: str, log: Callable[[str], None]) -> None:
+        await before(id, log)
+        seen.append(busy.kind if (busy := gate.busy(100)) else None)
+        for kind in (Kind.MIGRATE, Kind.SNAPSHOT, Kind.MOVE_DISK):
+            with pytest.raises(GuestLocked, match=r"VM 100 is busy \(migrate"):
+                gate.check(Operation(kind, 100, Origin.USER))
+
+    replication.copies._run = and_ask
+    await replication.migrate(online=False)
+    assert seen == [Kind.MIGRATE] and gate.busy(100) is None
+    assert "only changes are sent" in replication.log.text
 
 
 async def test_a_run_before_the_migration_does_not_keep_the_volumes_open(replication: BothWays) -> None:

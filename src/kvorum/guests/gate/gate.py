@@ -144,6 +144,29 @@ class Gate:
 
         Raises ``GuestLocked`` after waiting ``BUSY_WAIT_S``, and ``KvorumError`` if a check fails.
         """
+        async with self._mutex(operation):
+            self._check_all(operation)
+            if operation.kind.rules.disks in (Disks.USE, Disks.USE_AT_ONCE):
+                self._uses[operation.vmid] += 1
+                await self._end_reader(operation)
+            for participant in self._participants():
+                await participant.prepare(operation)
+            yield
+
+    @contextlib.asynccontextmanager
+    async def lead_up(self, operation: Operation) -> AsyncIterator[None]:
+        """Run an operation's first phase as a long job, before ``hold``. Raises the same errors as ``hold``.
+
+        This phase must not change the disks, because a reader goes on undisturbed.
+        """
+        with contextlib.ExitStack() as stack:
+            async with self._mutex(operation):
+                self._check_all(operation)
+                stack.enter_context(self.job(operation))
+            yield
+
+    @contextlib.asynccontextmanager
+    async def _mutex(self, operation: Operation) -> AsyncIterator[None]:
         vmid = operation.vmid
         mutex = self._mutexes.setdefault(vmid, asyncio.Lock())
         try:
@@ -153,12 +176,6 @@ class Gate:
             raise _busy(vmid, self._holders.get(vmid)) from None
         self._holders[vmid] = operation
         try:
-            self._check_all(operation)
-            if operation.kind.rules.disks in (Disks.USE, Disks.USE_AT_ONCE):
-                self._uses[vmid] += 1
-                await self._end_reader(operation)
-            for participant in self._participants():
-                await participant.prepare(operation)
             yield
         finally:
             del self._holders[vmid]
@@ -217,6 +234,7 @@ class Gate:
     async def _end_reader(self, operation: Operation) -> None:
         """End the job that reads the guest's disks, unless it may read them for another long job."""
         jobs = [job for job in self._jobs.get(operation.vmid, ()) if job.operation is not operation]
+        jobs = [job for job in jobs if job.operation.kind is not Kind.MIGRATE]  # it needs no reader
         if len(jobs) != 1 or (reader := jobs[0]).give_way is None:
             return
         with contextlib.suppress(TimeoutError):

@@ -145,6 +145,7 @@ _HARMLESS = frozenset(
 BESIDE: Mapping[Kind, frozenset[Kind]] = {
     Kind.BACKUP: _HARMLESS,
     Kind.ROLLBACK_TO_POINT: _HARMLESS,
+    Kind.MIGRATE: _HARMLESS | {Kind.START, Kind.REBOOT},  # while it brings the replica up to date
     Kind.READ_DISKS: frozenset(Kind) - {Kind.READ_DISKS},
 }
 """The long jobs, which go on without the mutex, each with the kinds that may run beside it.

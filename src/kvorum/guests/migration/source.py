@@ -111,7 +111,8 @@ class Migration:
         target_path = config_path(self._options.target, vmid)
         if any(not disk.shared for disk in self._request.disks):
             await self._outgoing.check_qemu_allows()  # ``renew`` copies disks before ``check`` runs
-            self._replica = await self._services.copies.renew(vmid, self._options.target, self._log)
+            async with self._manager.gate.lead_up(self._options.operation):
+                self._replica = await self._services.copies.renew(vmid, self._options.target, self._log)
         async with self._manager.gate.hold(self._options.operation):
             if self._manager.running(vmid) is self._guest:  # otherwise ``check`` refuses
                 if self._guest is not None and self._guest.record.needs_thaw:
