@@ -125,6 +125,7 @@ class TaskStatus(TypedDict):
     status: str
     tokenid: NotRequired[str]
     exitstatus: NotRequired[str]
+    failure: NotRequired[str]
     endtime: NotRequired[int]
     progress: NotRequired[float]
     doing: NotRequired[str]
@@ -207,7 +208,12 @@ async def task_index(ctx: Context, p: TaskPath) -> list[dict[str, str]]:
     commands=(Command("pvenode task status", "upid"),),
 )
 async def task_status(ctx: Context, p: TaskPath) -> TaskStatus:
-    """Get a task's status: its progress while it runs, and its result once it has ended."""
+    """Get a task's status: its progress while it runs, and its result once it has ended.
+
+    For a failed task, ``failure`` is ``try-again`` (the cause passes by itself), ``not-here`` (another node
+    may succeed, or the cause is unknown) or ``never`` (the guest or the request must change). The node knows
+    this for its last 50 ended tasks, until pvedaemon restarts.
+    """
     _require(ctx, p, "Sys.Audit")
     runner = ctx.service(TaskRunner)
     runner.notify_polled(p.upid, ctx.identity)
@@ -216,6 +222,8 @@ async def task_status(ctx: Context, p: TaskPath) -> TaskStatus:
     status = TaskStatus(**{**task_row, "status": "stopped"})  # type: ignore[typeddict-item]
     if record.endtime is not None:
         status["exitstatus"] = record.status
+        if record.failure is not None:
+            status["failure"] = record.failure.value
         return status
     status["status"] = "running"
     if record.progress is not None:

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import NotRequired, TypedDict
 
+from kvorum.core.errors import Failure
 from kvorum.core.ids import Upid
 
 OK = "OK"
@@ -27,6 +28,8 @@ class TaskRecord:
     progress: float | None = None
     """The progress from 0 to 1, or ``None`` if the task has ended or reports no progress."""
     activity: str = ""
+    failure: Failure | None = field(default=None, compare=False)
+    """The kind of failure, if the task has raised an error. It is kept in memory only."""
 
     @property
     def succeeded(self) -> bool:

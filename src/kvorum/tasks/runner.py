@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 
-from kvorum.core.errors import Conflict, DeadlineExceeded, KvorumError
+from kvorum.core.errors import Conflict, DeadlineExceeded, Failure, KvorumError
 from kvorum.core.ids import Upid
 from kvorum.interface import Identity, Work
 from kvorum.tasks.archive import Archive, ends_with_newline
@@ -232,6 +232,7 @@ class TaskRunner:
         return newest_first(self._archive.ended())
 
     async def _run(self, upid: Upid, work: Work, file: TaskLogFile) -> None:
+        failure = None
         with file:
             try:
                 await work.run(file)
@@ -240,13 +241,13 @@ class TaskRunner:
                 # Don't re-raise: the task ends anyway, and the code below must still record its end.
                 status = self._cancel_status(upid)
             except KvorumError as error:
-                status = str(error)
+                status, failure = str(error), error.failure
                 if "\n" in status:
                     file.line(status)
             except Exception as error:
                 log.exception("task %s failed", upid)
-                status = f"{type(error).__name__}: {error}"
-            record = self._running[upid].record.ended(int(time.time()), status)
+                status, failure = f"{type(error).__name__}: {error}", Failure.NOT_HERE
+            record = replace(self._running[upid].record.ended(int(time.time()), status), failure=failure)
             file.end(f"TASK {record.status}" if record.succeeded else f"TASK ERROR: {record.status}")
         self._end(record)
 

@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from kvorum.access import AccessAuthority
-from kvorum.core.errors import PermissionDenied
+from kvorum.core.errors import Failure, KvorumError, PermissionDenied
 from kvorum.interface import Context, Identity, NoParameters, Services, TaskLog, Work
 from kvorum.store.memory import MemoryStore
 from kvorum.tasks import TaskRunner, methods
@@ -50,3 +50,20 @@ async def test_a_user_owns_the_tasks_of_its_tokens_and_a_token_only_its_own(
             else:
                 with pytest.raises(PermissionDenied):
                     await call(ctx, path)
+
+
+@pytest.mark.parametrize("failure", [*Failure, None])
+async def test_a_tasks_status_gives_the_kind_of_failure(tmp_path: Path, failure: Failure | None) -> None:
+    async def work(log: TaskLog) -> None:
+        if failure is not None:
+            raise KvorumError("no luck").meaning(failure)
+
+    store, services = MemoryStore("n1"), Services()
+    runner = TaskRunner(lambda: "n1", Archive(tmp_path), lambda: None, lambda *entry: None)
+    services.add(TaskRunner, runner).recover()
+    ctx = Context(store, services, Identity("root@pam"), AccessAuthority(store))
+    upid = runner.start(Work("x", "", work), "root@pam")
+    await runner.wait(upid, 60)
+    status = await methods.task_status(ctx, methods.TaskPath(node="n1", upid=upid))
+    assert (status.get("failure"), status["exitstatus"]) == (failure, "no luck" if failure else "OK")
+    assert await runner.lines(upid) == ["TASK ERROR: no luck" if failure else "TASK OK"]
