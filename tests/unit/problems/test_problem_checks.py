@@ -10,11 +10,15 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
+import msgspec
 import pytest
+from guests_world import NodeView
 
+from kvorum.core import features
 from kvorum.core.paths import Paths
 from kvorum.core.problems import Problem
 from kvorum.guests import Registry
+from kvorum.problems import report
 from kvorum.problems.checks import clock, host_name, packages, port_listener, ports, programs, storages
 from kvorum.problems.checks.host_name import Names
 from kvorum.storage import Storages
@@ -77,6 +81,16 @@ async def test_a_closed_api_port_is_a_problem_of_its_node(api: socket.socket) ->
     assert (problem.code, problem.object.id) == ("api-port-closed", "n2")
     api.listen()
     assert await ports.check(pair("n1"), api.getsockname()[1]) == []
+
+
+async def test_the_ports_of_a_node_that_is_still_starting_are_no_problem(api: socket.socket) -> None:
+    shared = pair("n1")
+    store, n2 = NodeView("n1", shared), NodeView("n2", shared)
+    record = {"version": "0.3.0", "features": [features.PROBLEM_REPORTS.name]}
+    await n2.publish(features.NODE_RECORD_KEY, msgspec.msgpack.encode(record))
+    assert await ports.check(store, api.getsockname()[1]) == []
+    await n2.publish(report.KEY, report.encode("n2", []))
+    assert codes(await ports.check(store, api.getsockname()[1])) == ["api-port-closed"]
 
 
 async def test_an_offline_node_whose_api_answers_points_to_corosync(api: socket.socket) -> None:

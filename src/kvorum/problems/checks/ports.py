@@ -9,10 +9,13 @@ from __future__ import annotations
 import asyncio
 
 from kvorum.cluster.reachability import PORT, PROBE_S
+from kvorum.core.features import PROBLEM_REPORTS
 from kvorum.core.problems import Object, Problem, Severity
 from kvorum.guests.migration import network
+from kvorum.problems import report
 from kvorum.problems.checks.port_listener import Endpoint, endpoints, transfer_networks
 from kvorum.store import Member, Store
+from kvorum.store.node_versions import node_versions
 
 AGAIN_S = 1.0
 """The pause before a failed test is repeated, in seconds. A daemon may just be restarting."""
@@ -21,8 +24,15 @@ AGAIN_S = 1.0
 async def check(store: Store, api_port: int = PORT) -> list[Problem]:
     """Returns the ports of other nodes that don't accept a connection from this node."""
     others = [member for member in store.membership.members if member.name != store.node and member.address]
-    results = await asyncio.gather(*(_check_twice(store, member, api_port) for member in others))
+    ready = [member for member in others if not _is_starting(store, member.name)]
+    results = await asyncio.gather(*(_check_twice(store, member, api_port) for member in ready))
     return [problem for problems in results for problem in problems]
+
+
+def _is_starting(store: Store, node: str) -> bool:
+    """Returns whether a node has joined, but its daemons don't run yet. It is listed as ``node-silent``."""
+    owes_report = store.membership.is_online(node) and node_versions(store).has(node, PROBLEM_REPORTS)
+    return owes_report and node not in store.published(report.KEY)
 
 
 async def _check_twice(store: Store, member: Member, api_port: int) -> list[Problem]:
