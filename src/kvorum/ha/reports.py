@@ -12,12 +12,13 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Mapping
+from dataclasses import replace
 from typing import TypeVar
 
 import msgspec
 
-from kvorum.core.errors import KvorumError
-from kvorum.ha.model import NOTHING, Mode, Result, Usage
+from kvorum.core.errors import Failure, KvorumError
+from kvorum.ha.model import NOTHING, Mode, Resource, Result, Usage
 from kvorum.ha.waits import Wait
 from kvorum.ha.watchdogs import Driver
 from kvorum.store import Store
@@ -122,6 +123,13 @@ def truncate_failed(failed: Mapping[str, FailedJob]) -> dict[str, FailedJob]:
     """Returns the last ``MAX_FAILED`` failures, with short reasons. An LRM's report has no room for more."""
     latest = list(failed.items())[-MAX_FAILED:]
     return {sid: FailedJob(job.failure, job.reason[:MAX_REASON]) for sid, job in latest}
+
+
+def with_useful_retries(resource: Resource, failed: FailedJob | None) -> Resource:
+    """Returns the resource without restarts and relocations if its latest job can't succeed on any node."""
+    if failed is None or failed.failure != Failure.NEVER:
+        return resource
+    return replace(resource, max_restart=0, max_relocate=0)
 
 
 def encode(report: CrmReport | LrmReport) -> bytes:

@@ -67,6 +67,27 @@ async def test_a_start_that_ha_gives_up_fails_with_the_reason(three_nodes: Three
             await asyncio.sleep(0.05)
 
 
+@pytest.mark.parametrize(("failure", "nodes", "starts"), [(Failure.NEVER, 1, 1), (Failure.NOT_HERE, 2, 4)])
+async def test_ha_does_not_repeat_a_start_that_can_never_succeed(
+    three_nodes: ThreeNodes, monkeypatch: pytest.MonkeyPatch, failure: Failure, nodes: int, starts: int
+) -> None:
+    tried = []
+
+    async def refuse(manager: GuestManager, vmid: int, **options: object) -> None:
+        tried.append(manager.store.node)
+        raise KvorumError("no luck").meaning(failure)
+
+    await three_nodes.create(100)
+    await three_nodes.manage(100, "stopped")
+    monkeypatch.setattr(GuestManager, "start", refuse)
+    start = await post(three_nodes, "status/start")
+    assert "HA could not start vm:100" in start.status and three_nodes.ha_state(100) == "error"
+    assert (len(set(tried)), len(tried)) == (nodes, starts)
+    async with asyncio.timeout(60):
+        while "was: no luck" not in str(await three_nodes.call("GET", "/cluster/ha/status/current")):
+            await asyncio.sleep(0.05)
+
+
 async def test_a_request_gives_up_if_ha_makes_no_progress(
     three_nodes: ThreeNodes, monkeypatch: pytest.MonkeyPatch
 ) -> None:

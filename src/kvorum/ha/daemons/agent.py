@@ -245,6 +245,8 @@ class GuestAgent:
             self._failed.pop(job.sid, None)
             if failed is None or not self._start_must_wait(job):
                 try_again = failed is not None and failed.failure == Failure.TRY_AGAIN
+                if resource := resources.get(job.sid):
+                    resources = {**resources, job.sid: reports.with_useful_retries(resource, failed)}
                 self._agent = decisions.finish(
                     self._agent, job, failed is None, resources, try_again=try_again
                 )

@@ -224,7 +224,11 @@ class Crm:
         orders = [order for order in map(_order, _lines(orders_file)) if order is not None]
         constraints = changes.read(store).constraints(tuple(self._ballots.newest.votes))
         scheduler = self._facts.scheduler()
-        resources = self._facts.resources(measured=scheduler.measured)
+        resources = dict(self._facts.resources(measured=scheduler.measured))
+        for node, report in reports.lrm_reports(store).items():
+            for sid in report.failed.keys() & resources.keys():
+                if resources[sid].node == node:
+                    resources[sid] = reports.with_useful_retries(resources[sid], report.failed[sid])
         decisions = decide(stored.status, Facts(nodes, resources, constraints, scheduler, orders, now))
         self._again_at, self._waiting = decisions.next_round_at, reports.truncate_waiting(decisions.waiting)
         if scheduler.measured and scheduler.auto_rebalance:
