@@ -13,7 +13,7 @@ from built import add_participant, substitute
 
 from kvorum.core.errors import Unreachable
 from kvorum.guests.gate import Operation, Participant
-from kvorum.interface import Caller, Identity, Peers, Router, Work
+from kvorum.interface import Caller, Identity, NoAudit, Peers, Router, Work
 from kvorum.server import packages
 from kvorum.tasks import TaskRunner
 
@@ -65,7 +65,7 @@ class Daemons(Peers):
             self.runners[name].recover()
             substitute(services, Peers, self)
             add_participant(services, self.ha)
-            self.callers[name] = Caller(node.store, services, Rights(), self.runners[name])
+            self.callers[name] = Caller(node.store, services, Rights(), self.runners[name], NoAudit())
 
     async def call(
         self,

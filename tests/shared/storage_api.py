@@ -8,7 +8,7 @@ from pathlib import Path
 from file_server import FileServer
 
 from kvorum.core.paths import Paths
-from kvorum.interface import Caller, Identity, Router, Services
+from kvorum.interface import Caller, Identity, NoAudit, NoTasks, Router, Services
 from kvorum.server import packages
 from kvorum.storage import Storages
 from kvorum.storage.mounts import Mounts
@@ -33,7 +33,7 @@ class World:
         mounts = Mounts(root / "notes", lambda storage: "", table=self.server.table, run=self.server.run)
         self.storages = Storages(self.store, Paths.under(root), (), mounts)
         services.add(Storages, self.storages)
-        self.caller = Caller(self.store, services, AllowAll(), None)  # type: ignore[arg-type]
+        self.caller = Caller(self.store, services, AllowAll(), NoTasks(), NoAudit())  # type: ignore[arg-type]
 
     async def call(self, verb: str, path: str, parameters: Mapping[str, str] | None = None) -> object:
         pairs = list((parameters or {}).items())

@@ -40,8 +40,12 @@ class LateRemovals:
         Whenever a guest releases a device, the guest's pending configuration changes are applied. This also
         covers devices that were released while the daemon was down.
         """
-        self._manager.on_change(self._follow_new_guests)
         self._follow_new_guests()
+        start_task(self._watch_guests(), keep_in=self._tasks, name="late removals")
+
+    async def _watch_guests(self) -> None:
+        async for _ in self._manager.changes():
+            self._follow_new_guests()
 
     def _follow_new_guests(self) -> None:
         before, self._followed = self._followed, {guest.vmid: guest for guest in self._manager.all_running()}

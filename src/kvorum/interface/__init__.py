@@ -1,6 +1,6 @@
 """Declares API methods, and derives routing, validation, permission checks and OpenAPI from them."""
 
-from kvorum.interface.caller import NOBODY, Auditor, Caller, TaskStarter
+from kvorum.interface.caller import NOBODY, Auditor, Caller, NoAudit, NoTasks, TaskStarter
 from kvorum.interface.declare import (
     Authority,
     Boolean,
@@ -77,7 +77,9 @@ __all__ = [
     "LoggedIn",
     "Match",
     "Method",
+    "NoAudit",
     "NoParameters",
+    "NoTasks",
     "NodeName",
     "NodeOnly",
     "OwnUser",

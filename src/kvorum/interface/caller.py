@@ -46,6 +46,23 @@ class Auditor(Protocol):
         ...
 
 
+class NoTasks:
+    """The ``TaskStarter`` of a process that runs no tasks, such as pveproxy."""
+
+    def start(self, work: Work, user: str) -> str:
+        raise AssertionError(f"the method that starts the task '{work.type}' must be protected=True")
+
+
+class NoAudit:
+    """The ``Auditor`` for calls that the audit log does not record."""
+
+    def note(
+        self, identity: Identity, verb: str, path: str, parameters: Mapping[str, str], status: int,
+        outcome: str,
+    ) -> None:  # fmt: skip
+        return
+
+
 class Caller:
     """Calls API methods with this daemon's services. ``auditor`` records all calls except GET requests."""
 
@@ -54,8 +71,8 @@ class Caller:
         store: Store,
         services: Services,
         authority: Authority,
-        tasks: TaskStarter | None = None,
-        auditor: Auditor | None = None,
+        tasks: TaskStarter,
+        auditor: Auditor,
     ) -> None:
         self._store = store
         self._services = services
@@ -114,7 +131,7 @@ class Caller:
     def _audit(
         self, match: Match, identity: Identity | None, pairs: Pairs, status: int, outcome: str
     ) -> None:
-        if self._auditor is None or not isinstance(match.target, Route) or match.target.method.verb == "GET":
+        if not isinstance(match.target, Route) or match.target.method.verb == "GET":
             return
         method = match.target.method
         path = "/".join(
@@ -146,9 +163,6 @@ class Caller:
         if isinstance(result, Work):
             assert method.task, (
                 f"{method.verb} {method.path} returned Work and is not declared with task=True"
-            )
-            assert self._tasks is not None, (
-                f"{method.verb} {method.path} is a task and must be protected=True"
             )
             return self._tasks.start(result, caller.name)
         return result

@@ -101,7 +101,7 @@ from kvorum.ha.daemons.node_guests import NodeGuests
 from kvorum.ha.followers import Followers
 from kvorum.ha.managed import ManagedGuests
 from kvorum.ha.prospects import Prospects
-from kvorum.interface import Authority, Caller, Peers, Router, Services
+from kvorum.interface import Authority, Caller, NoAudit, Peers, Router, Services
 from kvorum.node import network_probe, network_problems, realm_sync
 from kvorum.node import service as node_service
 from kvorum.node.facts import Sampler
@@ -253,7 +253,7 @@ def build(
 
     manager = guests.manager
     cluster = _cluster(base, authentication, device)
-    job_caller = Caller(store, services, authority, tasks, auditor=None)  # the audit log is for users' calls
+    job_caller = Caller(store, services, authority, tasks, NoAudit())  # the audit log is for users' calls
     node = _node(base, machine, manager, router, job_caller)
     finishers = [*guests.finishers, *backup.finishers, *replication.finishers]
     recovery = services.add(Recovery, Recovery(store, [*finishers, *cluster.finishers, *node.finishers]))

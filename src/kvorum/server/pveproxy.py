@@ -18,7 +18,7 @@ from kvorum.backup.vzdump.defaults import DefaultsFile
 from kvorum.core.errors import KvorumError
 from kvorum.core.paths import Paths
 from kvorum.ha.prospects import Prospects
-from kvorum.interface import Caller, Router, Services
+from kvorum.interface import Caller, NoAudit, NoTasks, Router, Services
 from kvorum.node.resource_rows import ResourceRows
 from kvorum.server import packages
 from kvorum.server.api import METRICS, PREFIX, Api
@@ -55,7 +55,10 @@ async def running(
     nodes = NodeForwarder(store, certificates.client, port)
     daemon = DaemonForwarder(paths.daemon_socket)
     services = proxy_services(store, authentication, realms or [PamRealm()])
-    caller, events = Caller(store, services, authority), Events(store, authority, services.get(ResourceRows))
+    caller, events = (
+        Caller(store, services, authority, NoTasks(), NoAudit()),
+        Events(store, authority, services.get(ResourceRows)),
+    )
     api = Api(Router(packages.methods()), store, caller, authentication, nodes, daemon, events=events)
     web_page = page or BuiltPage()
 

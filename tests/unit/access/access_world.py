@@ -22,7 +22,7 @@ from kvorum.access import (
     Throttle,
     find_realm,
 )
-from kvorum.interface import Caller, Identity, Pairs, Router, Services, Work, plain
+from kvorum.interface import Caller, Identity, NoAudit, Pairs, Router, Services, Work, plain
 from kvorum.node.resource_rows import ResourceRows
 from kvorum.server import packages
 from kvorum.store import ClusterLog, Member, Membership
@@ -86,11 +86,7 @@ class World:
         self.router = Router(packages.methods())
         self.tasks = Tasks()
         self.caller = Caller(
-            store,
-            services,
-            self.authority,
-            self.tasks,
-            AuditLog(audit, self.clock) if audit else None,
+            store, services, self.authority, self.tasks, AuditLog(audit, self.clock) if audit else NoAudit()
         )
 
     async def call(

@@ -19,7 +19,18 @@ import pytest
 from kvorum.access import AccessAuthority
 from kvorum.access.files.user_cfg import Grant, Group, Role, Token, User, UserConfig
 from kvorum.core.errors import PermissionDenied
-from kvorum.interface import ALLOCATES, Caller, Identity, Match, Method, NodeOnly, Route, Services
+from kvorum.interface import (
+    ALLOCATES,
+    Caller,
+    Identity,
+    Match,
+    Method,
+    NoAudit,
+    NodeOnly,
+    NoTasks,
+    Route,
+    Services,
+)
 from kvorum.server import packages
 from kvorum.store.memory import MemoryStore
 
@@ -111,7 +122,7 @@ def is_admitted(method: Method, user_config: UserConfig, identity: Identity = Id
     """Returns whether our permission check admits the caller to the method."""
     store = MemoryStore()
     asyncio.run(store.write("user.cfg", user_config.render()))
-    caller = Caller(store, Services(), AccessAuthority(store))
+    caller = Caller(store, Services(), AccessAuthority(store), NoTasks(), NoAudit())
     names = [field.alias or name for name, field in method.parameters.model_fields.items()]
     values = {name: VALUES.get(name, name) for name in names}
     in_path = {name: value for name, value in values.items() if "{" + name + "}" in method.path}

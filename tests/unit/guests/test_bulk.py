@@ -14,7 +14,7 @@ from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
 from kvorum.guests.config.hardware import Startup
 from kvorum.guests.gate import Operation, Participant
 from kvorum.guests.lifecycle.start_order import Group, backwards, groups
-from kvorum.interface import Caller, Identity, Router, Work
+from kvorum.interface import Caller, Identity, NoAudit, Router, Work
 from kvorum.server import packages
 
 pytestmark = pytest.mark.skipif(not shutil.which(guests_world.QEMU), reason="no qemu-system-x86_64 here")
@@ -38,7 +38,7 @@ class Bulk:
         self.node = node
         self.queued_work: list[Work] = []
         self.services = services = node.services  # type: ignore[attr-defined]
-        self.caller = Caller(node.store, services, Rights(), self)  # type: ignore[attr-defined]
+        self.caller = Caller(node.store, services, Rights(), self, NoAudit())  # type: ignore[attr-defined]
 
     def start(self, work: Work, user: str) -> str:
         self.queued_work.append(work)

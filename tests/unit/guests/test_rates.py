@@ -15,7 +15,7 @@ from kvorum.guests.disk_move.move import Mover
 from kvorum.guests.migration import source
 from kvorum.guests.qemu.commandline import NodeFacts
 from kvorum.guests.volumes.creation import with_generated_values
-from kvorum.interface import Caller, Identity, Router, Work
+from kvorum.interface import Caller, Identity, NoAudit, Router, Work
 from kvorum.server import packages
 from kvorum.storage.images import operations
 
@@ -101,7 +101,7 @@ async def probe(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterato
             probe.queued_work.append(work)
             return "UPID:kept"
 
-    RateProbe.__init__(probe, world, Caller(node.store, services, Rights(), Runner()))  # type: ignore[arg-type]
+    RateProbe.__init__(probe, world, Caller(node.store, services, Rights(), Runner(), NoAudit()))  # type: ignore[arg-type]
 
     async def note(self: object, options: object, *rest: object, **more: object) -> None:
         probe.options.append(options)

@@ -66,7 +66,7 @@ class FakeGuests:
         self.refusals = 0
         """How often HA has found a guest busy with another operation."""
         self.replicated: list[int] = []
-        self._callbacks: list[Callable[[], None]] = []
+        self._changed = asyncio.Event()
 
     def running(self) -> frozenset[int]:
         return frozenset(self.started)
@@ -75,13 +75,14 @@ class FakeGuests:
         self.refusals += self.is_busy
         return self.is_busy
 
-    def on_change(self, callback: Callable[[], None]) -> None:
-        self._callbacks.append(callback)
+    async def changes(self) -> AsyncIterator[None]:
+        while await self._changed.wait():
+            self._changed.clear()
+            yield
 
     def change(self, vmid: int, runs: bool) -> None:
         (self.started.add if runs else self.started.discard)(vmid)
-        for callback in self._callbacks:
-            callback()
+        self._changed.set()
 
     async def start(self, vmid: int, log: TaskLog) -> None:
         self.starts += 1

@@ -29,7 +29,7 @@ from kvorum.guests.status.statistics import KEY as GUESTS_TOLD
 from kvorum.guests.status.statistics import GuestRecord, encode_records
 from kvorum.ha.model import Mode
 from kvorum.ha.reports import CRM, LRM, CrmReport, LrmReport, WatchdogReport, encode
-from kvorum.interface import Caller, Identity, Match, Router
+from kvorum.interface import Caller, Identity, Match, NoAudit, NoTasks, Router
 from kvorum.replication import failover
 from kvorum.replication.failover import Failover
 from kvorum.server import packages
@@ -71,7 +71,10 @@ class Api:
 
     def __init__(self, store: MemoryStore, path: Path) -> None:
         self.store, services = store, services_in(path, store)
-        self._caller, self._router = Caller(store, services, Everything()), Router(packages.methods())
+        self._caller, self._router = (
+            Caller(store, services, Everything(), NoTasks(), NoAudit()),
+            Router(packages.methods()),
+        )
 
     async def __call__(self, verb: str, path: str, /, **parameters: object) -> Any:
         match = self._router.match(verb, path if path.startswith("/") else f"/cluster/ha/{path}")

@@ -22,7 +22,7 @@ from kvorum.ha.methods import watchdogs
 from kvorum.ha.model import Mode
 from kvorum.ha.reports import LRM, LrmReport, WatchdogReport, encode, lrm_reports
 from kvorum.ha.watchdogs import SOFTDOG, Driver
-from kvorum.interface import Caller, Identity, Match, Router, Services, Work
+from kvorum.interface import Caller, Identity, Match, NoAudit, Router, Services, Work
 from kvorum.server import packages
 from kvorum.store import Member, Membership
 from kvorum.store.memory import MemoryStore
@@ -59,7 +59,7 @@ class Node:
         services = Services()
         services.add(Measurements, self.measurements)
         services.add(GuestManager, Mock(all_running=lambda: [SimpleNamespace(vmid=n) for n in self.running]))
-        self._caller = Caller(self.store, services, Everything(), self)
+        self._caller = Caller(self.store, services, Everything(), self, NoAudit())
 
     def start(self, work: Work, user: str) -> str:
         self.works.append(work)

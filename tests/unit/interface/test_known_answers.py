@@ -17,7 +17,7 @@ from kvorum.cluster.node_files import ensure_node_files
 from kvorum.core.errors import KvorumError
 from kvorum.core.paths import Paths
 from kvorum.guests.config import options
-from kvorum.interface import Caller, Identity, Method, Route, Router, success, to_json
+from kvorum.interface import Caller, Identity, Method, NoAudit, NoTasks, Route, Router, success, to_json
 from kvorum.node.facts import Sampler
 from kvorum.node.host_files import HostFiles
 from kvorum.server import packages
@@ -90,7 +90,7 @@ async def calls(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[tuple
     substitute(services, HostFiles, HostFiles())
     async with daemon.running():
         services.get(Sampler).sample()
-        yield Caller(store, services, authority), Router(packages.methods())
+        yield Caller(store, services, authority, NoTasks(), NoAudit()), Router(packages.methods())
 
 
 def faults(value: Any, facts: Facts, where: str) -> Iterator[str]:

@@ -6,7 +6,7 @@ import msgspec
 import pytest
 from node_world import Rights
 
-from kvorum.interface import Caller, Identity, Router, Services, plain
+from kvorum.interface import Caller, Identity, NoAudit, NoTasks, Router, Services, plain
 from kvorum.node import record
 from kvorum.node.record import NodeRecord
 from kvorum.node.resource_rows import ResourceRows
@@ -25,7 +25,7 @@ async def rows(path: str, *granted: str) -> dict[str, dict[str, object]]:
     store, services = MemoryStore("n1", Membership("lab", MEMBERS, quorate=True, version=1)), Services()
     await store.publish(record.KEY, msgspec.msgpack.encode(RECORD))
     services.add(ResourceRows, ResourceRows(store))
-    caller, identity = Caller(store, services, Rights(*granted)), Identity("user@pve")
+    caller, identity = Caller(store, services, Rights(*granted), NoTasks(), NoAudit()), Identity("user@pve")
     rows = plain(await caller.call(ROUTER.match("GET", path), identity, ()))
     assert isinstance(rows, list)
     return {row["node"]: row for row in rows if row["type"] == "node"}

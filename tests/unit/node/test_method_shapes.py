@@ -29,6 +29,8 @@ from kvorum.interface import (
     Identity,
     LoggedIn,
     Method,
+    NoAudit,
+    NoTasks,
     Privilege,
     Requirement,
     Route,
@@ -182,7 +184,7 @@ async def calls(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[tuple
         guest = GuestRecord(vmid=100, name="web", status="running", cpus=2, cpu=0.5, mem=7, maxmem=8)
         await store.publish(GUESTS, msgspec.msgpack.encode([guest]))
         services.get(Sampler).sample()
-        yield Caller(store, services, Everything()), Router(packages.methods())
+        yield Caller(store, services, Everything(), NoTasks(), NoAudit()), Router(packages.methods())
 
 
 @pytest.mark.parametrize("method", GET, ids=name)

@@ -8,7 +8,7 @@ import pytest
 from access_world import World
 
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
-from kvorum.interface import Caller, Identity, Services, Work
+from kvorum.interface import Caller, Identity, NoAudit, Services, Work
 from kvorum.node import realm_sync
 from kvorum.store.memory import MemoryStore
 
@@ -103,7 +103,7 @@ class Runner:
 
 async def test_a_job_starts_the_sync_of_its_realm_as_a_task(world: World) -> None:
     runner = Runner()
-    caller = Caller(world.store, Services(), world.authority, runner)
+    caller = Caller(world.store, Services(), world.authority, runner, NoAudit())
     options = {
         "realm": "corp",
         "scope": "users",

@@ -16,7 +16,7 @@ from stand_ins import Lines
 
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
 from kvorum.core.paths import Paths
-from kvorum.interface import Caller, Identity, Pairs, Router, Services, Upload, Work
+from kvorum.interface import Caller, Identity, NoAudit, Pairs, Router, Services, Upload, Work
 from kvorum.server import packages
 from kvorum.storage import IncompleteVolumes, StorageError, Storages
 from kvorum.storage.kinds.directory.storage import DirectoryStorage
@@ -63,7 +63,7 @@ class World:
         self.services.add(Storages, storages)
         self.half_made = IncompleteVolumes(storages, paths.state / "half-made")
         self.services.add(IncompleteVolumes, self.half_made)
-        self.caller = Caller(self.store, self.services, Allow(), self.tasks)
+        self.caller = Caller(self.store, self.services, Allow(), self.tasks, NoAudit())
 
     async def call(
         self, verb: str, path: str, params: Mapping[str, str] | None = None, identity: Identity = ROOT,

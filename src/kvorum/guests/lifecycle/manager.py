@@ -16,7 +16,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 
 import msgspec
 
@@ -331,9 +331,9 @@ class GuestManager:
         """Publish the guests' status records right away, because a guest's state has changed."""
         self._publisher.notify_change()
 
-    def on_change(self, callback: Callable[[], None]) -> None:
-        """Add a callback that runs whenever a guest on this node has started, ended, paused or resumed."""
-        self._publisher.on_change.append(callback)
+    def changes(self) -> AsyncIterator[None]:
+        """Yields at once, and whenever a guest on this node has started, ended, paused or resumed."""
+        return self._publisher.changes()
 
     async def _watch(self, guest: RunningGuest) -> None:
         """Wait until a guest's QEMU exits, log the reason or the crash, and clean up."""

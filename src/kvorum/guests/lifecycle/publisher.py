@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.features import COMPRESSED_RECORDS
@@ -32,16 +32,24 @@ class Publisher:
         self._report_crash = report_crash
         self._strays = StrayReporter()
         self._changed = asyncio.Event()
-        self.on_change: list[Callable[[], None]] = []
+        self._next_change = asyncio.Event()
+        """Wakes the readers of ``changes``. It is never cleared, but replaced."""
 
     def notify_change(self) -> None:
         """Make ``publish`` stop waiting, so that the guests' status is published again at once.
 
-        Also calls the ``on_change`` callbacks.
+        Also wakes the readers of ``changes``.
         """
         self._changed.set()
-        for callback in self.on_change:
-            callback()
+        self._next_change.set()
+        self._next_change = asyncio.Event()
+
+    async def changes(self) -> AsyncIterator[None]:
+        """Yields at once, and then after each ``notify_change``. Changes in quick succession count as one."""
+        while True:
+            change = self._next_change
+            yield
+            await change.wait()
 
     async def publish(self) -> None:
         """Publish the guests' status once, then wait for the next interval or for ``notify_change``."""

@@ -11,7 +11,7 @@ import asyncio
 import contextlib
 import logging
 import time
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import AsyncIterator, Callable, Collection, Mapping
 from dataclasses import replace
 from pathlib import Path
 from typing import Protocol
@@ -54,8 +54,8 @@ class Guests(Protocol):
     def busy(self, vmid: int) -> bool:
         """Returns whether an operation is running on the guest. A stale lock does not count."""
 
-    def on_change(self, callback: Callable[[], None]) -> None:
-        """Call ``callback`` whenever a guest starts or ends here."""
+    def changes(self) -> AsyncIterator[None]:
+        """Yields whenever a guest starts or ends here."""
 
     async def start(self, vmid: int, log: TaskLog) -> None:
         """Start a guest."""
@@ -107,21 +107,21 @@ class GuestAgent:
         self._retry_at: dict[str, float] = {}
         self._changed = asyncio.Event()
         self._last_report: tuple[float, object] = (0.0, None)
-        guests.on_change(self._changed.set)
 
     async def run(self) -> None:
         """Carry out the HA manager's decisions until cancelled. Does nothing while pve-ha-lrm is down."""
         async with asyncio.TaskGroup() as group:
-            group.create_task(self._watch("ha"))
-            group.create_task(self._watch("nodes"))
+            group.create_task(self._watch(self._store.watch("ha")))
+            group.create_task(self._watch(self._store.watch("nodes")))
+            group.create_task(self._watch(self._guests.changes()))
             while True:
                 with contextlib.suppress(OSError):
                     async with connected(self._socket) as link:
                         await self._serve_link(link)
                 await asyncio.sleep(RETRY_S)  # poll, because no event signals that the LRM is back
 
-    async def _watch(self, prefix: str) -> None:
-        async for _ in self._store.watch(prefix):
+    async def _watch(self, changes: AsyncIterator[object]) -> None:
+        async for _ in changes:
             self._changed.set()
 
     async def _serve_link(self, link: Link) -> None:

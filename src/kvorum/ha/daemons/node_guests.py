@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Callable
+from collections.abc import AsyncIterator
 
 from kvorum.core.errors import KvorumError
 from kvorum.guests import GuestManager
@@ -53,9 +53,9 @@ class NodeGuests:
         """Returns whether an operation is running on the guest. A stale lock does not count."""
         return self._manager.gate.busy(vmid) is not None
 
-    def on_change(self, callback: Callable[[], None]) -> None:
-        """Call ``callback`` whenever a guest starts or ends here."""
-        self._manager.on_change(callback)
+    def changes(self) -> AsyncIterator[None]:
+        """Yields whenever a guest starts or ends here."""
+        return self._manager.changes()
 
     async def start(self, vmid: int, log: TaskLog) -> None:
         """Start a guest.
