@@ -14,6 +14,7 @@ from kvorum.core.intents import IntentLog
 from kvorum.core.recovery import Recovery, Urgency
 from kvorum.guests import GuestManager
 from kvorum.guests.gate import Kind, Operation, Origin, gate
+from kvorum.guests.lifecycle import hooks
 from kvorum.guests.lifecycle import manager as manager_module
 from kvorum.ha import managed, reports
 
@@ -86,6 +87,22 @@ async def test_ha_does_not_repeat_a_start_that_can_never_succeed(
     async with asyncio.timeout(60):
         while "was: no luck" not in str(await three_nodes.call("GET", "/cluster/ha/status/current")):
             await asyncio.sleep(0.05)
+
+
+async def test_a_request_that_a_hookscript_leaves_in_the_background_is_carried_out(
+    three_nodes: ThreeNodes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    stops = []
+
+    async def hook(storages: object, config: object, phase: hooks.Phase, log_line: object) -> None:
+        if phase is hooks.Phase.POST_START:
+            stops.append(await three_nodes.call("POST", f"{VM}/status/stop"))
+
+    await three_nodes.create(100)
+    await three_nodes.manage(100, "stopped")
+    monkeypatch.setattr(hooks, "run", hook)
+    await post(three_nodes, "status/start")
+    assert (await three_nodes.wait(stops[0])).succeeded and three_nodes.runs_on(100) == ""
 
 
 async def test_a_request_gives_up_if_ha_makes_no_progress(
