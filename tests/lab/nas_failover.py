@@ -234,6 +234,7 @@ async def before_the_failure(cluster: Cluster, n1: Client, n2: Client) -> None:
     (n2.root / "images" / n1.volume(100, "scsi0").name).read_bytes()
     await n1.write(100, 1)
     await n1.snapshots.take(100, "first", who=ROOT, log=LOG)  # this writes the header of the qcow2 disk
+    await n1.snapshots.delete(100, "first", who=ROOT, log=LOG)  # later, this would wait for n1's NFS 4 lease
     passed("another node reads, and the guest still writes")
 
     await second_writers_are_refused(cluster, n2)
@@ -323,8 +324,7 @@ async def a_migration_and_a_second_failure(cluster: Cluster, n2: Client, n3: Cli
 
 
 async def disks_move(n2: Client) -> None:
-    for name in ("first", "second"):
-        await n2.snapshots.delete(100, name, who=ROOT, log=LOG)
+    await n2.snapshots.delete(100, "second", who=ROOT, log=LOG)
     mover = Mover(n2.manager, n2.storages, n2.unfinished)
     for key in ("scsi0", "efidisk0"):
         old = n2.volume(100, key)
