@@ -18,6 +18,7 @@ from kvorum.core.background import cancelled_on_exit
 from kvorum.core.errors import Conflict, Failure, KvorumError
 from kvorum.core.memo import Memo
 from kvorum.guests.gate import Kind, Operation, Origin, Participant
+from kvorum.guests.lifecycle import hooks
 from kvorum.ha import config, status_file
 from kvorum.ha.agent import Action
 from kvorum.ha.changes import (
@@ -46,6 +47,8 @@ SHUTDOWN_S = 180
 """The default timeout of a shutdown, in seconds. After that, HA forces the guest off."""
 IDLE_S = 120.0
 """How long a request's task waits while HA makes no progress."""
+HOOK_S = 5.0
+"""How long it waits while a hook script that began earlier runs. That script may have made the request."""
 _USERS = (Origin.USER, Origin.BULK)
 _REQUESTS = {
     Kind.START: ("start", Action.START),
@@ -216,6 +219,7 @@ class ManagedGuests(Participant, Fencing):
                 follower.changed.set()
 
         before, since = None, time.monotonic()
+        earlier_hooks, hook_deadline = hooks.running(operation.vmid), since + HOOK_S
         async with cancelled_on_exit(asyncio.create_task(watch())):
             while True:
                 follower.changed.clear()
@@ -225,6 +229,9 @@ class ManagedGuests(Participant, Fencing):
                     break
                 if record.disarm is not None and action is Action.START and not is_arm_pending(self._store):
                     follower.log.warn(f"HA is disarmed, so VM {operation.vmid} starts only when HA is armed")
+                    return
+                if earlier_hooks & hooks.running(operation.vmid) and time.monotonic() > hook_deadline:
+                    follower.log.warn("HA carries out the request after the guest's hookscript has ended")
                     return
                 if progress.is_working or progress != before:
                     before, since = progress, time.monotonic()

@@ -17,8 +17,10 @@ from kvorum.guests.gate import Kind, Operation, Origin, gate
 from kvorum.guests.lifecycle import hooks
 from kvorum.guests.lifecycle import manager as manager_module
 from kvorum.ha import managed, reports
+from kvorum.store.edits import edit_file
 
 VM = "/nodes/n1/qemu/100"
+HOOK = "hookscript: local:snippets/hook.sh\n"
 
 
 async def post(cluster: ThreeNodes, path: str, **parameters: object) -> Task:
@@ -89,20 +91,23 @@ async def test_ha_does_not_repeat_a_start_that_can_never_succeed(
             await asyncio.sleep(0.05)
 
 
-async def test_a_request_that_a_hookscript_leaves_in_the_background_is_carried_out(
+async def test_a_hookscript_that_waits_for_its_own_request_does_not_block_ha(
     three_nodes: ThreeNodes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     stops = []
 
-    async def hook(storages: object, config: object, phase: hooks.Phase, log_line: object) -> None:
-        if phase is hooks.Phase.POST_START:
-            stops.append(await three_nodes.call("POST", f"{VM}/status/stop"))
+    async def script(path: str, vmid: str, phase: str, **options: object) -> None:
+        if phase == "post-start":
+            stops.append(await three_nodes.wait(await three_nodes.call("POST", f"{VM}/status/stop")))
 
     await three_nodes.create(100)
     await three_nodes.manage(100, "stopped")
-    monkeypatch.setattr(hooks, "run", hook)
-    await post(three_nodes, "status/start")
-    assert (await three_nodes.wait(stops[0])).succeeded and three_nodes.runs_on(100) == ""
+    await edit_file(three_nodes.store, "nodes/n1/qemu-server/100.conf", HOOK.__add__, who="root@pam")
+    monkeypatch.setattr(hooks.scripts, "run", script)
+    monkeypatch.setattr(managed, "HOOK_S", 0)
+    await three_nodes.call("POST", f"{VM}/status/start")
+    await until(lambda: stops and three_nodes.runs_on(100) == "")
+    assert stops[0].status == "WARNINGS: 1"
 
 
 async def test_a_request_gives_up_if_ha_makes_no_progress(

@@ -25,6 +25,9 @@ log = logging.getLogger(__name__)
 LogLine = Callable[[str], None]
 DEADLINE_S = 600.0
 _MAX_LINES = 1000
+_RUNS = itertools.count()
+_running: dict[int, int] = {}
+"""The guest's id for each script that runs as a child of this process, by the number of the run."""
 
 
 class Phase(Enum):
@@ -52,12 +55,20 @@ async def run(storages: Storages, config: GuestConfig, phase: Phase, log_line: L
         if next(line_count) < _MAX_LINES:
             log_line(line)
 
+    _running[number := next(_RUNS)] = config.vmid
     try:
         await scripts.run(
             str(path), str(config.vmid), phase.value, on_output=log_limited, deadline_s=DEADLINE_S
         )
     except scripts.ScriptFailed as error:
         raise GuestError(f"hookscript '{volume}', phase {phase.value}: {error}") from error
+    finally:
+        del _running[number]
+
+
+def running(vmid: int) -> frozenset[int]:
+    """Returns a number for each run of a guest's hook script that has not ended. No number is used twice."""
+    return frozenset(number for number, guest in _running.items() if guest == vmid)
 
 
 async def run_or_warn(storages: Storages, config: GuestConfig, phase: Phase, log_line: LogLine) -> None:
