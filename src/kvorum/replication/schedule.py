@@ -3,7 +3,7 @@
 This module is pure: ``step(state, event, now)`` returns the next state and the jobs to start. A job never
 runs twice at the same time. If a job becomes due while it is still running, its next run waits until the
 current one has ended. At most ``MAX_AT_ONCE`` jobs run at once, and the job that has waited longest starts
-first.
+first. The jobs of one guest take turns, because only one run can read its disks.
 
 If another operation is using the guest, the job tries again after 5 s. A failed job is retried after 5 s, and
 the pause doubles after each failure, up to five minutes. When the job's target comes back online, a failed
@@ -126,15 +126,31 @@ def step(state: State, event: Event, now: float) -> tuple[State, tuple[str, ...]
         if job.due is not None and not job.running and job.due > now:
             latest = max(_next_due(job.event, now) or job.due, _retry_at(job), now + AFTER_REQUEST_S)
             jobs[id] = replace(job, due=latest) if latest < job.due else job
-    free_slots = MAX_AT_ONCE - sum(job.running for job in jobs.values())
-    waiting = [(job.due, id) for id, job in jobs.items() if not job.running and job.due is not None]
-    started = tuple(id for due, id in sorted(waiting)[: max(0, free_slots)] if due <= now)
+    started = _to_start(jobs, now)
     for id in started:
         job, due = jobs[id], _next_due(jobs[id].event, now)
         jobs[id] = replace(
             job, running=True, requested=False, on_request=job.requested, last_try=now, due=due
         )
     return State(MappingProxyType(jobs)), started
+
+
+def _to_start(jobs: Mapping[str, Job], now: float) -> tuple[str, ...]:
+    """Returns the due jobs that may start, the longest waiting first."""
+    free_slots = MAX_AT_ONCE - sum(job.running for job in jobs.values())
+    # A failing job may wait for minutes for its target, so the guest's other jobs don't wait for it.
+    taken = {_guest(id) for id, job in jobs.items() if job.running and not job.failures}
+    waiting = [(job.due, id) for id, job in jobs.items() if not job.running and job.due is not None]
+    started: list[str] = []
+    for due, id in sorted(waiting):
+        if due <= now and len(started) < free_slots and _guest(id) not in taken:
+            started.append(id)
+            taken.add(_guest(id))
+    return tuple(started)
+
+
+def _guest(id: str) -> str:
+    return id.partition("-")[0]
 
 
 def _configured(

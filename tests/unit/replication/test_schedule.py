@@ -180,3 +180,26 @@ def test_many_frequent_jobs_of_one_node_stay_recent(jobs: int, duration_s: float
         if tenth > 100:
             oldest = max(oldest, *(now - job.last_sync for job in state.jobs.values()))
     assert oldest < 10
+
+
+@pytest.mark.parametrize("end", ENDS)
+def test_the_jobs_of_one_guest_take_turns(end: Ended) -> None:
+    """Only one run can read a guest's disks, so a second one would fail."""
+    ids = ("100-0", "100-1", "100-2", "1000-0", "101-0", "102-0")
+    state, started = step(State(), Configured(dict.fromkeys(ids, EVERY_SECOND)), NOON)
+    assert started == ("100-0", "1000-0", "101-0", "102-0"), "a job that waits for its turn takes no slot"
+    state, started = step(state, end, NOON + 9)
+    assert started == ("100-1",)
+    state, _ = step(state, Configured(dict.fromkeys(ids[:3], EVERY_SECOND)), NOON + 9)
+    state, started = step(state, Ended("101-0", sync=NOON), NOON + 10)
+    assert started == () and step(state, Requested("100-2"), NOON + 10)[1] == ()
+    assert step(state, Ended("100-1", sync=NOON + 9), NOON + 11)[1] == ("100-2",)
+
+
+def test_a_failing_job_does_not_hold_up_the_other_job_of_its_guest() -> None:
+    """Each retry may wait for minutes for a target that does not answer."""
+    state, _ = step(State(), Configured(dict.fromkeys(("100-0", "100-1"), EVERY_MINUTE)), NOON)
+    state, _ = step(state, Ended("100-0", error="no answer"), NOON + 1)
+    state, _ = step(state, Ended("100-1", sync=NOON + 1), NOON + 2)
+    state, started = step(state, Tick(), NOON + 6)
+    assert started == ("100-0",) and step(state, Tick(), NOON + 60)[1] == ("100-1",)

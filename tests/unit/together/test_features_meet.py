@@ -75,3 +75,13 @@ async def test_a_user_has_the_same_rights_on_every_node(three_nodes: ThreeNodes)
 
 async def test_every_daemon_publishes_what_its_node_offers(three_nodes: ThreeNodes) -> None:
     await until(lambda: offers.read(three_nodes["n1"].store).keys() == {"n1", "n2", "n3"})
+
+
+async def test_two_replication_jobs_of_one_guest_both_succeed_when_they_are_requested_together(
+    three_nodes: ThreeNodes,
+) -> None:
+    await three_nodes.create(100, scsi0=LOCAL)
+    await three_nodes.replicate(100, "n2")
+    await three_nodes.replicate(100, "n3", 1)
+    upids = [await three_nodes.call("POST", f"/kvorum/nodes/n1/replication/100-{n}/run") for n in (0, 1)]
+    assert [(await three_nodes.wait(upid)).status for upid in upids] == ["OK", "OK"]
