@@ -362,6 +362,17 @@ async def test_a_refusal_names_the_claim_and_root_can_insist_unless_the_disk_is_
             assert case.survived == (type in FIRM), reason
 
 
+async def test_a_refusal_does_not_suggest_force_if_a_linked_clone_would_refuse_it(
+    cluster: ThreeNodes,
+) -> None:
+    case = await Case.new(cluster, 100, base=True)
+    await case.configure(f"template: 1\nscsi0: {case.volume}\n")
+    async with cloned(case):
+        with pytest.raises(TaskFailed, match="remove the clones first") as refusal:
+            await case.free()
+    assert "--force" not in str(refusal.value) and case.survived
+
+
 async def test_only_root_may_insist(cluster: ThreeNodes) -> None:
     await cluster.call("POST", "/access/users", {"userid": "anna@pve"})
     await cluster.call("PUT", "/access/acl", {"path": "/", "users": "anna@pve", "roles": "Administrator"})

@@ -275,6 +275,7 @@ async def free(ctx: Context, p: FreeParameters) -> Work:
             await storages.volumes.remove(volume, insist=p.force)
         except VolumeNeeded as error:
             if all(claim.strength is Strength.KEEPS for claim in error.claims):
+                await storages.volumes.check_unneeded(volume, insist=True)  # a linked clone would refuse it
                 raise StorageError(f"{error}, or insist as root with --force 1") from error
             raise
         log.line(f"Removed volume '{volume}'")
