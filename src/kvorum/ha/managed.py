@@ -112,7 +112,7 @@ class ManagedGuests(Participant, Fencing):
         command, action = _REQUESTS[kind]
         if kind is not Kind.START:  # a start needs no check, because it is kept until HA is armed
             require_armed(self._store, f"{'shut down' if kind is Kind.SHUTDOWN else command} VM {vmid}")
-        elif status is not None and status.state is State.ERROR:
+        if kind in (Kind.START, Kind.MIGRATE) and status is not None and status.state is State.ERROR:
             raise KvorumError(
                 f"HA stopped trying to run {sid} after an error. Find out why it failed, then disable it "
                 f"(ha-manager set {sid} --state disabled) and start it again."

@@ -109,4 +109,5 @@ def _gave_up(progress: Progress, verb: str) -> KvorumError:
     return KvorumError(
         f"HA could not {verb} {progress.sid}: {failed.reason if failed else 'see the log of its task'}; fix "
         f"the cause, then disable the resource (ha-manager set {progress.sid} --state disabled)"
+        + (" and start it again" if verb == "start" else "")
     ).meaning(Failure.NEVER)

@@ -30,7 +30,7 @@ from kvorum.ha.placement import Prefer
 from kvorum.ha.round import LOCKS, UNFINISHED, Lock, Round, Takeover
 from kvorum.ha.waits import Cause
 
-NO_REPLICA = "No other node that is online has a complete replica of its disks."
+NO_REPLICA = "No other node that is online and not in maintenance has a complete replica of its disks."
 NO_FIT = "No other node that is online and allowed can start it."
 RETRY_SECONDS, MAX_RETRY_SECONDS = 10, 600
 """The first and the longest delay before a failed move is retried. The delay doubles with each failure."""

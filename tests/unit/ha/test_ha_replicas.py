@@ -41,6 +41,14 @@ def test_a_guest_is_recovered_on_the_node_with_the_newest_restore_point(
     assert (takeover.target, takeover.point) == (target, copies[target])
 
 
+def test_the_outlook_does_not_deny_a_replica_on_a_node_in_maintenance() -> None:
+    nodes = {"n1": Node("n1"), "n2": Node("n2", mode=Mode.MAINTENANCE), "n3": Node("n3")}
+    states = {"n1": NodeState.ONLINE, "n2": NodeState.MAINTENANCE, "n3": NodeState.ONLINE}
+    status = ManagerStatus({"vm:1": Status(State.STARTED, "n1", seen=True)}, states)
+    facts = Facts(nodes, {"vm:1": Resource("vm:1", node="n1", copies={"n2": 1.0})}, Constraints())
+    assert "in maintenance" in str(outlook(status, facts, "n1").shortages["vm:1"])
+
+
 def test_a_guest_waits_while_no_node_with_a_replica_is_online() -> None:
     for copies in ({}, {"n9": 5.0}):
         decisions = lost(copies)
