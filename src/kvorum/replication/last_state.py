@@ -299,16 +299,18 @@ class LastStates(Keeper):
         If neither the VM nor its replica uses a volume any more, the whole volume is removed. Raises
         ``KvorumError``. After an error, it is safe to call this again.
         """
-        for state in await asyncio.to_thread(self._read):
-            if state.vmid == vmid:
-                operation = Operation(Kind.CLEAN_UP, vmid, Origin.USER, "removal of its last state")
-                async with (
-                    self._manager.gate.hold(operation),
-                    self._receiver.exclusive(state.job),
-                ):
-                    await self._remove(state, log)
-                await durable.in_thread(self._intent(state).remove)
-                log.line(f"removed the last state of VM {vmid} from before the failure of this node")
+        states = [state for state in await asyncio.to_thread(self._read) if state.vmid == vmid]
+        if not states:
+            log.warn(
+                f"node '{self._manager.store.node}' has no last state of VM {vmid}, so nothing was removed; "
+                "run this command on the node that failed"
+            )
+        for state in states:
+            operation = Operation(Kind.CLEAN_UP, vmid, Origin.USER, "removal of its last state")
+            async with self._manager.gate.hold(operation), self._receiver.exclusive(state.job):
+                await self._remove(state, log)
+            await durable.in_thread(self._intent(state).remove)
+            log.line(f"removed the last state of VM {vmid} from before the failure of this node")
 
     async def _remove(self, state: LastState, log: TaskLog) -> None:
         store = self._manager.store
