@@ -29,7 +29,7 @@ def check_not_in_use(name: str, path: Path, proc: Path = Path("/proc")) -> None:
     This call blocks. It sees only the processes that the current user may inspect. Root may inspect them all.
     """
     try:
-        file_identity = _identity(path)
+        file_identity, file_name = _identity(path), path.resolve().name
     except OSError:
         return
     for process in proc.glob("[0-9]*"):
@@ -38,7 +38,9 @@ def check_not_in_use(name: str, path: Path, proc: Path = Path("/proc")) -> None:
                 continue
             for descriptor in (process / "fd").iterdir():
                 with contextlib.suppress(OSError):
-                    if _identity(descriptor) == file_identity:
+                    # The name comes first, because the SMB client may ask its server despite DONT_SYNC.
+                    opened = descriptor.readlink().name.removesuffix(" (deleted)")
+                    if opened == file_name and _identity(descriptor) == file_identity:
                         raise StorageError(f"'{name}' is in use by QEMU (pid {process.name})")
 
 
