@@ -21,6 +21,15 @@ FILE = "/etc/network/interfaces"
 NETWORK = "/nodes/localhost/network"
 WRONG_NETWORK = ("--cidr", "198.18.99.101/24", "--gateway", "198.18.99.254")
 VMID = 100
+LATE_CARD = """
+[Unit]
+DefaultDependencies=no
+[Service]
+ExecStart=sh -c "sleep 40; modprobe virtio_net"
+[Install]
+WantedBy=sysinit.target
+"""
+"""A unit that loads the card's driver. If udev loaded it slowly instead, ifupdown would wait for udev."""
 
 
 @pytest.fixture(scope="module")
@@ -86,12 +95,13 @@ def test_a_guest_stays_on_a_bridge_that_ifupdown_changes(server):
 
 def test_the_boot_with_ifupdown_waits_for_a_late_card(server):
     server.run("qm", "stop", str(VMID))
-    rule = "install virtio_net sleep 30; modprobe --ignore-install virtio_net\n"
-    server.run("tee", "/etc/modprobe.d/late-card.conf", input=rule)
+    server.run("tee", "/etc/modprobe.d/late-card.conf", input="blacklist virtio_net\n")
+    server.run("tee", "/etc/systemd/system/late-card.service", input=LATE_CARD)
+    server.run("systemctl", "enable", "late-card")
     server.lab.reboot(server.name)
     server.until(f"qm status {VMID} | grep -q running", timeout_s=300)
-    journal = server.shell(f"journalctl -b -o cat | grep -E 'Waiting for a max|{CARD}: renamed'")
-    server.run("rm", "/etc/modprobe.d/late-card.conf")
+    journal = server.shell("journalctl -b -o cat | grep -E '^Waiting for a max|^virtio_net .*renamed'")
+    server.shell("rm /etc/modprobe.d/late-card.conf; systemctl disable late-card")
     assert journal.index("Waiting for a max") < journal.index(f"{CARD}: renamed")
     assert_connected(server, "vmbr0")
     Guest(server.lab, VMID).report()
