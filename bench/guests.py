@@ -86,7 +86,7 @@ def starts(node: Node) -> dict[str, object]:
     """Measures repeated starts of a guest with a disk, a network card and a serial port."""
     vmid = str(FIRST)
     settings = ("--memory", "128", "--cpu", "qemu64", "--serial0", "socket", "--agent", "1")
-    devices = ("--virtio0", "local:0.1", "--net0", "virtio,bridge=vmbr0", "--scsihw", "virtio-scsi-pci")
+    devices = ("--virtio0", "local:0.125", "--net0", "virtio,bridge=vmbr0", "--scsihw", "virtio-scsi-pci")
     node.run("qm", "create", vmid, *settings, *devices)
     try:
         samples = node.measure("starts.py", vmid, str(ROUNDS))

@@ -73,7 +73,7 @@ def bare(vmid: str) -> list[str]:
 def start_bare(words: list[str]) -> float:
     """Returns the seconds from starting QEMU until the guest runs."""
     started = time.monotonic()
-    with subprocess.Popen(words, stdin=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as process:
+    with subprocess.Popen(words, stdin=subprocess.DEVNULL) as process:
         qmp = Qmp(f"{BARE}.qmp")
         qmp.run("cont")
         qmp.until_running()
