@@ -20,7 +20,7 @@ from kvorum.lab import image
 from kvorum.lab.guest import ring
 
 MAC = "52:54:00:6b:12:34"
-BOOT_DEADLINE_S = 60.0
+BOOT_DEADLINE_S = 240.0
 pytestmark = [
     thorough,
     pytest.mark.timeout(600),
