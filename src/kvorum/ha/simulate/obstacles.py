@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
 from kvorum.ha.crm import Owner
-from kvorum.ha.model import Fit, ManagerStatus, State
+from kvorum.ha.model import Fit, ManagerStatus, Move, State
 from kvorum.ha.round import Decisions, Facts
 
 if TYPE_CHECKING:
@@ -49,6 +49,8 @@ class Obstacles:
         chosen = [(takeover.sid, takeover.target) for takeover in decisions.takeovers]
         for sid, status in decisions.status.resources.items() if not facts.orders else ():
             old = before.resources.get(sid)
+            if old and isinstance(old.order, Move) and old.order.target == status.target:
+                continue  # an earlier round has taken this order
             if status.state in (State.MIGRATE, State.RELOCATE) and old and old.target != status.target:
                 chosen.append((sid, status.target))
         for sid, node in chosen:
