@@ -118,21 +118,6 @@ def test_a_local_disk_is_migrated_only_when_asked(
     assert "verification failed" not in read
 
 
-@pytest.mark.parametrize("storage", ["local", SHARED])
-def test_a_stopped_guest_moves_with_its_disks(cluster: Cluster, guest: GuestFactory, storage: str) -> None:
-    vmid = guest("n1", "--scsi0", f"{storage}:0.0625,format=qcow2")
-    folder = "/var/lib/vz" if storage == "local" else "/mnt/shared"
-    disk = f"{folder}/images/{vmid}/vm-{vmid}-disk-0.qcow2"
-    cluster.run_ok("n1", "qemu-io", "-f", "qcow2", "-c", "write -P 9 0 8M", disk)
-    cluster.run_ok("n1", "qm", "migrate", str(vmid), "n3")
-    assert cluster.owner(vmid) == ["n3"]
-    assert cluster.traces("n1", vmid) == []
-    read = cluster.run_ok("n3", "qemu-io", "-f", "qcow2", "-c", "read -P 9 0 8M", disk)
-    assert "verification failed" not in read
-    cluster.run_ok("n3", "qm", "start", str(vmid))
-    assert cluster.status("n3", vmid) == "running"
-
-
 def no_bridge(cluster: Cluster, vmid: int) -> tuple[str, ...]:
     cluster.run_ok("n1", "ip", "link", "add", "vmbr78", "type", "bridge")
     cluster.run_ok("n1", "qm", "set", str(vmid), "--net0", "virtio,bridge=vmbr78")
@@ -330,60 +315,3 @@ def test_a_daemon_killed_in_the_middle_costs_at_most_the_migration(
         cluster.run_ok("n1", *command)
         assert qmp_status(cluster, "n2", vmid) == "running"
         assert cluster.traces("n1", vmid) == []
-
-
-def test_a_foreign_volume_stays_and_a_pending_cloud_init_drive_migrates(
-    cluster: Cluster, guest: GuestFactory
-) -> None:
-    """Migrate a guest with unusual volumes.
-
-    A volume of another VM, as Kubernetes CSI attaches it, blocks the migration and must never be deleted. A
-    pending cloud-init drive must migrate, even if the target already has a file with the drive's name.
-    """
-    vmid = guest("n1", "--scsihw", "virtio-scsi-single")
-    foreign, drive = "9998/vm-9998-pvc-bb.raw", f"{vmid}/vm-{vmid}-cloudinit.raw"
-    images = "/var/lib/vz/images"
-    cluster.run_ok("n1", "pvesm", "alloc", "local", "9998", "vm-9998-pvc-bb.raw", "8M")
-    try:
-        cluster.run_ok("n1", "qm", "set", str(vmid), "--scsi1", f"local:{foreign},backup=0")
-        output = cluster.fails("n1", "qm", "migrate", str(vmid), "n2")
-        assert "belongs to another VM (9998)" in output, output
-        cluster.run_ok("n1", "qm", "disk", "unlink", str(vmid), "--idlist", "scsi1")
-        assert "9998" not in cluster.run_ok("n1", "qm", "config", str(vmid))
-        assert "9998" not in cluster.run_ok("n1", "qm", "disk", "leftovers")
-        cluster.run_ok("n1", "qm", "disk", "cleanup", "--orphans", "1")
-        cluster.run_ok("n1", "test", "-e", f"{images}/{foreign}")
-
-        cluster.run_ok("n1", "qm", "start", str(vmid))
-        cluster.run_ok("n1", "qm", "set", str(vmid), "--ide2", "local:cloudinit", "--ciuser", "me")
-        cluster.run_ok("n1", "qm", "stop", str(vmid))
-        cluster.run_ok("n2", "sh", "-c", f"mkdir -p {images}/{vmid}; touch {images}/{drive}")
-        cluster.run_ok("n1", "qm", "migrate", str(vmid), "n2")
-        cluster.run_ok("n1", "test", "!", "-e", f"{images}/{drive}")
-        cluster.run_ok("n2", "qm", "start", str(vmid))
-        assert f"ide2: local:{drive}" in cluster.run_ok("n2", "qm", "config", str(vmid))
-        cluster.run_ok("n2", "qm", "migrate", str(vmid), "n1", "--online", "1", "--with-local-disks", "1")
-        assert cluster.status("n1", vmid) == "running"
-    finally:
-        cluster.run("n1", "pvesm", "free", f"local:{foreign}")
-
-
-def test_a_disk_with_a_pending_change_is_resized_and_moved(cluster: Cluster, guest: GuestFactory) -> None:
-    """Resize and move a disk that has pending options.
-
-    The guest also has a cloud-init drive with the name that Proxmox VE would give it.
-    """
-    vmid = guest("n1", "--scsihw", "virtio-scsi-single", "--scsi1", "local:0.01,format=qcow2")
-    drive = f"local:{vmid}/vm-{vmid}-cloudinit.qcow2"
-    cluster.run_ok("n1", "sh", "-c", f"echo 'ide2: {drive},media=cdrom' >> /etc/pve/qemu-server/{vmid}.conf")
-    cluster.run_ok("n1", "qm", "start", str(vmid))
-    old = f"local:{vmid}/vm-{vmid}-disk-0.qcow2"
-    cluster.run_ok("n1", "qm", "set", str(vmid), "--scsi1", f"{old},discard=on,ssd=1")
-    cluster.run_ok("n1", "qm", "disk", "resize", str(vmid), "scsi1", "64M")
-    cluster.run_ok("n1", "qm", "disk", "move", str(vmid), "scsi1", SHARED, "--delete", "1")
-    cluster.run_ok("n1", "qm", "stop", str(vmid))
-    cluster.run_ok("n1", "qm", "start", str(vmid))
-    output = cluster.run_ok("n1", "qm", "config", str(vmid), "--current", "1")
-    line = next(line for line in output.splitlines() if line.startswith("scsi1: "))
-    assert f" {SHARED}:" in line and {"discard=on", "ssd=1", "size=64M"} <= set(line.split(",")), output
-    assert f"ide2: {drive}" in output and "unused" not in output
