@@ -156,7 +156,7 @@ def find_by_uid_range(first: int, last: int, name: str) -> dict[int, int]:
     for path in Path("/proc").glob("[0-9]*"):
         with contextlib.suppress(OSError):
             uid = path.stat().st_uid
-            matches = first <= uid <= last and (path / "comm").read_text().startswith(name)
+            matches = first <= uid <= last and (path / "comm").read_text(errors="replace").startswith(name)
             if matches and start_time(int(path.name)):
                 uids[int(path.name)] = uid
     return uids

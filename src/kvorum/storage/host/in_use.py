@@ -34,7 +34,7 @@ def check_not_in_use(name: str, path: Path, proc: Path = Path("/proc")) -> None:
         return
     for process in proc.glob("[0-9]*"):
         with contextlib.suppress(OSError):
-            if not (process / "comm").read_text().startswith(_PROGRAM):
+            if not (process / "comm").read_text(errors="replace").startswith(_PROGRAM):
                 continue
             for descriptor in (process / "fd").iterdir():
                 with contextlib.suppress(OSError):

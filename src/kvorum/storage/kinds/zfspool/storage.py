@@ -16,6 +16,7 @@ import re
 from collections.abc import AsyncIterator, Mapping, Sequence
 from pathlib import Path
 
+from kvorum.core import durable
 from kvorum.core.ids import VolumeId
 from kvorum.storage.disks import (
     DiskStorage,
@@ -158,7 +159,7 @@ class ZfsPoolStorage(DiskStorage):
         if clones := await self.clones(volume):
             raise has_clones_error(volume, clones)
         await asyncio.to_thread(in_use.check_not_in_use, str(volume), self.path(volume))
-        removed = await asyncio.shield(asyncio.to_thread(self._datasets.destroy, self._dataset(volume)))
+        removed = await durable.in_thread(self._datasets.destroy, self._dataset(volume))
         await self._wait_for_device_removal(volume)
         return removed
 
@@ -170,9 +171,7 @@ class ZfsPoolStorage(DiskStorage):
 
     async def hand_over(self, volume: VolumeId, vmid: int, rest: str = "") -> VolumeId:
         new = self.reassigned_name(volume, vmid, rest)
-        await asyncio.shield(
-            asyncio.to_thread(self._datasets.rename, self._dataset(volume), self._dataset(new))
-        )
+        await durable.in_thread(self._datasets.rename, self._dataset(volume), self._dataset(new))
         await self._wait_for_device_removal(volume)
         await self._wait_for_device(new)
         return new
@@ -180,9 +179,7 @@ class ZfsPoolStorage(DiskStorage):
     async def snapshot(self, volume: VolumeId, name: str) -> None:
         await self._must_exist(volume)
         try:
-            await asyncio.shield(
-                asyncio.to_thread(zfs.run, "snapshot", f"{self._dataset(volume)}@{snapshot_name(name)}")
-            )
+            await durable.in_thread(zfs.run, "snapshot", f"{self._dataset(volume)}@{snapshot_name(name)}")
         except zfs.DatasetExists:
             raise StorageError(f"'{volume}' already has a snapshot '{name}'") from None
 
@@ -198,13 +195,13 @@ class ZfsPoolStorage(DiskStorage):
 
     async def rollback(self, volume: VolumeId, name: str) -> None:
         await self.check_rollback(volume, name)
-        await asyncio.shield(asyncio.to_thread(self._datasets.roll_back, self._dataset(volume), name))
+        await durable.in_thread(self._datasets.roll_back, self._dataset(volume), name)
 
     async def delete_snapshot(self, volume: VolumeId, name: str) -> bool:
         if name not in await self.snapshots(volume):
             return False
         snapshot = f"{self._dataset(volume)}@{name}"
-        return await asyncio.shield(asyncio.to_thread(self._datasets.destroy, snapshot))
+        return await durable.in_thread(self._datasets.destroy, snapshot)
 
     async def snapshots(self, volume: VolumeId) -> frozenset[str]:
         return frozenset(await asyncio.to_thread(self._snapshots, volume))
@@ -221,9 +218,7 @@ class ZfsPoolStorage(DiskStorage):
 
     async def make_base(self, volume: VolumeId) -> VolumeId:
         base = self.name_as_base(volume)
-        await asyncio.shield(
-            asyncio.to_thread(self._datasets.make_base, self._dataset(volume), self._dataset(base))
-        )
+        await durable.in_thread(self._datasets.make_base, self._dataset(volume), self._dataset(base))
         await self._wait_for_device_removal(volume)
         await self._wait_for_device(base)
         return base
@@ -263,12 +258,12 @@ class ZfsPoolStorage(DiskStorage):
         try:
             origin = f"{self._dataset(volume)}@{snapshot}"
             arguments = ("clone", *self._new_disk_options, origin, f"{self.pool}/{name}")
-            await asyncio.shield(asyncio.to_thread(zfs.run, *arguments))
+            await durable.in_thread(zfs.run, *arguments)
             if self.zvols:
                 await asyncio.to_thread(zvols.await_device, self._disk_path(name))
             yield Source(self._disk_path(name), "raw")
         finally:
-            await asyncio.shield(asyncio.to_thread(destroy_read_clone, self.pool, name))
+            await durable.in_thread(destroy_read_clone, self.pool, name)
 
     async def grow(self, volume: VolumeId, size_bytes: int) -> None:
         await self.before_growing(volume, size_bytes)
