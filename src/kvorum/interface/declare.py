@@ -115,6 +115,11 @@ class Identity:
     """The address of the client, for the audit log, or ``LOCAL`` for a command on this node."""
 
     @property
+    def is_root(self) -> bool:
+        """Whether the caller is ``root@pam`` itself, rather than another user or an API token."""
+        return self.user == "root@pam" and self.token is None
+
+    @property
     def is_local_root(self) -> bool:
         """Whether the request comes from a local command that runs as root."""
         return self.user == "root@pam" and (self.token, self.node, self.address) == (None, None, LOCAL)

@@ -133,7 +133,7 @@ def require_root_for_root(ctx: Context, user: str) -> None:
     Call this before changing the account or credentials of ``user``. Without this check, everyone who manages
     users could become root.
     """
-    if user == ROOT and (ctx.identity.user != ROOT or ctx.identity.token is not None):
+    if user == ROOT and not ctx.identity.is_root:
         raise PermissionDenied(
             f"Permission check failed (only {ROOT} may change '{ROOT}', and not with an API token)"
         )

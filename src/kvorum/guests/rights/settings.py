@@ -46,7 +46,7 @@ BRIDGES = "/sdn/zones/localnetwork"
 
 def is_root(ctx: Context) -> bool:
     """Returns whether the caller is ``root@pam`` itself, rather than another user or an API token."""
-    return ctx.identity.user == "root@pam" and ctx.identity.token is None
+    return ctx.identity.is_root
 
 
 def check_may_create(ctx: Context, vmid: int, pool: str | None) -> None:

@@ -261,7 +261,7 @@ async def free(ctx: Context, p: FreeParameters) -> Work:
     """
     volume = p.volume_id()
     ctx.require(f"/storage/{volume.storage}", "Datastore.Allocate")
-    if p.force and (ctx.identity.user != "root@pam" or ctx.identity.token is not None):
+    if p.force and not ctx.identity.is_root:
         raise PermissionDenied("only root@pam may set 'force'; detach the disk from its VM instead")
     storages = ctx.service(Storages)
     kind = storages.of(volume)
