@@ -11,7 +11,7 @@ from kvorum.core.problems import Object, Problem, Severity
 from kvorum.guests import Registry
 from kvorum.node.host_files import HostFiles
 from kvorum.node.interfaces import Interfaces
-from kvorum.node.network import is_guest_interface
+from kvorum.node.network import Link, is_guest_interface
 from kvorum.node.network_apply import CURRENT, NetworkChange
 from kvorum.node.network_host import NetworkHost
 from kvorum.node.network_rules import member_devices, options_of
@@ -74,7 +74,8 @@ def problems_of(
                 {"vmid": vmid, "bridge": bridge, "node": node},
             )
     for bridge in sorted(bridges):
-        if cards := ", ".join(_unplugged_cards(running, bridge)):
+        ports = [link for name, link in running.links.items() if running.master(name) == bridge]
+        if cards := ", ".join(_unplugged_cards(ports)):
             yield Problem(
                 "bridge-unplugged",
                 Severity.WARNING,
@@ -84,7 +85,7 @@ def problems_of(
                 f"Check the cable and the switch of {cards}, or give {bridge} another port.",
                 {"node": node, "bridge": bridge, "ports": cards},
             )
-        if _keeps_vlans_on_node(running, bridge):
+        if _keeps_vlans_on_node(ports):
             yield Problem(
                 "bridge-without-vlans",
                 Severity.WARNING,
@@ -99,21 +100,19 @@ def problems_of(
         yield from _problems_of_file(node, file, tools, running, configured)
 
 
-def _unplugged_cards(running: Running, bridge: str) -> list[str]:
+def _unplugged_cards(ports: list[Link]) -> list[str]:
     """Returns the names of a bridge's cards if none of its ports to the outside has a carrier."""
-    ports = [link for name, link in running.links.items() if running.master(name) == bridge]
     outside = [port for port in ports if not is_guest_interface(port.name)]
     if any(port.carrier for port in outside):
         return []
     return sorted(port.name for port in outside if port.kind != "tun")  # libvirt keeps idle taps
 
 
-def _keeps_vlans_on_node(running: Running, bridge: str) -> bool:
+def _keeps_vlans_on_node(ports: list[Link]) -> bool:
     """Returns whether a guest has a tag on a VLAN-aware bridge whose cards have only the default VLAN.
 
     ifupdown leaves the cards like that, because bridge-utils-interfaces(5) has no option for their VLANs.
     """
-    ports = [link for name, link in running.links.items() if running.master(name) == bridge]
     cards = [port for port in ports if not is_guest_interface(port.name)]
     if not cards or any(card.tagged or has_tag(card) for card in cards):
         return False
