@@ -14,6 +14,7 @@ from dataclasses import replace
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config.drives import is_disk_key
 from kvorum.guests.config.pending import SECTION
+from kvorum.guests.registry import config_path
 from kvorum.guests.status.statistics import read_records
 from kvorum.storage import Storages
 from kvorum.storage.claims import Claim, Claimant, Strength, names_in
@@ -57,7 +58,7 @@ class ConfigurationClaims(Claimant):
         store = self._store
         nodes = {file.path.split("/")[1] for file in files} & {*store.membership.online} - {store.node}
         return {
-            f"nodes/{node}/qemu-server/{record.vmid}.conf"
+            config_path(node, record.vmid)
             for node in nodes
             for record in read_records(store, node).get(node, ())
             if record.status == "running"
