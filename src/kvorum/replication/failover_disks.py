@@ -9,27 +9,22 @@ import asyncio
 import contextlib
 import time
 
-import msgspec
-
 from kvorum.core.errors import KvorumError
 from kvorum.core.memo import MemoEach
 from kvorum.core.recovery import DaemonLog, Finisher, Pending
 from kvorum.guests import GuestConfig, GuestManager, config_path
-from kvorum.guests.config.references import replaced
 from kvorum.guests.gate import Kind, Operation, Origin
-from kvorum.guests.snapshots import tree
-from kvorum.guests.snapshots.disks import Disks
 from kvorum.guests.volumes.unfinished import Unfinished
 from kvorum.interface import TaskLog
 from kvorum.replication import failover
 from kvorum.replication.failover import Copy, Failover
-from kvorum.replication.jobs import FILE, changed, jobs
-from kvorum.replication.replica import Point, Replica
+from kvorum.replication.jobs import jobs
+from kvorum.replication.replica import Replica
 from kvorum.replication.replicas import ReplicationError
-from kvorum.replication.takeover import PointJudge, raw_tpm_state
+from kvorum.replication.switch import LocalCopy, Switch
 from kvorum.replication.target import Receiver
 from kvorum.storage import Storages
-from kvorum.store import Delete, Edit, Expect, File, Store, edit_files
+from kvorum.store import Delete, Expect, File, Store
 
 PUBLISH_INTERVAL_S = 10.0
 MIN_PUBLISH_INTERVAL_S = 1.0
@@ -43,8 +38,8 @@ class Failovers:
     def __init__(
         self, manager: GuestManager, storages: Storages, unfinished: Unfinished, receiver: Receiver
     ) -> None:
-        self._manager, self._storages, self._unfinished = manager, storages, unfinished
-        self._receiver = receiver
+        self._manager, self._receiver = manager, receiver
+        self._switch = Switch(manager, storages, unfinished, receiver)
         self._store: Store = manager.store
         self._last_published: tuple[float, bytes] = (0.0, failover.encode(()))
         self._copies: MemoEach[str, Replica, Copy | None] = MemoEach(lambda job, replica: _copy(replica))
@@ -140,7 +135,7 @@ class Failovers:
                 return
             async with self._receiver.exclusive(record.job):
                 await self._use_replica(record, file, task_log)
-                await self._remove_replica(record, task_log)
+                await self._switch.release_replica(record, task_log)
 
     async def _finish(self, record: Failover) -> bool:
         """After a failover, remove the parts of the replica that the guest does not use.
@@ -159,29 +154,7 @@ class Failovers:
             self._manager.gate.hold(operation),
             self._receiver.exclusive(record.job),
         ):
-            return await self._remove_replica(record, DaemonLog())
-
-    async def _remove_replica(self, record: Failover, task_log: TaskLog) -> bool:
-        """Remove the replica, except for the volumes and snapshots that now belong to the guest.
-
-        Returns ``False`` and removes nothing while one of the replica's restore points is being read.
-        """
-        vmid, replicas = record.vmid, self._receiver.replicas
-        replica = await replicas.current(record.job)
-        if replica is None:
-            return True
-        if replicas.is_held(record.job):
-            return False
-        config = self._manager.registry.config(vmid)
-        snapshots = Disks(self._storages, vmid, self._manager.running(vmid))
-        for point in replica.points:
-            if point.snapshot not in tree.snapshots(config):
-                point_disks = {
-                    key: disk for key, disk in config.disks.items() if disk.file in point.disks.values()
-                }
-                await snapshots.delete(point_disks, point.snapshot, task_log)
-        await replicas.remove(record.job)
-        return True
+            return await self._switch.release_replica(record, DaemonLog())
 
     async def _use_replica(self, record: Failover, file: File, task_log: TaskLog) -> None:
         vmid, replicas = record.vmid, self._receiver.replicas
@@ -192,31 +165,7 @@ class Failovers:
                 f"node '{self._store.node}' no longer has a complete replica of VM {vmid}; switch on "
                 f"node '{record.source}', which has its disks"
             )
-        shared = failover.read_shared_storages(self._store)
-        before = GuestConfig.parse(vmid, file.text, file.path)
-        judge = PointJudge(self._store, replica)
-        verdict = judge.verdict(before, record.source, point)
-        after = verdict.config.edit(failover.new_vmgenid_setting(self._store, verdict.config))
-        for loss in verdict.lost:
-            task_log.warn(str(loss))
-        # A guest with a TPM doesn't get the earlier restore points as snapshots, because the TPM's state
-        # may be copied to a new volume that lacks them.
-        if "tpmstate0" not in point.disks:
-            after = with_earlier_points(judge, after, replica, point)
-        for volume in point.disks.values():
-            await replicas.roll_back_volume(replica, volume, point)
-        async with self._unfinished.operation(vmid, "start from replica", log=task_log) as operation:
-            tpm_state = after.disks.get("tpmstate0")
-            if (
-                tpm_state is not None
-                and tpm_state.volume is not None
-                and tpm_state.volume.storage not in shared
-            ):
-                raw = await raw_tpm_state(self._storages, vmid, tpm_state.volume, operation)
-                after = replaced(after, tpm_state.volume, raw, tpm_state.size_bytes or 0)
-            await commit(self._store, record, point.at, file, after)
-        moment = time.strftime("%F %T", time.localtime(point.at))
-        task_log.line(f"VM {vmid} uses the disks of its replica, as they were at {moment}")
+        await self._switch.run(file, LocalCopy.of_replica(replica), record, who="root@pam", log=task_log)
 
     async def _forget(self, record: Failover) -> None:
         """Remove the failover record once the guest has a complete replica again, or needs no replica."""
@@ -232,52 +181,6 @@ class Failovers:
         record_file = store.read(failover.path(vmid))
         if record_file is not None:
             await store.transact([Delete(record_file.path)], [Expect.of(record_file)], who="root@pam")
-
-
-async def commit(store: Store, record: Failover, at: float, file: File, after: GuestConfig) -> None:
-    """Write the guest's new configuration, which uses the replica's disks, to the store.
-
-    The same transaction marks the failover as completed (``settled``), and reverses the direction of the
-    replication job. ``at`` is the time of the restore point, and ``file`` is the old configuration.
-    """
-    path = failover.path(record.vmid)
-    guest = failover.identity(after)
-    settled = msgspec.structs.replace(record, settled=True, at=at, guest=guest)
-
-    def change(edit: Edit) -> None:
-        edit.check_unchanged(file)
-        edit.write(file.path, after.document.render())
-        edit.write(path, msgspec.json.encode(settled))
-        if record.job in jobs(store):
-            direction = {"source": store.node, "target": record.source}
-            edit.write(FILE, changed(edit.text(FILE), record.job, direction))
-
-    await edit_files(store, change, who="root@pam")
-
-
-def with_earlier_points(
-    judge: PointJudge, config: GuestConfig, replica: Replica, newest: Point
-) -> GuestConfig:
-    """Add each restore point older than ``newest`` to the guest's configuration, as a snapshot.
-
-    Returns the new configuration. A restore point has no state of a shared disk, so its snapshot leaves that
-    disk out. A rollback then keeps the disk as an unused one.
-    """
-    for point in replica.points:
-        if point is newest:
-            continue
-        earlier = GuestConfig.parse(replica.vmid, point.config)
-        point_config = judge.verdict(earlier, replica.source, point).config
-        point_config = point_config.edit({}, frozenset(tree.disks(point_config).keys() - point.disks.keys()))
-        text = f"Restore point of replication job {replica.job}"
-        with_snapshot = tree.begun(point_config, point.snapshot, int(point.at), text)
-        section = dict(tree.snapshot(with_snapshot, point.snapshot).settings)
-        del section["snapstate"]
-        if parent := config.text("parent"):
-            section["parent"] = parent
-        document = config.document.with_section(point.snapshot, section, text)
-        config = config.with_document(document).edit({"parent": point.snapshot})
-    return config
 
 
 def _copy(replica: Replica) -> Copy | None:

@@ -22,9 +22,9 @@ from kvorum.interface import Context, Identity, Services
 from kvorum.node.methods import datacenter, realm_sync
 from kvorum.notifications.methods import matchers
 from kvorum.replication.failover import Failover
-from kvorum.replication.failover_disks import commit
 from kvorum.replication.jobs import jobs
 from kvorum.replication.methods import jobs as replication_jobs
+from kvorum.replication.switch import commit
 from kvorum.storage import Storages
 from kvorum.storage.methods import storages
 from kvorum.store import Delete, Edit, Expect, Operation, edit_file, edit_files
@@ -142,7 +142,7 @@ async def test_many_guests_that_fail_over_at_once_all_get_their_job_reversed(sto
         file = store.read(config_path("n1", vmid))
         assert file is not None
         record = Failover(vmid=vmid, job=f"{vmid}-0", source="n2", target="n1", at=1.0, lost_s=0.0)
-        await commit(store, record, 1.0, file, GuestConfig.parse(vmid, "cores: 2\n"))
+        await commit(store, record, file, GuestConfig.parse(vmid, "cores: 2\n"), "root@pam")
 
     await asyncio.gather(*map(fail_over, WRITERS))
     assert [(job.source, job.target) for job in jobs(store).values()] == [("n1", "n2")] * len(WRITERS)

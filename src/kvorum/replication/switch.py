@@ -1,0 +1,208 @@
+"""Switches a guest from the disks of a lost node to a copy on this node.
+
+HA's failover and the administrator's take-over both use this routine::
+
+    async with gate.hold(Operation(Kind.TAKE_OVER, vmid, origin)), receiver.exclusive(job):
+        record = await switch.run(file, LocalCopy.of_replica(replica), record, who=who, log=log)
+        await switch.release_replica(record, log)
+
+One store transaction is the commit point. It moves the guest's configuration to this node, points its disks
+at the copy's volumes, removes its lock, writes the ``Failover`` record and reverses the replication job.
+After an error or a crash before the commit, the configuration and the copy are still whole.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+
+import msgspec
+
+from kvorum.core.ids import VolumeId
+from kvorum.guests import GuestConfig, GuestManager, config_path
+from kvorum.guests.config.references import replaced
+from kvorum.guests.fit import Guest, Node, ReplicaDisk, Verdict, Way, judge, offers
+from kvorum.guests.hibernate.state import awake
+from kvorum.guests.registry import missing_folders
+from kvorum.guests.snapshots import tree
+from kvorum.guests.snapshots.disks import Disks
+from kvorum.guests.volumes.unfinished import Unfinished, VolumeOperation
+from kvorum.interface import TaskLog
+from kvorum.replication import failover
+from kvorum.replication.failover import Failover
+from kvorum.replication.jobs import FILE, changed, jobs
+from kvorum.replication.replica import Point, Replica
+from kvorum.replication.target import Receiver
+from kvorum.storage import Storages, convert
+from kvorum.store import Edit, File, Rename, Store, Write, edit_files
+
+TPM = "tpmstate0"
+
+
+@dataclass(frozen=True, slots=True)
+class LocalCopy:
+    """A guest's local disks as they were at one moment, in volumes of this node."""
+
+    at: float
+    """The moment, in Unix seconds."""
+    disks: Mapping[str, ReplicaDisk]
+    """The volume for each disk, by the disk's key."""
+    replica: Replica | None = None
+    """The replica whose newest restore point is meant. Without one, the volumes are used as they are."""
+
+    @classmethod
+    def of_replica(cls, replica: Replica) -> LocalCopy:
+        """Returns the newest restore point of a replica, which must have one."""
+        assert replica.newest is not None
+        return cls(replica.newest.at, _disks_of(replica, replica.newest), replica)
+
+
+class Switch:
+    """Switches guests to copies on this node."""
+
+    def __init__(
+        self, manager: GuestManager, storages: Storages, unfinished: Unfinished, receiver: Receiver
+    ) -> None:
+        self._manager, self._storages, self._unfinished = manager, storages, unfinished
+        self._replicas, self._store = receiver.replicas, manager.store
+        self._committing = asyncio.Lock()
+        """Every commit edits replication.cfg. Without turns, n guests would need n²/2 transactions."""
+
+    async def run(self, file: File, copy: LocalCopy, record: Failover, *, who: str, log: TaskLog) -> Failover:
+        """Give a guest the disks of ``copy``, and return the record that was written with the commit.
+
+        ``file`` is the guest's configuration, on any node. ``record`` names the job, the lost node and the
+        guest's volumes there. The caller holds the guest's mutex and the job's replica, and has made sure
+        that the guest runs nowhere. Raises ``KvorumError``. After an error, it is safe to call this again.
+        """
+        vmid, store, replica = record.vmid, self._store, copy.replica
+        judge = CopyJudge(store, record.source)
+        verdict = judge.verdict(GuestConfig.parse(vmid, file.text, file.path), copy.disks)
+        _warn(verdict, log)
+        after = verdict.config.edit(failover.new_vmgenid_setting(store, verdict.config))
+        if replica is not None and (point := replica.newest) is not None:
+            # The TPM's state may be copied to a new volume, which lacks the earlier restore points.
+            if TPM not in point.disks and not after.template:
+                after = _with_earlier_points(judge, after, replica)
+            for volume in point.disks.values():
+                await self._replicas.roll_back_volume(replica, volume, point)
+        async with self._unfinished.operation(vmid, "start from replica", log=log) as operation:
+            if TPM in copy.disks and (state := after.disks.get(TPM)) is not None and state.volume is not None:
+                raw = await raw_tpm_state(self._storages, vmid, state.volume, operation)
+                after = replaced(after, state.volume, raw, state.size_bytes or 0)
+            record = msgspec.structs.replace(record, settled=True, at=copy.at, guest=failover.identity(after))
+            async with self._committing:
+                await commit(store, record, file, after, who)
+        moment = time.strftime("%F %T", time.localtime(copy.at))
+        what = "the disks of its replica" if replica is not None else "the copy of its disks"
+        log.line(f"VM {vmid} uses {what} on node '{store.node}', as they were at {moment}")
+        return record
+
+    async def release_replica(self, record: Failover, log: TaskLog) -> bool:
+        """Remove the replica after the commit, except for the volumes and snapshots that the guest has got.
+
+        Returns ``False`` and removes nothing while one of the replica's restore points is being read.
+        """
+        vmid, replicas = record.vmid, self._replicas
+        replica = await replicas.current(record.job)
+        if replica is None:
+            return True
+        if replicas.is_held(record.job):
+            return False
+        config = self._manager.registry.config(vmid)
+        snapshots = Disks(self._storages, vmid, self._manager.running(vmid))
+        for point in replica.points:
+            if point.snapshot not in tree.snapshots(config):
+                point_disks = {
+                    key: disk for key, disk in config.disks.items() if disk.file in point.disks.values()
+                }
+                await snapshots.delete(point_disks, point.snapshot, log)
+        await replicas.remove(record.job)
+        return True
+
+
+async def commit(store: Store, record: Failover, file: File, after: GuestConfig, who: str) -> None:
+    """Write the transaction that completes a switch. ``file`` is the guest's old configuration."""
+    path, text = config_path(store.node, record.vmid), after.document.render()
+
+    def change(edit: Edit) -> None:
+        edit.check_unchanged(file)
+        if file.path != path:
+            edit.add(*missing_folders(store, store.node), Rename(file.path, path))
+        edit.add(Write.of(path, text))
+        if record.volumes:
+            edit.write(failover.path(record.vmid), msgspec.json.encode(record))
+        if (job := jobs(store).get(record.job)) is not None and job.target == store.node:
+            direction = {"source": store.node, "target": record.source}
+            edit.write(FILE, changed(edit.text(FILE), record.job, direction))
+
+    await edit_files(store, change, who=who)
+
+
+class CopyJudge:
+    """Judges the guests of a lost node against copies on this node. Reads the node's facts once."""
+
+    def __init__(self, store: Store, lost_node: str) -> None:
+        file = store.read("storage.cfg")
+        self._storages = failover.storage_entries(file.text if file is not None else "")
+        self._node, self._lost_node = Node(store.node, offers.of_node(store, store.node)), lost_node
+
+    def verdict(self, config: GuestConfig, disks: Mapping[str, ReplicaDisk]) -> Verdict:
+        """Returns the verdict. Its configuration uses the volumes in ``disks``, and has no lock."""
+        guest = Guest(config, self._lost_node, self._storages)
+        verdict = judge(guest, replace(self._node, replica=disks), Way.FAILOVER)
+        return replace(verdict, config=awake(verdict.config))
+
+
+def _warn(verdict: Verdict, log: TaskLog) -> None:
+    """Log what the guest loses, and what the administrator must repair before it can start."""
+    left_out = {finding.key for finding in verdict.lost}
+    for finding in (*verdict.lost, *(f for f in verdict.obstacles if not f.key or f.key not in left_out)):
+        log.warn(str(finding))
+
+
+def _disks_of(replica: Replica, point: Point) -> dict[str, ReplicaDisk]:
+    sizes = dict(replica.volumes.values())
+    return {key: ReplicaDisk(volume, sizes.get(volume, 0)) for key, volume in point.disks.items()}
+
+
+def _with_earlier_points(judge: CopyJudge, config: GuestConfig, replica: Replica) -> GuestConfig:
+    """Returns the configuration with a snapshot for each restore point but the newest.
+
+    A restore point has no state of a shared disk, so its snapshot leaves that disk out. A rollback then keeps
+    the disk as an unused one.
+    """
+    for point in replica.points[:-1]:
+        earlier = GuestConfig.parse(replica.vmid, point.config)
+        point_config = judge.verdict(earlier, _disks_of(replica, point)).config
+        point_config = point_config.edit({}, frozenset(tree.disks(point_config).keys() - point.disks.keys()))
+        text = f"Restore point of replication job {replica.job}"
+        with_snapshot = tree.begun(point_config, point.snapshot, int(point.at), text)
+        section = dict(tree.snapshot(with_snapshot, point.snapshot).settings)
+        del section["snapstate"]
+        if parent := config.text("parent"):
+            section["parent"] = parent
+        document = config.document.with_section(point.snapshot, section, text)
+        config = config.with_document(document).edit({"parent": point.snapshot})
+    return config
+
+
+async def raw_tpm_state(
+    storages: Storages, vmid: int, volume: VolumeId, operation: VolumeOperation
+) -> VolumeId:
+    """Returns the volume with the guest's TPM state in raw format, the only format that swtpm supports.
+
+    If ``volume`` is already raw, it is returned. Otherwise, it is copied to a new raw volume.
+    """
+    kind = storages.of(volume)
+    if kind.format(volume) == "raw":
+        return volume
+    new = await kind.allocate(vmid, await kind.size(volume), "raw", on_reserve=operation.record_volume)
+    async with (
+        storages.volumes.open(volume, "a failover") as source,
+        storages.volumes.writing(new, "a failover") as target,
+    ):
+        await convert(source.path, source.format, target.as_target())
+    return new
