@@ -1,4 +1,4 @@
-"""Declares replication.cfg and the records of failovers."""
+"""Declares replication.cfg, the records of failovers, and the marks of complete replicas."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from functools import partial
 from kvorum.core import sections
 from kvorum.core.sections import Section
 from kvorum.replication import failover, jobs
+from kvorum.replication.freshness_reader import MARKS
 from kvorum.store.cluster_files import ClusterFile, NodeOptions, RemovedGuest, change_sections, rename_in_json
 
 _ENDS = ("source", "target")
@@ -34,4 +35,5 @@ FILES = (
         remove_guest=_remove_guest,
     ),
     ClusterFile(f"{failover.FOLDER}/{{vmid}}", rename_node=partial(rename_in_json, fields=_ENDS)),
+    ClusterFile(f"{MARKS}/{{vmid}}", rename_node=partial(rename_in_json, fields=("node",))),
 )

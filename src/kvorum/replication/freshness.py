@@ -1,0 +1,232 @@
+"""Judges how fresh a guest's replicas are. Does no I/O.
+
+A replica has everything, is some seconds behind, or is unusable. The status of a job, HA, the notifications
+and the list of problems all get this fact from ``FreshnessReader``::
+
+    for replica in FreshnessReader(store).of(vmid):
+        if replica.usable:
+            print(replica.node, replica.behind_s(time.time()), replica.neglect_text)
+        else:
+            print(replica.unusable, replica.unusable_text)
+"""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, replace
+from enum import StrEnum
+
+import msgspec
+
+from kvorum.core.calendar_event import CalendarEvent
+from kvorum.replication import failover
+from kvorum.replication.failover import Copy, Needs
+from kvorum.replication.jobs import Job
+from kvorum.replication.replica import same_guest
+from kvorum.tasks.schedule import next_run
+
+OVERDUE_S = 600.0
+"""A job is overdue if it has missed two scheduled runs, and the first was due at least this long ago."""
+
+
+class Unusable(StrEnum):
+    """Why a guest can't start from a replica."""
+
+    NO_POINT = "no-point"
+    OTHER_TARGET = "other-target"
+    """The job has a new target, and its only restore points are on a former one."""
+    TARGET_OFF = "target-off"
+    LACKS_DISK = "lacks-disk"
+    DISK_REPLACED = "disk-replaced"
+    OTHER_GUEST = "other-guest"
+    """The replica belongs to an earlier guest with this id."""
+    NO_DISKS = "no-disks"
+    """The guest has no disk to replicate, or its configuration is missing or invalid."""
+    TOO_OLD = "too-old"
+    """Only ``Freshness.limited`` gives this reason."""
+
+
+class Neglect(StrEnum):
+    """Why no job keeps a replica fresh."""
+
+    NO_JOB = "no-job"
+    """The job was deleted, or has another target now."""
+    REMOVING = "removing"
+    DISABLED = "disabled"
+    NO_SCHEDULE = "no-schedule"
+    FAILING = "failing"
+    OVERDUE = "overdue"
+    """The job reports no error, but makes no restore points."""
+
+
+class Mark(msgspec.Struct, frozen=True, kw_only=True):
+    """Says which restore points hold everything on a stopped guest's disks.
+
+    The guest's node writes the mark to the store, and deletes it before anything may change the disks. Other
+    versions of Kvorum read it, so fields may only be added.
+    """
+
+    node: str
+    """The node that has the disks."""
+    points: Mapping[str, float]
+    """Maps each job's id to the time of its restore point, as in ``Copy.at``."""
+
+
+@dataclass(frozen=True, slots=True)
+class Freshness:
+    """The state of one job's replica on one node."""
+
+    job: str
+    vmid: int
+    node: str
+    """The node that has the replica, or should have it."""
+    at: float = 0.0
+    """The time of the newest restore point, in Unix seconds; 0 if none is known."""
+    has_everything: bool = False
+    """Whether the guest's disks have not changed since that restore point."""
+    unusable: Unusable | None = None
+    unusable_text: str = ""
+    """The reason as a clause, such as ``node n2 is offline``."""
+    neglect: Neglect | None = None
+    neglect_text: str = ""
+    """The reason as a clause, such as ``job 100-0 is disabled``."""
+    excluded: tuple[str, ...] = ()
+    """The guest's local disks with ``replicate=0``. They don't count here, but HA needs every disk."""
+
+    @property
+    def usable(self) -> bool:
+        """Whether the replica holds all disks that the job replicates."""
+        return self.unusable is None
+
+    @property
+    def state(self) -> str:
+        """``complete``, ``behind`` or ``unusable``."""
+        return "complete" if self.has_everything else "behind" if self.usable else "unusable"
+
+    def behind_s(self, until: float) -> float:
+        """Returns how many seconds of writes a usable replica may lack.
+
+        ``until`` is the present, or the time at which the guest's node was lost.
+        """
+        return 0.0 if self.has_everything else max(0.0, until - self.at)
+
+    def limited(self, max_age_s: float | None, until: float) -> Freshness:
+        """Returns this state, but unusable if the replica is more than ``max_age_s`` behind."""
+        if max_age_s is None or not self.usable or self.behind_s(until) <= max_age_s:
+            return self
+        text = (
+            f"the replica on node {self.node} is {span(self.behind_s(until))} behind, and the limit is "
+            f"{span(max_age_s)}"
+        )
+        return replace(self, unusable=Unusable.TOO_OLD, unusable_text=text)
+
+    def text(self, until: float) -> str:
+        """Returns the whole state as a clause without a full stop."""
+        if not self.usable:
+            text = f"the replica is unusable, because {self.unusable_text}"
+        elif self.has_everything:
+            text = "the replica has everything"
+        else:
+            text = f"the replica is {span(self.behind_s(until))} behind"
+        return f"{text}; {self.neglect_text}" if self.neglect else text
+
+
+@dataclass(frozen=True, slots=True)
+class Guest:
+    """What the cluster knows about one guest's replication."""
+
+    vmid: int
+    node: str
+    """The node that has the guest's disks."""
+    needs: Needs | None
+    """The disks that are replicated, or ``None`` if there are none."""
+    excluded: tuple[str, ...]
+    jobs: Sequence[Job]
+    copies: Mapping[str, Sequence[Copy]]
+    """The guest's replicas that each node announces."""
+    mark: Mark | None
+    errors: Mapping[str, str]
+    """Maps the id of each failing job to its last error."""
+    online: Collection[str]
+
+
+def judge(guest: Guest, now: float) -> tuple[Freshness, ...]:
+    """Returns the state of each job's replica, followed by the replicas that have no job."""
+    states = []
+    for job in guest.jobs:
+        state = _replica(guest, job.id, job.target)
+        neglect, text = _neglect(job, state, guest.errors.get(job.id, ""), now)
+        states.append(replace(state, neglect=neglect, neglect_text=text))
+    targets = {job.id: job.target for job in guest.jobs}
+    for node, copies in sorted(guest.copies.items()):
+        for id in (copy.job for copy in copies if node not in (targets.get(copy.job), guest.node)):
+            text = (
+                f"job {id} now replicates to node {targets[id]}" if id in targets else f"job {id} was deleted"
+            )
+            states.append(replace(_replica(guest, id, node), neglect=Neglect.NO_JOB, neglect_text=text))
+    return tuple(states)
+
+
+def span(seconds: float) -> str:
+    """Returns a duration for a sentence, such as ``45 s``, ``12 min`` or ``3 h``."""
+    for unit, size in (("days", 86400), ("h", 3600), ("min", 60)):
+        if seconds >= 5 * size or (seconds >= 2 * size and seconds % size == 0):
+            return f"{seconds / size:.0f} {unit}"
+    return f"{seconds:.0f} s"
+
+
+def _replica(guest: Guest, job: str, node: str) -> Freshness:
+    copy = next((copy for copy in guest.copies.get(node, ()) if copy.job == job), None)
+    state = Freshness(job, guest.vmid, node, copy.at if copy else 0.0, excluded=guest.excluded)
+    if reason := _unusable(guest, job, node, copy):
+        return replace(state, unusable=reason[0], unusable_text=reason[1])
+    mark = guest.mark
+    marked = mark is not None and mark.node == guest.node and mark.points.get(job) == state.at
+    return replace(state, has_everything=marked)
+
+
+def _unusable(guest: Guest, job: str, node: str, copy: Copy | None) -> tuple[Unusable, str] | None:
+    needs, vmid = guest.needs, guest.vmid
+    if needs is None:
+        return Unusable.NO_DISKS, f"VM {vmid} does not exist or has no disk to replicate"
+    if node == guest.node:
+        return Unusable.NO_POINT, f"VM {vmid} itself is on the job's target, node {node}"
+    if node not in guest.online:
+        return Unusable.TARGET_OFF, f"node {node} is offline"
+    if copy is None:
+        holders = (name for name, copies in guest.copies.items() if any(each.job == job for each in copies))
+        if former := min((name for name in holders if name != guest.node), default=""):
+            return (
+                Unusable.OTHER_TARGET,
+                f"node {node} has no restore point yet; the last ones went to {former}",
+            )
+        return Unusable.NO_POINT, f"node {node} has no restore point yet"
+    if failover.newest(needs, vmid, [copy]) is not None:
+        return None
+    if not same_guest(copy, needs):
+        return Unusable.OTHER_GUEST, f"node {node} has the disks of an earlier VM {vmid}"
+    if missing := sorted(needs.disks.keys() - copy.disks.keys()):
+        return Unusable.LACKS_DISK, f"node {node} has no copy of {', '.join(missing)} yet"
+    return Unusable.DISK_REPLACED, f"a disk was replaced or moved after the last restore point on node {node}"
+
+
+def _neglect(job: Job, state: Freshness, error: str, now: float) -> tuple[Neglect | None, str]:
+    if job.removing:
+        return Neglect.REMOVING, f"job {job.id} is being removed"
+    if job.disabled:
+        return Neglect.DISABLED, f"job {job.id} is disabled"
+    if job.event is None:
+        return Neglect.NO_SCHEDULE, f"job {job.id} has an invalid schedule"
+    if error:
+        return Neglect.FAILING, f"job {job.id} fails: {error.rstrip('.')}"
+    if state.at and not state.has_everything and now > _overdue_at(job.event, int(state.at)):
+        return Neglect.OVERDUE, f"job {job.id} has missed its scheduled runs"
+    return None, ""
+
+
+@functools.lru_cache(maxsize=4096)
+def _overdue_at(event: CalendarEvent, point: int) -> float:
+    first = next_run(event, point)
+    second = next_run(event, first) if first is not None else None
+    return float("inf") if first is None else max(first + OVERDUE_S, second or 0.0)
