@@ -15,12 +15,17 @@ _NODES = NodeOptions(_ENDS, "replication job '{id}' was to or from node '{node}'
 
 
 def _remove_guest(text: str, guest: RemovedGuest) -> str:
-    """Mark the guest's jobs for removal. Each job's target removes the replica, and then the job."""
+    """Mark the guest's jobs for removal. Each job's target removes the replica, and then the job.
 
-    def change(job: Section) -> Section:
-        if job.id.partition("-")[0] != str(guest.vmid) or "remove_job" in job.options:
+    A guest that goes with its node only loses its jobs, because its replicas may be its last copies.
+    """
+
+    def change(job: Section) -> Section | None:
+        if job.id.partition("-")[0] != str(guest.vmid):
             return job
-        return job.changed({"remove_job": "full"})
+        if guest.with_node:
+            return None
+        return job if "remove_job" in job.options else job.changed({"remove_job": "full"})
 
     return change_sections(text, change)
 

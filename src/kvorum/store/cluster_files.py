@@ -47,6 +47,8 @@ class RemovedGuest:
     vmid: int
     purge: bool
     """Whether the guest also leaves the backup jobs."""
+    with_node: bool = False
+    """Whether the guest goes because its node is removed. Its replicas may then be its last copies."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -50,6 +50,7 @@ _PRINTERS = {
     "link status": "links:status",
     "permissions": "access:permissions",
     "problems": "problems:listing",
+    "pvecm delnode": "plain:nothing",
     "pvecm keys renew": "plain:without_warnings",
     "pvenode cert info": "plain:certificates",
     "pvenode task status": "boxes:table",
@@ -61,6 +62,7 @@ _PRINTERS = {
     "key value": "plain:key_value",
     "table": "boxes:table",
 }
+_WITH_WARNINGS = ("ha-manager add", "pvecm delnode", "pvecm keys renew")
 
 
 def printer(entry: Entry) -> Printer:
@@ -96,7 +98,7 @@ def result_warnings(entry: Entry, answer: object) -> list[str]:
 
     Print them on stderr. Scripts expect stdout to contain only the result, such as ``status: running``.
     """
-    if f"{entry.program} {entry.name}" in ("ha-manager add", "pvecm keys renew") and isinstance(answer, dict):
+    if f"{entry.program} {entry.name}" in _WITH_WARNINGS and isinstance(answer, dict):
         return [f"WARN: {warning}" for warning in answer.get("warnings", ())]
     rows = [row for row in (answer if isinstance(answer, list) else [answer]) if isinstance(row, dict)]
     with_problems = [row for row in rows if "kvorum-trouble" in row]

@@ -26,6 +26,8 @@ class Leaver:
 
     This is true if the node has a certificate, because a join creates the certificate last.
     """
+    replicas: tuple[tuple[str, str], ...] = ()
+    """The id and the target of each replication job that copies one of its guests to another node."""
 
 
 def removal_refusals(
@@ -44,12 +46,32 @@ def removal_refusals(
     if leaver.online:
         refusals.append(f"node '{node}' is running; run 'pvecm leave' on it, or shut it down first")
     if leaver.guests and leaver.joined and not force:
-        refusals.append(
-            f"node '{node}' has guests: {_format_guests(leaver.guests)}; move each to another node (mv "
-            f"/etc/pve/nodes/{node}/qemu-server/{leaver.guests[0]}.conf /etc/pve/qemu-server/, if it "
-            "does not run and its disks are accessible), or remove them with 'pvecm delnode --force'"
-        )
+        refusals.append(_guests_refusal(leaver))
     return refusals
+
+
+def _guests_refusal(leaver: Leaver) -> str:
+    """Says how to rescue the guests of a node that can't be removed, and what ``--force`` deletes."""
+    node = leaver.node
+    lines = [f"node '{node}' has guests: {_format_guests(leaver.guests)}"]
+    lines[0] += "; migrate them first" if leaver.online else "; make sure that it is off, then rescue them"
+    if not leaver.online:
+        replicated = [(job.partition("-")[0], job, target) for job, target in leaver.replicas]
+        lines += [
+            f"  VM {vmid} is replicated; run on node '{target}': pvesr take-over {job} --source-is-off 1"
+            for vmid, job, target in replicated
+        ]
+        if others := [vmid for vmid in leaver.guests if vmid not in {each[0] for each in replicated}]:
+            lines.append(
+                f"  {_format_guests(others)}: move each whose disks are on a shared storage (mv /etc/pve/"
+                f"nodes/{node}/qemu-server/{others[0]}.conf /etc/pve/qemu-server/), and restore the others "
+                "from a backup"
+            )
+    lines.append(
+        f"'pvecm delnode {node} --force' deletes the guests' configurations, permissions, HA resources and "
+        "jobs; their replicas stay, and 'pvesr clone' can make new VMs from them"
+    )
+    return "\n".join(lines)
 
 
 def leave_refusals(

@@ -61,7 +61,10 @@ def _remove(edit: Edit, files: ClusterFiles, node: str, who: str, guests: tuple[
     # cluster's.
     if gone.joined:
         for vmid in filter(str.isdecimal, guests_of(store, node)):
-            files.remove_guest(edit, RemovedGuest(int(vmid), purge=True))
+            files.remove_guest(edit, RemovedGuest(int(vmid), purge=True, with_node=True))
+            gone.notes.append(
+                f"the configuration of VM {vmid} was deleted, with its jobs; its backups and replicas stay"
+            )
         record = Removed(node, certificate, int(time.time()), who)
         edit.write(removed.FILE, removed.added(edit.text(removed.FILE) or "[]", record))
     _delete_tree(edit, f"nodes/{node}")

@@ -33,6 +33,7 @@ from kvorum.interface import (
     Work,
     method,
 )
+from kvorum.replication.jobs import jobs
 from kvorum.store import ClusterLog, Severity, Store
 
 
@@ -42,7 +43,7 @@ class Removal(Parameters):
         False,
         description=(
             "Remove the node even if it has guests. Their configurations are deleted, and they are taken "
-            "out of HA and of replication and backup jobs."
+            "out of HA and of replication and backup jobs. Their replicas stay."
         ),
     )
 
@@ -64,6 +65,12 @@ class RemovedRow(TypedDict):
     by: str
 
 
+class Losses(TypedDict):
+    """The jobs, guests and settings that were removed or disabled together with a node."""
+
+    warnings: list[str]
+
+
 @method(
     "DELETE",
     "/cluster/config/nodes/{node}",
@@ -71,7 +78,7 @@ class RemovedRow(TypedDict):
     protected=True,
     commands=(Command("pvecm delnode", "node"),),
 )
-async def delnode(ctx: Context, p: Removal) -> None:
+async def delnode(ctx: Context, p: Removal) -> Losses | None:
     """Remove an offline node from the cluster, and delete the node's folder in /etc/pve. If the node is
     online, run 'pvecm leave' on that node instead.
     """
@@ -88,7 +95,7 @@ async def delnode(ctx: Context, p: Removal) -> None:
         await wait_quorate(store)
     removal = await remove(store, ctx.service(Cluster).files, p.node, ctx.identity.name, leaver.guests)
     if removal is None:
-        return
+        return None
     _log_to_cluster(ctx, f"node '{p.node}' was removed from the cluster", *removal.notes)
     if leaver.joined:
         _log_to_cluster(
@@ -98,6 +105,7 @@ async def delnode(ctx: Context, p: Removal) -> None:
         )
     if removal.configuration is not None:
         await wait_until_applied(store, removal.configuration.config_version)
+    return Losses(warnings=list(removal.notes)) if removal.notes else None
 
 
 @method(
@@ -161,8 +169,12 @@ def _is_member(store: Store) -> bool:
 
 
 def _leaver(store: Store, node: str) -> Leaver:
+    guests = guests_of(store, node)
+    replicas = tuple(
+        (job.id, job.target) for job in jobs(store).values() if str(job.vmid) in guests and job.target != node
+    )
     return Leaver(
-        node, store.membership.is_online(node), guests_of(store, node), bool(own_fingerprint(store, node))
+        node, store.membership.is_online(node), guests, bool(own_fingerprint(store, node)), replicas
     )
 
 

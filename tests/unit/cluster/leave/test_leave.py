@@ -141,6 +141,8 @@ async def test_guests_that_are_removed_with_their_node_leave_ha_and_the_backup_j
             f"node-affinity: a\n\tnodes n1\n\tresources {sids}\n" for sids in ("vm:100,vm:101", "vm:101")
         ),
         "jobs.cfg": ("vzdump: a\n\tvmid 100,101\n", "vzdump: a\n\tvmid 101\n"),
+        # With 'remove_job', the target would remove the last copy of VM 100.
+        "replication.cfg": ("local: 100-0\n\ttarget n1\n\nlocal: 101-0\n\ttarget n3\n", ""),
     }
     for path, (before, _) in files.items():
         await store.write(path, before)
@@ -149,7 +151,10 @@ async def test_guests_that_are_removed_with_their_node_leave_ha_and_the_backup_j
     certificate = store.read("nodes/n1/pve-ssl.pem")
     assert certificate is not None
     await store.write("nodes/n3/pve-ssl.pem", certificate.data)
-    await leaving.delnode(ctx, leaving.Removal(node="n3", force=True))
+    with pytest.raises(Conflict, match="on node 'n1': pvesr take-over 100-0"):
+        await leaving.delnode(ctx, leaving.Removal(node="n3"))
+    losses = str(await leaving.delnode(ctx, leaving.Removal(node="n3", force=True)))
+    assert "replication job '101-0' was" in losses and "configuration of VM 100 was deleted" in losses
     for path, (_, after) in files.items():
         file = store.read(path)
         assert file is not None and file.text == after

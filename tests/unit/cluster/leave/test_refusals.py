@@ -26,6 +26,14 @@ def test_a_running_node_with_guests_is_refused_for_both() -> None:
     assert removal_refusals(cluster(3), running, "n1", force=True) == [online]
 
 
+def test_a_dead_nodes_replicated_guest_is_taken_over_and_only_the_others_are_moved() -> None:
+    dead = Leaver("n3", False, ("100", "101"), replicas=(("100-0", "n2"),))
+    (refusal,) = removal_refusals(cluster(3), dead, "n1")
+    assert "run on node 'n2': pvesr take-over 100-0 --source-is-off 1" in refusal
+    assert "101.conf" in refusal and "100.conf" not in refusal
+    assert "--force' deletes the guests' configurations" in refusal and "their replicas stay" in refusal
+
+
 def test_copies_of_guests_of_a_node_that_never_came_do_not_hold_it() -> None:
     assert removal_refusals(cluster(3), Leaver("n3", False, ("100",), joined=False), "n1") == []
 
