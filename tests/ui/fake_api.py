@@ -149,6 +149,7 @@ def application(world: World) -> web.Application:
         (f"{api}/cluster/ha/resources", fake_ha.resources),
         (f"{api}/cluster/ha/rules/{{rule}}", fake_ha.rule),
         (f"{api}/cluster/ha/resources/{{sid}}", fake_ha.resource),
+        (f"{api}/cluster/replication", fake_replication.all_jobs),
         (f"{api}/nodes/{{node}}/replication", fake_replication.jobs),
         (f"{api}/kvorum/replication/{{id}}/points", fake_replication.points),
         (f"{api}/nodes/{{node}}/network", fake_node.network),

@@ -10,9 +10,17 @@ from fake_world import WORLD, Json, data
 
 
 async def jobs(request: web.Request) -> web.Response:
-    """Lists the jobs of one guest."""
-    guest = request.query["guest"]
-    return data([row for row in request.app[WORLD].replication if row["id"].startswith(f"{guest}-")])
+    """Lists the jobs of one guest, or of all guests of the node."""
+    world, node = request.app[WORLD], request.match_info["node"]
+    on_node = [str(vmid) for vmid, guest in world.guests.items() if guest["node"] == node]
+    guests = [request.query["guest"]] if "guest" in request.query else on_node
+    return data([row for row in world.replication if row["id"].partition("-")[0] in guests])
+
+
+async def all_jobs(request: web.Request) -> web.Response:
+    """Lists all jobs, without their states."""
+    rows = request.app[WORLD].replication
+    return data([{"id": row["id"], "type": "local", "target": row["target"]} for row in rows])
 
 
 async def add(request: web.Request) -> web.Response:

@@ -1,4 +1,4 @@
-"""Steps that the tests of a guest's tabs and dialogs share."""
+"""Steps that the page's tests share, most of them for a guest's tabs and dialogs."""
 
 from __future__ import annotations
 
@@ -10,6 +10,13 @@ from playwright.sync_api import Page
 
 def visit(page: Page, route: str) -> None:
     page.evaluate(f"location.hash = '#/guest/{route}'")
+
+
+def open_section(page: Page, section: str, tab: str | None = None) -> None:
+    """Clicks a section in the navigation, and then one of its tabs."""
+    page.locator(".kv-sections").get_by_role("link", name=section, exact=True).click()
+    if tab is not None:
+        page.get_by_role("tab", name=tab, exact=True).click()
 
 
 def last_request(server: Any) -> tuple[str, str, dict[str, str]]:

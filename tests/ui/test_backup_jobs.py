@@ -1,4 +1,4 @@
-"""Tests the page's tab Datacenter → Backup."""
+"""Tests the page's tab Protection → Backup."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 from fake_rights import AUDITOR
+from guest_steps import open_section
 from playwright.sync_api import Locator, Page, expect
 
 pytestmark = pytest.mark.timeout(90)
@@ -14,7 +15,7 @@ NAS = {"storage": "nas", "type": "nfs", "server": "10.0.0.9", "export": "/backup
 
 def open_tab(page: Page, server: Any) -> Locator:
     server.world.storage_entries.append(NAS)
-    page.get_by_role("tab", name="Backup", exact=True).click()
+    open_section(page, "Protection", "Backup")
     expect(page.get_by_role("region", name="Backup jobs")).to_be_visible()
     return page.get_by_role("dialog")
 

@@ -18,7 +18,7 @@ FIT = """() => {
 @pytest.mark.parametrize("width", [390, 800])
 def test_the_selected_tab_is_in_sight(open_page: Any, logged_in: Any, width: int) -> None:
     page = logged_in(open_page(width, locale="de-DE"))
-    for route in ("datacenter/guests", "guest/100/tasks", "guest/100/hardware", "datacenter/notifications"):
+    for route in ("datacenter/ha", "guest/100/tasks", "guest/100/hardware", "datacenter/notifications"):
         page.evaluate(f"location.hash = '#/{route}'")
         tab = page.locator(f".kv-tabs a[href='#/{route}']")
         expect(tab).to_have_attribute("aria-selected", "true")
@@ -26,7 +26,7 @@ def test_the_selected_tab_is_in_sight(open_page: Any, logged_in: Any, width: int
 
 
 ROUTES = ["datacenter/notifications", "datacenter/storage", "datacenter/backups", "datacenter/guests"]
-ROUTES += ["node/pve", "node/pve/network", "node/pve/tasks"]
+ROUTES += ["datacenter/nodes", "datacenter/replication", "node/pve", "node/pve/network", "node/pve/tasks"]
 ROUTES += ["guest/100", "guest/100/replication", "guest/100/backup", "guest/100/tasks"]
 BACKUP = {"volid": "local:backup/vzdump-qemu-100-2026_03_13-21_00_04.vma.zst", "content": "backup"}
 
@@ -40,7 +40,8 @@ def test_tables_fit_the_window(open_page: Any, logged_in: Any, server: Any, widt
     page.wait_for_function(FIT)
     for route in ROUTES:
         page.evaluate(f"location.hash = '#/{route}'")
-        expect(page.locator(f".kv-tabs a[href='#/{route}'][aria-selected=true]")).to_have_count(1)
+        chosen = f"a[href='#/{route}']:is([aria-selected=true], [aria-current=page])"
+        expect(page.locator(chosen).first).to_be_attached()
         page.wait_for_function(FIT)
 
 

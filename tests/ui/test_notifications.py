@@ -1,4 +1,4 @@
-"""Tests the page's tab Datacenter → Notifications."""
+"""Tests the page's tab Settings → Notifications."""
 
 from __future__ import annotations
 
@@ -6,13 +6,14 @@ from typing import Any
 
 import pytest
 from fake_rights import AUDITOR
+from guest_steps import open_section
 from playwright.sync_api import Page, expect
 
 pytestmark = pytest.mark.timeout(90)
 
 
 def open_tab(page: Page) -> None:
-    page.get_by_role("tab", name="Notifications", exact=True).click()
+    open_section(page, "Settings", "Notifications")
     expect(page.get_by_role("region", name="Targets")).to_contain_text("mail-to-root")
 
 

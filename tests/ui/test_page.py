@@ -6,6 +6,7 @@ import re
 from typing import Any
 
 import pytest
+from guest_steps import open_section
 from playwright.sync_api import Page, expect
 
 LOGIN = re.compile("Log in")
@@ -193,7 +194,7 @@ class TestDatacenter:
         expect(page).to_have_url(re.compile("#/datacenter/cluster$"))
         members = page.get_by_role("region", name="Cluster Nodes")
         expect(members.get_by_role("row").filter(has_text="pve2")).to_contain_text("10.0.0.2")
-        tabs.get_by_role("tab", name="VMs").click()
+        open_section(page, "Virtual machines")
         expect(page.get_by_role("region", name="VMs").get_by_role("row")).to_have_count(6)
         page.go_back()
         expect(members).to_be_visible()
@@ -374,7 +375,7 @@ class TestLooks:
         page = logged_in(open_page(390))
         tree = page.get_by_role("tree")
         expect(tree).to_be_hidden()
-        page.get_by_role("button", name="Nodes and VMs").click()
+        page.get_by_role("button", name="Navigation").click()
         expect(tree).to_be_visible()
         choose_guest(page, "database")
         expect(tree).to_be_hidden()

@@ -38,7 +38,7 @@ def tab_routes(page: Page) -> list[str]:
     return [str(link).removeprefix("#/") for link in links]
 
 
-@pytest.mark.parametrize("route", ["", "node/pve", "guest/100"])
+@pytest.mark.parametrize("route", ["node/pve", "guest/100"])
 def test_a_user_with_few_rights_sees_their_guests_and_no_refusal(vm_user: Page, route: str) -> None:
     visit(vm_user, route)
     expect(vm_user.get_by_role("treeitem").filter(has_text="web")).to_be_visible()
@@ -53,6 +53,21 @@ def test_a_user_with_few_rights_sees_their_guests_and_no_refusal(vm_user: Page, 
             expect(vm_user.get_by_text("Connected", exact=True)).to_be_visible()
         expect(vm_user.get_by_text("Permission check failed")).to_have_count(0)
         expect(vm_user.get_by_role("main")).not_to_contain_text("no cluster")
+
+
+def test_no_section_refuses_a_user_with_few_rights(vm_user: Page) -> None:
+    sections = vm_user.get_by_role("navigation", name="Sections").get_by_role("link")
+    expect(sections.first).to_be_visible()
+    for section in sections.all():
+        section.click()
+        expect(section).to_have_attribute("aria-current", "page")
+        for tab in tab_routes(vm_user) or [""]:
+            if tab:
+                visit(vm_user, tab)
+            expect(vm_user.locator("#main .kv-panel").first).to_be_visible()
+            expect(vm_user.get_by_role("progressbar", name="Loading…")).to_have_count(0)
+            expect(vm_user.get_by_text("Permission check failed")).to_have_count(0)
+            expect(vm_user.get_by_role("main")).not_to_contain_text("no cluster")
 
 
 def test_the_start_page_lists_only_the_users_own_guests(vm_user: Page) -> None:

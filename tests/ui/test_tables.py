@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from guest_steps import details, last_request, press, visit
+from guest_steps import details, last_request, open_section, press, visit
 from playwright.sync_api import Locator, Page, expect
 
 pytestmark = pytest.mark.timeout(120)
@@ -96,7 +96,7 @@ def test_tags_are_changed_on_many_vms_and_other_tags_stay(page: Page, table: Loc
 
 def test_a_pool_is_added_filled_emptied_and_removed(page: Page) -> None:
     pools = page.get_by_role("region", name="Pools")
-    page.get_by_role("tab", name="Pools").click()
+    open_section(page, "Settings", "Pools")
     pools.get_by_role("button", name="Add").click()
     page.locator("#poolid").fill("sales")
     press(page, "Add")

@@ -1,8 +1,8 @@
 /** The requests for replication jobs. */
 
-import { useQuery } from "@tanstack/react-query";
+import { useQueries, useQuery } from "@tanstack/react-query";
 import { call, type Parameters } from "./client";
-import { callAndRefresh } from "./live";
+import { callAndRefresh, POLL_MS as LIST_POLL_MS, useLive } from "./live";
 import type { Flag } from "./types";
 
 /** The polling interval. Replication jobs have no events, and may run every few seconds. */
@@ -75,6 +75,26 @@ export const useReplication = (node: string, guest: number) =>
     queryFn: () => call<ReplicationRow[]>("GET", `/nodes/${encodeURIComponent(node)}/replication`, { guest }),
     refetchInterval: POLL_MS,
   });
+
+/** Returns the settings of all jobs that the user may see. */
+export const useAllJobs = () => useLive<ReplicationRow[]>(["replication", "all"], "/cluster/replication");
+
+/** Returns the jobs of these nodes' guests with their states, by id. A silent node's jobs are missing. */
+export function useJobStates(nodes: readonly string[]) {
+  const answers = useQueries({
+    queries: nodes.map((node) => ({
+      queryKey: ["replication", node],
+      queryFn: () => call<ReplicationRow[]>("GET", `/nodes/${encodeURIComponent(node)}/replication`),
+      refetchInterval: LIST_POLL_MS,
+    })),
+  });
+  const rows = answers.flatMap(({ data, error }) => (error ? [] : (data ?? [])));
+  return {
+    states: new Map(rows.map((row) => [row.id, row])),
+    now: Math.max(0, ...answers.map(({ dataUpdatedAt }) => dataUpdatedAt)) / 1000,
+    isPending: answers.some(({ isPending }) => isPending),
+  };
+}
 
 const SLOW_POLL_MS = 30_000;
 

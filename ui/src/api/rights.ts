@@ -6,7 +6,10 @@ import type { Flag } from "./types";
 /** The privileges by path. 1 means that the privilege also holds for everything below the path. */
 export type Granted = Readonly<Record<string, Readonly<Record<string, Flag>>>>;
 
-/** A function that returns whether the user has at least one of the privileges on a path. */
+/**
+ * A function that returns whether the user has at least one of the privileges on a path.
+ * A path that ends with `/*` stands for that path or any path below it.
+ */
 export type May = (path: string, ...privileges: string[]) => boolean;
 
 /**
@@ -17,6 +20,8 @@ export type May = (path: string, ...privileges: string[]) => boolean;
 export function privilegeChecker(granted: Granted | null | undefined): May {
   if (!granted) return () => true;
   return (path, ...privileges) => {
+    if (path.endsWith("/*"))
+      return privileges.some((privilege) => isGrantedWithin(granted, path.slice(0, -2), privilege));
     const onPath = granted[path];
     if (onPath) return privileges.some((privilege) => privilege in onPath);
     for (let ancestor = parentPath(path); ancestor !== undefined; ancestor = parentPath(ancestor)) {

@@ -1,4 +1,4 @@
-/** Datacenter → Backup: the backup jobs, and the VMs that no job includes. */
+/** Protection → Backup: the backup jobs, and the VMs that no job includes. */
 
 import { useState } from "react";
 import { Alert } from "@patternfly/react-core";

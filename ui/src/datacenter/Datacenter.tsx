@@ -1,4 +1,4 @@
-/** The view of the whole cluster, with its tabs. */
+/** The views of the whole cluster: the sections of the navigation, each with its tabs. */
 
 import type { ReactNode } from "react";
 import { useRights } from "../api/rights";
@@ -8,14 +8,16 @@ import { ProblemsPanel } from "../problems/ProblemsPanel";
 import { laterView } from "../shell/later";
 import { Panel } from "../shell/parts";
 import { PlaceTabs } from "../shell/PlaceTabs";
-import type { Tab } from "../shell/route";
+import { sectionOf, type DatacenterRoute, type Tab } from "../shell/route";
+import { TasksPanel } from "../tasks/TasksPanel";
 import type { Cluster } from "../tree/model";
-import { Summary } from "./Summary";
+import { NodesPanel, Summary } from "./Summary";
 
 /** These tabs are loaded lazily, because they have many dialogs that most sessions never open. */
 const ClusterTab = laterView(async () => (await import("../cluster/ClusterTab")).ClusterTab);
 const StoragesTab = laterView(async () => (await import("../storage/StoragesTab")).StoragesTab);
 const JobsTab = laterView(async () => (await import("../backup/JobsTab")).JobsTab);
+const JobsOverview = laterView(async () => (await import("../replication/JobsOverview")).JobsOverview);
 const HaTab = laterView(async () => (await import("../ha/HaTab")).HaTab);
 const PoolsTab = laterView(async () => (await import("../pools/PoolsTab")).PoolsTab);
 const RealmsTab = laterView(async () => (await import("../realms/RealmsTab")).RealmsTab);
@@ -23,9 +25,12 @@ const NotificationsTab = laterView(
   async () => (await import("../notifications/NotificationsTab")).NotificationsTab,
 );
 
-export function Datacenter({ cluster, tab = "summary" }: { cluster: Cluster; tab?: Tab<"datacenter"> }) {
+export function Datacenter({ cluster, route }: { cluster: Cluster; route: DatacenterRoute }) {
   const t = useText();
+  const section = sectionOf(route);
   const canAudit = useRights()("/", "Sys.Audit");
+  const nodeNames = (offline: boolean) =>
+    cluster.nodes.filter(({ state }) => (state === "offline") === offline).map(({ name }) => name);
   const guestsPanel = () => (
     <Panel title={t.guests}>
       {cluster.guests.length > 0 ? (
@@ -45,23 +50,30 @@ export function Datacenter({ cluster, tab = "summary" }: { cluster: Cluster; tab
           {guestsPanel()}
         </div>
       ),
-    cluster: () => <ClusterTab cluster={cluster} />,
+    guests: guestsPanel,
+    nodes: () => <NodesPanel cluster={cluster} hasActions />,
     storage: () => <StoragesTab cluster={cluster} />,
     backups: () => <JobsTab cluster={cluster} />,
+    replication: () => <JobsOverview cluster={cluster} />,
     ha: () => <HaTab cluster={cluster} />,
-    notifications: () => <NotificationsTab />,
-    pools: () => <PoolsTab cluster={cluster} />,
+    tasks: () => (
+      <TasksPanel scope={{ nodes: nodeNames(false), offline: nodeNames(true) }} emptyText={t.tasks.none} />
+    ),
+    cluster: () => <ClusterTab cluster={cluster} />,
     realms: () => <RealmsTab />,
-    guests: guestsPanel,
+    pools: () => <PoolsTab cluster={cluster} />,
+    notifications: () => <NotificationsTab />,
   };
   return (
     <>
       <header className="kv-head">
-        <h1>{t.datacenter}</h1>
-        {canAudit && <span className="kv-quiet">{cluster.name ?? t.standalone}</span>}
+        <h1>{section === "overview" ? t.datacenter : t.section[section]}</h1>
+        {canAudit && section === "overview" && (
+          <span className="kv-quiet">{cluster.name ?? t.standalone}</span>
+        )}
       </header>
-      <PlaceTabs route={{ view: "datacenter", tab }} />
-      {views[tab]()}
+      <PlaceTabs route={route} />
+      {views[route.tab ?? "summary"]()}
     </>
   );
 }

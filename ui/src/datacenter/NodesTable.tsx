@@ -2,21 +2,29 @@
 
 import { useText } from "../i18n/text";
 import { duration } from "../i18n/units";
+import { useBeginNodeAction, useNodeChoices } from "../node/NodeActions";
+import { RowMenu } from "../shell/Menu";
 import { hrefOf } from "../shell/route";
 import { SortedTable } from "../shell/SortedTable";
 import { wide } from "../shell/Table";
 import { ByteUsage, CpuUsage } from "../shell/parts";
 import { NodeIcon, StateText } from "../tree/icons";
-import type { Node } from "../tree/model";
+import type { Cluster, Node } from "../tree/model";
 import type { Voter } from "./quorum";
 
-export function NodesTable({ nodes, voters }: { nodes: Node[]; voters: Voter[] }) {
+interface Props {
+  cluster: Cluster;
+  voters: Voter[];
+  hasActions: boolean;
+}
+
+export function NodesTable({ cluster, voters, hasActions }: Props) {
   const t = useText();
   const votes = new Map(voters.map((voter) => [voter.name, voter.votes]));
   return (
     <SortedTable
-      rows={nodes}
-      hasActions={false}
+      rows={cluster.nodes}
+      hasActions={hasActions}
       columns={[
         [t.column.name, ({ name }) => name],
         [wide(t.column.state), ({ state }) => t.state[state]],
@@ -24,7 +32,7 @@ export function NodesTable({ nodes, voters }: { nodes: Node[]; voters: Voter[] }
         [t.column.cpu, ({ resource }) => resource?.cpu],
         [t.column.memory, ({ resource }) => resource?.mem],
         [wide(t.column.uptime), ({ resource }) => resource?.uptime],
-        [{ name: t.column.votes, className: "kv-number" }, ({ name }) => votes.get(name)],
+        [{ name: t.column.votes, className: "kv-number kv-wide" }, ({ name }) => votes.get(name)],
       ]}
     >
       {(shown) =>
@@ -40,12 +48,24 @@ export function NodesTable({ nodes, voters }: { nodes: Node[]; voters: Voter[] }
             </td>
             <td className="kv-wide kv-mono">{node.address}</td>
             <NodeLoad node={node} />
-            <td className="kv-number">{votes.get(node.name)}</td>
+            <td className="kv-number kv-wide">{votes.get(node.name)}</td>
+            {hasActions && <Actions node={node} cluster={cluster} />}
           </tr>
         ))
       }
     </SortedTable>
   );
+}
+
+function Actions({ node, cluster }: { node: Node; cluster: Cluster }) {
+  const t = useText();
+  const begin = useBeginNodeAction();
+  const actions = useNodeChoices(node, cluster).map(({ action, refused }) => ({
+    name: t.power.names[action],
+    refused,
+    run: () => begin(node.name, action),
+  }));
+  return <RowMenu name={node.name} actions={actions} />;
 }
 
 function NodeLoad({ node }: { node: Node }) {

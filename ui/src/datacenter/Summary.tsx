@@ -13,24 +13,34 @@ import { QuorumCard } from "./QuorumCard";
 import { readQuorum } from "./quorum";
 
 export function Summary({ cluster }: { cluster: Cluster }) {
-  const t = useText();
-  const status = useClusterStatus();
-  const configured = useConfiguredNodes();
-  const answer = useQuorum();
-  const quorum = readQuorum(status.data ?? [], configured.data ?? [], answer.data ?? null);
-  const running = cluster.guests.filter((guest) => guest.state === "running").length;
   return (
     <div className="kv-stack">
       <ProblemsPanel cluster={cluster} />
-      <QuorumCard quorum={quorum} cluster={cluster} />
-      <Panel
-        title={t.nodes}
-        aside={<span className="kv-quiet">{t.guestCount(running, cluster.guests.length - running)}</span>}
-      >
-        <NodesTable nodes={cluster.nodes} voters={quorum.voters} />
-      </Panel>
+      <QuorumCard quorum={useCurrentQuorum()} cluster={cluster} />
+      <NodesPanel cluster={cluster} />
       <OutlookTable cluster={cluster} />
       <Failures enabled={usesHa(cluster)} />
     </div>
   );
+}
+
+export function NodesPanel({ cluster, hasActions = false }: { cluster: Cluster; hasActions?: boolean }) {
+  const t = useText();
+  const { voters } = useCurrentQuorum();
+  const running = cluster.guests.filter((guest) => guest.state === "running").length;
+  return (
+    <Panel
+      title={t.nodes}
+      aside={<span className="kv-quiet">{t.guestCount(running, cluster.guests.length - running)}</span>}
+    >
+      <NodesTable cluster={cluster} voters={voters} hasActions={hasActions} />
+    </Panel>
+  );
+}
+
+function useCurrentQuorum() {
+  const status = useClusterStatus();
+  const configured = useConfiguredNodes();
+  const answer = useQuorum();
+  return readQuorum(status.data ?? [], configured.data ?? [], answer.data ?? null);
 }

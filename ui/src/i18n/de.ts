@@ -39,7 +39,17 @@ export const de: Dictionary = {
     guest: (vmid) => `Es gibt keine VM ${vmid}.`,
     storage: (name, node) => `Auf ${node} gibt es keinen Storage ${name}.`,
   },
+  section: {
+    overview: "Übersicht",
+    guests: "Virtuelle Maschinen",
+    nodes: "Knoten",
+    storage: "Storage",
+    protection: "Schutz",
+    activity: "Aktivität",
+    settings: "Einstellungen",
+  },
   tab: {
+    nodes: "Knoten",
     label: "Ansichten",
     summary: "Übersicht",
     cluster: "Cluster",
@@ -113,7 +123,9 @@ export const de: Dictionary = {
   },
   shell: {
     skip: "Zum Inhalt springen",
-    openTree: "Knoten und VMs",
+    openTree: "Navigation",
+    sections: "Bereiche",
+    shortcuts: "Schnellzugriff",
     userMenu: (user) => `Menü von ${user}`,
     dark: "Dunkel",
     light: "Hell",

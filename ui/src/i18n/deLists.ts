@@ -58,12 +58,18 @@ export const deLists: Shape<typeof enLists> = {
     notATag: (word) =>
       `„${word}“ ist kein Tag. Verwenden Sie Buchstaben ohne Umlaute, Ziffern und _ . + -, und Leerzeichen zwischen Tags.`,
   },
+  allReplication: {
+    none: "Keine VM wird repliziert. Ein Replikat ist eine Kopie der Festplatten einer VM auf einem anderen Knoten.",
+    silent: (node) => `unbekannt, weil ${node} nicht antwortet`,
+    choose: "Welche VM möchten Sie replizieren?",
+    open: "Replikation öffnen",
+  },
   pools: {
     pool: "Pool",
-    text: "Ein Pool fasst VMs zusammen, sodass ein Recht oder ein Sicherungsjob für alle gilt. Um ihn zu füllen, wählen Sie im Reiter VMs einige aus und klicken auf „Pool“.",
+    text: "Ein Pool fasst VMs zusammen, sodass ein Recht oder ein Sicherungsjob für alle gilt. Um ihn zu füllen, wählen Sie unter Virtuelle Maschinen einige aus und klicken auf „Pool“.",
     add: "Pool hinzufügen",
     without: "Kein Pool",
-    createFirst: "Es gibt noch keinen Pool. Legen Sie unter Rechenzentrum → Pools einen an.",
+    createFirst: "Es gibt noch keinen Pool. Legen Sie unter Einstellungen → Pools einen an.",
     rights: "Rechte und Sicherungsjobs des Pools gelten für seine VMs.",
     notEmpty: "Nehmen Sie zuerst die VMs aus dem Pool.",
     removeAsk: (name) => `Pool ${name} entfernen?`,

@@ -38,7 +38,17 @@ export const en = {
     guest: (vmid: number) => `VM ${vmid} does not exist.`,
     storage: (name: string, node: string) => `Storage ${name} does not exist on ${node}.`,
   },
+  section: {
+    overview: "Overview",
+    guests: "Virtual machines",
+    nodes: "Nodes",
+    storage: "Storage",
+    protection: "Protection",
+    activity: "Activity",
+    settings: "Settings",
+  },
   tab: {
+    nodes: "Nodes",
     label: "Views",
     summary: "Summary",
     cluster: "Cluster",
@@ -107,7 +117,9 @@ export const en = {
   },
   shell: {
     skip: "Skip to the content",
-    openTree: "Nodes and VMs",
+    openTree: "Navigation",
+    sections: "Sections",
+    shortcuts: "Shortcuts",
     userMenu: (user: string) => `Menu of ${user}`,
     dark: "Dark",
     light: "Light",

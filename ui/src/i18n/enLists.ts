@@ -57,12 +57,18 @@ export const enLists = {
     notATag: (word: string) =>
       `“${word}” is not a tag. Use letters, digits and _ . + -, and spaces between tags.`,
   },
+  allReplication: {
+    none: "No VM is replicated. A replica is a copy of a VM's disks on another node.",
+    silent: (node: string) => `unknown, because ${node} does not answer`,
+    choose: "Which VM do you want to replicate?",
+    open: "Open its replication",
+  },
   pools: {
     pool: "Pool",
-    text: "A pool groups VMs, so that a permission or a backup job covers all of them. To fill it, select VMs in the tab VMs, and click “Pool”.",
+    text: "A pool groups VMs, so that a permission or a backup job covers all of them. To fill it, select VMs under Virtual machines, and click “Pool”.",
     add: "Add a pool",
     without: "No pool",
-    createFirst: "There is no pool yet. Add one under Datacenter → Pools.",
+    createFirst: "There is no pool yet. Add one under Settings → Pools.",
     rights: "The pool's permissions and backup jobs apply to its VMs.",
     notEmpty: "Take the VMs out of the pool first.",
     removeAsk: (name: string) => `Remove pool ${name}?`,

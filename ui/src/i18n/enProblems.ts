@@ -17,7 +17,7 @@ export const enProblems = {
     disable: "Disable storage",
     disableAsk: (storage: string) => `Disable storage ${storage}?`,
     disableText:
-      "No node uses the storage any more, and VMs with disks there can't start. Its data stays. You can enable it again under Datacenter → Storage.",
+      "No node uses the storage any more, and VMs with disks there can't start. Its data stays. You can enable it again under Storage.",
     haOff: "Enable HA under Datacenter → HA.",
     disarmed: "HA is disarmed, so no VM is restarted when its node fails.",
     arm: "Run 'ha-manager crm-command arm-ha' when your work is done.",

@@ -44,7 +44,23 @@ export function StorageView({ storage, cluster }: { storage: Storage; cluster: C
               ],
               [t.fact.kind, resource.plugintype],
               [t.fact.content, contentLabels(storage, t)],
-              [t.nodes, nodesWithStorage.map((member) => member.name).join(", ")],
+              [
+                t.nodes,
+                <span className="kv-inline">
+                  {nodesWithStorage.map((member) =>
+                    member.name === node ? (
+                      <span key={node}>{node}</span>
+                    ) : (
+                      <a
+                        key={member.name}
+                        href={hrefOf({ view: "storage", node: member.name, storage: name })}
+                      >
+                        {member.name}
+                      </a>
+                    ),
+                  )}
+                </span>,
+              ],
               [t.fact.shared, resource.shared ? t.storageView.shared : t.storageView.notShared],
             ]}
           />

@@ -1,4 +1,4 @@
-/** Datacenter → Notifications: the targets, with a test for each, and the matchers. */
+/** Settings → Notifications: the targets, with a test for each, and the matchers. */
 
 import { useState } from "react";
 import { Alert } from "@patternfly/react-core";

@@ -1,4 +1,4 @@
-/** Datacenter → Pools: the pools with their guests. The table of guests puts guests into a pool. */
+/** Settings → Pools: the pools with their guests. The table of guests puts guests into a pool. */
 
 import { useState } from "react";
 import { Alert } from "@patternfly/react-core";

@@ -1,4 +1,4 @@
-/** Datacenter → Realms: the realms for logins, and the jobs that sync them with their directories. */
+/** Settings → Realms: the realms for logins, and the jobs that sync them with their directories. */
 
 import { useState } from "react";
 import { Alert, Button } from "@patternfly/react-core";

@@ -81,13 +81,7 @@ export default function ReplicationTab({ guest, cluster, refusal }: Props) {
                   <span className="kv-mono">{row.schedule}</span>
                 )}
               </td>
-              <td>
-                {row.error ? (
-                  <span className="kv-bad">{row.error}</span>
-                ) : (
-                  t.replication.states[stateOf(row, now)]
-                )}
-              </td>
+              <JobStateCell row={row} now={now} />
               <td className="kv-acts">
                 <span>
                   <Button
@@ -145,7 +139,7 @@ export default function ReplicationTab({ guest, cluster, refusal }: Props) {
 }
 
 /** The age of the newest restore point, highlighted if it is overdue. */
-function NewestPointCell({ row, now }: { row: ReplicationRow; now: number }) {
+export function NewestPointCell({ row, now }: { row: ReplicationRow; now: number }) {
   const t = useText();
   const isLate = ["failed", "overdue"].includes(stateOf(row, now));
   if (!row.last_sync) return <td>{t.replication.never}</td>;
@@ -160,6 +154,15 @@ function NewestPointCell({ row, now }: { row: ReplicationRow; now: number }) {
           {row.boot_ok ? t.replication.booted(testAge) : t.replication.notBooted(testAge)}
         </div>
       )}
+    </td>
+  );
+}
+
+export function JobStateCell({ row, now }: { row: ReplicationRow; now: number }) {
+  const t = useText();
+  return (
+    <td>
+      {row.error ? <span className="kv-bad">{row.error}</span> : t.replication.states[stateOf(row, now)]}
     </td>
   );
 }

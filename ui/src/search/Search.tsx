@@ -55,6 +55,7 @@ export function Search({ cluster, onCreate }: { cluster: Cluster; onCreate: (() 
       <SearchIcon className="kv-search-icon" />
       <input
         ref={input}
+        id="search"
         type="text"
         role="combobox"
         aria-label={t.search.label}

@@ -6,7 +6,7 @@ import { refusalOf } from "../guest/refusal";
 import type { Dictionary } from "../i18n/en";
 import { nodeRefusal, type NodeAction } from "../node/refusal";
 import { wordsOf } from "../shell/listing";
-import { TAB_PRIVILEGES, TABS, type Route } from "../shell/route";
+import { maySee, sectionOf, TABS, type Route } from "../shell/route";
 import { labelOf, sharedStorages, type Cluster, type Guest, type Node, type Storage } from "../tree/model";
 
 /** What the choice of a result does. */
@@ -105,12 +105,9 @@ function* storages(words: string[], { cluster, t }: Scope): Iterable<Result> {
 function* settings(words: string[], { may, mayCreate, t }: Scope): Iterable<Result> {
   const keywords: Readonly<Partial<Record<string, string>>> = t.search.keywords;
   for (const tab of TABS.datacenter) {
-    const privilege = TAB_PRIVILEGES[tab];
-    if (
-      (privilege === undefined || may("/", privilege)) &&
-      withoutName(words, `${t.tab[tab]} ${keywords[tab] ?? ""}`, 2)?.length === 0
-    )
-      yield { label: t.tab[tab], detail: t.datacenter, target: { route: { view: "datacenter", tab } } };
+    const route = { view: "datacenter", tab } as const;
+    if (maySee(route, may) && withoutName(words, `${t.tab[tab]} ${keywords[tab] ?? ""}`, 2)?.length === 0)
+      yield { label: t.tab[tab], detail: t.section[sectionOf(route)], target: { route } };
   }
   if (mayCreate && withoutName(words, `${t.wizard.open} ${t.search.keywords.create}`, 2)?.length === 0)
     yield { label: t.wizard.open, detail: "", target: { create: true } };
@@ -144,14 +141,9 @@ function* guestTasks(words: string[], { cluster, may, t }: Scope): Iterable<Resu
         yield { label: t.guest[action], detail, subject: guest, target: { guest, action } };
     }
     for (const tab of TABS.guest.slice(1)) {
-      const privilege = TAB_PRIVILEGES[tab];
-      if (matches(t.tab[tab], guest) && (privilege === undefined || may(`/vms/${guest.vmid}`, privilege)))
-        yield {
-          label: t.tab[tab],
-          detail,
-          subject: guest,
-          target: { route: { view: "guest", vmid: guest.vmid, tab } },
-        };
+      const route = { view: "guest", vmid: guest.vmid, tab } as const;
+      if (matches(t.tab[tab], guest) && maySee(route, may))
+        yield { label: t.tab[tab], detail, subject: guest, target: { route } };
     }
   }
 }
@@ -173,9 +165,9 @@ function* nodeTasks(words: string[], { cluster, may, t }: Scope): Iterable<Resul
         yield { ...common, label: t.power.names[action], target: { node, action } };
     }
     for (const tab of TABS.node.slice(1)) {
-      const privilege = TAB_PRIVILEGES[tab];
-      if (matches(t.tab[tab]) && (privilege === undefined || may(`/nodes/${node.name}`, privilege)))
-        yield { ...common, label: t.tab[tab], target: { route: { view: "node", node: node.name, tab } } };
+      const route = { view: "node", node: node.name, tab } as const;
+      if (matches(t.tab[tab]) && maySee(route, may))
+        yield { ...common, label: t.tab[tab], target: { route } };
     }
   }
 }

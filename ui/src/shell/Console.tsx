@@ -1,6 +1,6 @@
 /**
- * The frame of the page: the masthead at the top, the tree on the left, the view in the middle, the tasks at
- * the bottom.
+ * The frame of the page: the masthead at the top, the navigation and the tree on the left, the view in the
+ * middle, the tasks at the bottom.
  */
 
 import { useEffect, useMemo, useState } from "react";
@@ -26,7 +26,8 @@ import { Banners } from "./Banners";
 import { Boundary } from "./Boundary";
 import { fetchWhenIdle } from "./later";
 import { Masthead } from "./Masthead";
-import { hrefOf, useRoute, type Route } from "./route";
+import { BottomBar, Navigation } from "./Navigation";
+import { hrefOf, sectionOf, useRoute, type Route } from "./route";
 
 export function Console({ user }: { user: string }) {
   const t = useText();
@@ -35,6 +36,7 @@ export function Console({ user }: { user: string }) {
   useEffect(fetchWhenIdle, []);
   const rights = useGranted();
   const [treeOpen, setTreeOpen] = useState(false);
+  const closeTree = () => setTreeOpen(false);
   const status = useClusterStatus();
   const resources = useResources();
   const cluster = useMemo(
@@ -59,10 +61,13 @@ export function Console({ user }: { user: string }) {
               treeOpen={treeOpen}
               onToggleTree={() => setTreeOpen(!treeOpen)}
             />
-            <nav className="kv-side" id="tree" aria-label={t.tree.label}>
-              <Tree cluster={cluster} route={route} onChosen={() => setTreeOpen(false)} />
-            </nav>
-            <div className="kv-shade" onClick={() => setTreeOpen(false)} aria-hidden="true" />
+            <div className="kv-side" id="side">
+              {!rights.isPending && <Navigation route={route} onChosen={closeTree} />}
+              <nav id="tree" aria-label={t.tree.label}>
+                <Tree cluster={cluster} route={route} onChosen={closeTree} />
+              </nav>
+            </div>
+            <div className="kv-shade" onClick={closeTree} aria-hidden="true" />
             <main className="kv-main" id="main" tabIndex={-1}>
               <Banners cluster={cluster} silent={silent} failure={failure} status={status.data} />
               <Outages cluster={cluster} />
@@ -76,6 +81,7 @@ export function Console({ user }: { user: string }) {
               )}
             </main>
             <TaskDrawer />
+            <BottomBar route={route} onChosen={closeTree} />
           </div>
         </NodeActionsProvider>
       </GuestActionsProvider>
@@ -88,7 +94,8 @@ function useWindowTitle(route: Route, cluster: Cluster): void {
   const t = useText();
   const guest = route.view === "guest" ? cluster.guests.find(({ vmid }) => vmid === route.vmid) : undefined;
   const place = "storage" in route ? route.storage : "node" in route ? route.node : guest && labelOf(guest);
-  const title = [place, cluster.name, t.product].filter(Boolean).join(" · ");
+  const section = route.view === "datacenter" && t.section[sectionOf(route)];
+  const title = [place ?? section, cluster.name, t.product].filter(Boolean).join(" · ");
   useEffect(() => {
     document.title = title;
     return () => void (document.title = t.product);
@@ -101,7 +108,7 @@ function ActionError() {
 
 function CurrentView({ route, cluster }: { route: Route; cluster: Cluster }) {
   const t = useText();
-  if (route.view === "datacenter") return <Datacenter cluster={cluster} tab={route.tab} />;
+  if (route.view === "datacenter") return <Datacenter cluster={cluster} route={route} />;
   if (route.view === "node") {
     const node = cluster.nodes.find(({ name }) => name === route.node);
     return node ? (

@@ -40,7 +40,7 @@ export function Masthead({ user, cluster, treeOpen, onToggleTree }: Props) {
         variant="plain"
         aria-label={t.shell.openTree}
         aria-expanded={treeOpen}
-        aria-controls="tree"
+        aria-controls="side"
         icon={<BarsIcon />}
         onClick={onToggleTree}
       />

@@ -1,8 +1,9 @@
 /** A small dropdown menu. Its button shows either a label, or three dots with a name for screen readers. */
 
 import { useState, type ReactNode } from "react";
-import { Dropdown, DropdownList, MenuToggle } from "@patternfly/react-core";
+import { Dropdown, DropdownItem, DropdownList, MenuToggle } from "@patternfly/react-core";
 import EllipsisIcon from "@patternfly/react-icons/dist/esm/icons/ellipsis-v-icon";
+import { useText } from "../i18n/text";
 
 interface MenuProps {
   label: string;
@@ -35,5 +36,28 @@ export function Menu({ label, look = "default", isDisabled = false, isInline = f
     >
       <DropdownList>{children}</DropdownList>
     </Dropdown>
+  );
+}
+
+export interface RowAction {
+  name: string;
+  /** Why the action is not possible. */
+  refused?: string | undefined;
+  run: () => void;
+}
+
+/** The last cell of a table's row, with the actions for the object `name`. A disabled action says why. */
+export function RowMenu({ name, actions }: { name: string; actions: readonly RowAction[] }) {
+  const t = useText();
+  return (
+    <td className="kv-acts">
+      <Menu label={t.guest.actionsOf(name)} look="dots">
+        {actions.map(({ name: label, refused, run }) => (
+          <DropdownItem key={label} isDisabled={refused !== undefined} description={refused} onClick={run}>
+            {label}
+          </DropdownItem>
+        ))}
+      </Menu>
+    </td>
   );
 }

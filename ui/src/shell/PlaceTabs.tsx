@@ -1,19 +1,20 @@
-/** The tabs of a view. Each tab is a link with its own URL. */
+/** The tabs of a view. Each tab is a link with its own URL. A single tab is not shown. */
 
 import { useEffect, useRef } from "react";
 import { Tab, Tabs, TabsComponent, TabTitleText } from "@patternfly/react-core";
 import { useText } from "../i18n/text";
 import { useRights } from "../api/rights";
-import { hrefOf, TAB_PRIVILEGES, TABS, type Route } from "./route";
+import { hrefOf, maySee, tabsBeside, type TabRoute } from "./route";
 
-export function PlaceTabs({ route }: { route: Exclude<Route, { view: "storage" }> }) {
-  const t = useText();
+export function PlaceTabs({ route }: { route: TabRoute }) {
   const may = useRights();
-  const tabs = TABS[route.view].filter((tab) => {
-    const privilege = TAB_PRIVILEGES[tab];
-    return privilege === undefined || tab === route.tab || may(permissionPath(route), privilege);
-  });
   const active = route.tab ?? "summary";
+  const tabs = tabsBeside(route).filter((other) => other.tab === active || maySee(other, may));
+  return tabs.length > 1 && <TabLinks tabs={tabs} active={active} />;
+}
+
+function TabLinks({ tabs, active }: { tabs: readonly TabRoute[]; active: string }) {
+  const t = useText();
   const frame = useRef<HTMLDivElement>(null);
   useEffect(() => {
     const list = frame.current?.querySelector("[role=tablist]");
@@ -26,12 +27,12 @@ export function PlaceTabs({ route }: { route: Exclude<Route, { view: "storage" }
   return (
     <div ref={frame}>
       <Tabs className="kv-tabs" component={TabsComponent.nav} aria-label={t.tab.label} activeKey={active}>
-        {tabs.map((tab) => (
+        {tabs.map(({ tab = "summary", ...place }) => (
           <Tab
             key={tab}
             eventKey={tab}
             aria-controls={undefined} // The tabs are links, and have no panels.
-            href={hrefOf({ ...route, tab } as Route)}
+            href={hrefOf({ ...place, tab } as TabRoute)}
             title={<TabTitleText>{t.tab[tab]}</TabTitleText>}
           />
         ))}
@@ -46,10 +47,4 @@ function scrollToActive(list: Element): void {
   if (!tab) return;
   const view = list.getBoundingClientRect();
   list.scrollLeft += Math.min(0, tab.left - view.left) + Math.max(0, tab.right - view.right);
-}
-
-/** Returns the permission path of the datacenter, node or guest that a view shows. */
-function permissionPath(route: Exclude<Route, { view: "storage" }>): string {
-  if (route.view === "datacenter") return "/";
-  return route.view === "node" ? `/nodes/${route.node}` : `/vms/${route.vmid}`;
 }

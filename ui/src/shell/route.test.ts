@@ -1,9 +1,10 @@
 import { expect, test } from "vitest";
-import { hrefOf, parseRoute, type Route } from "./route";
+import { hrefOf, parseRoute, sectionOf, type Route } from "./route";
 
 test.each<Route>([
   { view: "datacenter" },
   { view: "datacenter", tab: "cluster" },
+  { view: "datacenter", tab: "ha", section: "protection" },
   { view: "node", node: "n1" },
   { view: "node", node: "n1", tab: "tasks" },
   { view: "storage", node: "n1", storage: "local" },
@@ -13,14 +14,31 @@ test.each<Route>([
   expect(parseRoute(hrefOf(route))).toEqual(route);
 });
 
-test.each(["", "#/x", "#/guest/abc", "#/node/", "#/storage/n1", "#/guest", "#/datacenter", "#/x/cluster"])(
+test.each(["", "#/x", "#/guest/abc", "#/node/", "#/guest", "#/datacenter", "#/x/cluster"])(
   "%j is the datacenter",
   (hash) => {
     expect(parseRoute(hash)).toEqual({ view: "datacenter" });
   },
 );
 
+test.each([
+  ["#/datacenter/guests", "guests"],
+  ["#/datacenter/cluster", "overview"],
+  ["#/datacenter/storage", "storage"],
+  ["#/datacenter/backups", "protection"],
+  ["#/datacenter/ha", "overview"],
+  ["#/datacenter/notifications", "settings"],
+  ["#/datacenter/pools", "settings"],
+  ["#/datacenter/realms", "settings"],
+  ["#/settings/cluster", "settings"],
+])("%s opens its tab in the section %s", (hash, section) => {
+  const route = parseRoute(hash);
+  expect(route).toMatchObject({ view: "datacenter", tab: hash.split("/")[2] });
+  expect(route.view === "datacenter" && sectionOf(route)).toBe(section);
+});
+
 test("an unknown tab leads to the view's default tab", () => {
   expect(parseRoute("#/guest/100/cluster")).toEqual({ view: "guest", vmid: 100 });
+  expect(parseRoute("#/storage/n1")).toEqual({ view: "datacenter", section: "storage", tab: "storage" });
   expect(parseRoute("#/node/n1/summary")).toEqual({ view: "node", node: "n1" });
 });

@@ -4,23 +4,31 @@
  */
 
 import { useSyncExternalStore } from "react";
+import type { May } from "../api/rights";
+
+/**
+ * The sections of the navigation, each with its tabs of the datacenter.
+ * `cluster` and `ha` are also in the overview, where guides for Proxmox VE send their readers.
+ */
+const SECTIONS = {
+  overview: ["summary", "cluster", "ha"],
+  guests: ["guests"],
+  nodes: ["nodes"],
+  storage: ["storage"],
+  protection: ["backups", "replication", "ha"],
+  activity: ["tasks"],
+  settings: ["cluster", "realms", "pools", "notifications"],
+} as const;
+
+export type Section = keyof typeof SECTIONS;
+export const SECTION_NAMES = Object.keys(SECTIONS) as Section[];
 
 /**
  * The tabs of each view, with the default tab first.
  * A new tab also needs a label under `tab` in the dictionaries, and a component in its view.
  */
 export const TABS = {
-  datacenter: [
-    "summary",
-    "guests",
-    "cluster",
-    "storage",
-    "backups",
-    "ha",
-    "notifications",
-    "pools",
-    "realms",
-  ],
+  datacenter: [...new Set(Object.values(SECTIONS).flat())],
   node: ["summary", "network", "shell", "tasks"],
   guest: [
     "summary",
@@ -37,24 +45,63 @@ export const TABS = {
 
 export type Tab<View extends keyof typeof TABS = keyof typeof TABS> = (typeof TABS)[View][number];
 
-/** The privilege that each tab needs to show anything. Users who lack it don't see the tab. */
-export const TAB_PRIVILEGES: Partial<Record<Tab, string>> = {
-  cluster: "Sys.Audit",
-  backups: "Sys.Audit",
-  ha: "Sys.Audit",
-  notifications: "Mapping.Audit",
-  pools: "Pool.Audit",
-  realms: "Sys.Audit",
+type Need = readonly [path: string, ...privileges: string[]];
+
+/** What a tab of the datacenter needs to show anything: one of the privileges, on one of the paths. */
+const DATACENTER_NEEDS: Partial<Record<Tab<"datacenter">, readonly Need[]>> = {
+  cluster: [["/", "Sys.Audit"]],
+  nodes: [["/nodes/*", "Sys.Audit"]],
+  backups: [["/", "Sys.Audit"]],
+  ha: [["/", "Sys.Audit"]],
+  notifications: [["/", "Mapping.Audit"]],
+  pools: [["/", "Pool.Audit"]],
+  realms: [["/", "Sys.Audit"]],
+};
+
+/** The privilege that a tab needs on its node or guest. */
+const OWN_NEEDS: Partial<Record<Tab<"node" | "guest">, string>> = {
   network: "Sys.Audit",
   shell: "Sys.Console",
   console: "VM.Console",
 };
 
+export interface DatacenterRoute {
+  view: "datacenter";
+  tab?: Tab<"datacenter">;
+  /** The default is the first section that has the tab. */
+  section?: Section;
+}
+
+export type TabRoute = Exclude<Route, { view: "storage" }>;
+
 export type Route =
-  | { view: "datacenter"; tab?: Tab<"datacenter"> }
+  | DatacenterRoute
   | { view: "node"; node: string; tab?: Tab<"node"> }
   | { view: "storage"; node: string; storage: string }
   | { view: "guest"; vmid: number; tab?: Tab<"guest"> };
+
+const tabsOf = (section: Section): readonly Tab<"datacenter">[] => SECTIONS[section];
+const homeOf = (tab: Tab<"datacenter"> = "summary"): Section =>
+  SECTION_NAMES.find((section) => tabsOf(section).includes(tab)) ?? "overview";
+
+export const sectionOf = ({ section, tab }: DatacenterRoute): Section => section ?? homeOf(tab);
+
+/** Returns the tabs of a node, of a guest, or of the section that `route` is in. */
+export function tabsBeside(route: TabRoute): TabRoute[] {
+  if (route.view === "node") return TABS.node.map((tab) => ({ ...route, tab }));
+  if (route.view === "guest") return TABS.guest.map((tab) => ({ ...route, tab }));
+  const section = sectionOf(route);
+  return tabsOf(section).map((tab) => ({ view: "datacenter", section, tab }));
+}
+
+/** Returns whether the user's privileges let a tab show anything. The page offers only such tabs. */
+export function maySee(route: TabRoute, may: May): boolean {
+  if (route.view === "datacenter")
+    return DATACENTER_NEEDS[route.tab ?? "summary"]?.some((need) => may(...need)) ?? true;
+  const privilege = OWN_NEEDS[route.tab ?? "summary"];
+  const path = route.view === "node" ? `/nodes/${route.node}` : `/vms/${route.vmid}`;
+  return privilege === undefined || may(path, privilege);
+}
 
 /**
  * Parses a URL fragment such as `#/datacenter/cluster`, `#/node/n1/tasks`, `#/storage/n1/local` or
@@ -65,6 +112,11 @@ export function parseRoute(hash: string): Route {
   if (view === "node" && name) return { view, node: decode(name), ...parseTab(view, segment) };
   if (view === "storage" && name && segment) return { view, node: decode(name), storage: decode(segment) };
   if (view === "guest" && /^\d+$/.test(name)) return { view, vmid: Number(name), ...parseTab(view, segment) };
+  const section = SECTION_NAMES.find((known) => known === view);
+  if (section !== undefined) {
+    const tab = tabsOf(section).find((known) => known === name) ?? SECTIONS[section][0];
+    return { view: "datacenter", section, tab };
+  }
   return { view: "datacenter", ...parseTab("datacenter", view === "datacenter" ? name : "") };
 }
 
@@ -76,6 +128,7 @@ export function hrefOf(route: Route): string {
   const tab = route.tab === undefined || route.tab === "summary" ? "" : `/${route.tab}`;
   if (route.view === "node") return `#/node/${encodeURIComponent(route.node)}${tab}`;
   if (route.view === "guest") return `#/guest/${route.vmid}${tab}`;
+  if (sectionOf(route) !== homeOf(route.tab)) return `#/${sectionOf(route)}${tab}`;
   return tab === "" ? "#/" : `#/datacenter${tab}`;
 }
 

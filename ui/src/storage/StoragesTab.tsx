@@ -1,4 +1,4 @@
-/** Datacenter → Storage: the storages of all nodes. Adds directories, file servers and repositories. */
+/** The section Storage: the storages of all nodes. Adds directories, file servers and repositories. */
 
 import { useState } from "react";
 import { Alert, Button, DropdownItem, Spinner } from "@patternfly/react-core";
@@ -9,6 +9,7 @@ import { Dialog } from "../shell/Dialog";
 import { useAttempt } from "../shell/form";
 import { Menu } from "../shell/Menu";
 import { Panel } from "../shell/parts";
+import { hrefOf } from "../shell/route";
 import { SortedTable } from "../shell/SortedTable";
 import { wide } from "../shell/Table";
 import { StateText } from "../tree/icons";
@@ -60,7 +61,9 @@ export function StoragesTab({ cluster }: { cluster: Cluster }) {
           {(shown) =>
             shown.map((entry) => (
               <tr key={entry.storage}>
-                <th scope="row">{entry.storage}</th>
+                <th scope="row">
+                  <Name name={entry.storage} cluster={cluster} />
+                </th>
                 <td>
                   <State entry={entry} cluster={cluster} />
                 </td>
@@ -120,6 +123,15 @@ export function StoragesTab({ cluster }: { cluster: Cluster }) {
       )}
     </Panel>
   );
+}
+
+/** Links to a storage's files, on a node that can use the storage. The page's own node comes first. */
+function Name({ name, cluster }: { name: string; cluster: Cluster }) {
+  const reports = cluster.nodes
+    .toSorted((a, b) => Number(b.local) - Number(a.local))
+    .flatMap(({ storages }) => storages.filter((storage) => storage.name === name));
+  const node = (reports.find(({ available }) => available) ?? reports[0])?.node;
+  return node === undefined ? name : <a href={hrefOf({ view: "storage", node, storage: name })}>{name}</a>;
 }
 
 /** Says whether the online nodes can use a storage. */

@@ -25,7 +25,8 @@ export function TaskDrawer() {
   useEffect(() => {
     if (!hasSucceeded) return;
     const fold = ({ target }: MouseEvent) => {
-      if (target instanceof Element && target.closest(".kv-main, .kv-side, .kv-masthead")) setOpen(false);
+      if (target instanceof Element && target.closest(".kv-main, .kv-side, .kv-masthead, .kv-bottom"))
+        setOpen(false);
     };
     window.addEventListener("click", fold, { capture: true });
     return () => window.removeEventListener("click", fold, { capture: true });

@@ -5,7 +5,7 @@ import AngleRightIcon from "@patternfly/react-icons/dist/esm/icons/angle-right-i
 import ClusterIcon from "@patternfly/react-icons/dist/esm/icons/cluster-icon";
 import { Tags } from "../guest/Tags";
 import { useText } from "../i18n/text";
-import { goTo, hrefOf, type Route } from "../shell/route";
+import { goTo, hrefOf, sectionOf, type Route } from "../shell/route";
 import { GuestIcon, NodeIcon, StorageIcon } from "./icons";
 import { GuestMenu, NodeMenu, type MenuAnchor } from "./menus";
 import {
@@ -206,7 +206,8 @@ function keyOf(route: Route, cluster: Cluster): string {
     const storage = node?.storages.find(({ name }) => name === route.storage);
     return storage ? storageKey(storage) : "";
   }
-  return route.view === "guest" ? guestKey(route.vmid) : DATACENTER_KEY;
+  if (route.view === "guest") return guestKey(route.vmid);
+  return sectionOf(route) === "overview" ? DATACENTER_KEY : "";
 }
 
 function routeOf(row: Row): Route {

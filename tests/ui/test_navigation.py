@@ -1,0 +1,76 @@
+"""Tests the navigation, and the sections that list all nodes, storages, replication jobs and tasks."""
+
+from __future__ import annotations
+
+import re
+import time
+from typing import Any
+
+from fake_rights import VM_USER
+from guest_steps import choose, open_section, press
+from playwright.sync_api import Page, expect
+
+
+def test_each_section_has_its_heading_and_is_marked(page: Page) -> None:
+    sections = page.get_by_role("navigation", name="Sections")
+    names = ["Virtual machines", "Nodes", "Storage", "Protection", "Activity", "Settings"]
+    expect(sections.get_by_role("link")).to_have_text(["Overview", *names])
+    for name in names:
+        open_section(page, name)
+        expect(page.locator("#main h1")).to_have_text(name)
+        expect(sections.locator("[aria-current=page]")).to_have_text(name)
+        expect(page).to_have_title(f"{name} · home · Kvorum")
+    open_section(page, "Protection", "HA")
+    expect(page.get_by_role("region", name="VMs under HA")).to_be_visible()
+    expect(page.locator("#main h1")).to_have_text("Protection")
+    page.get_by_role("treeitem").get_by_text("Datacenter").click()
+    expect(page.get_by_role("tab")).to_have_text(["Summary", "Cluster", "HA"])
+
+
+def test_the_lists_lead_to_their_objects(page: Page, server: Any) -> None:
+    server.world.storages = {"local": True}
+    open_section(page, "Nodes")
+    choose(page, "pve2", "Reboot")
+    expect(page.get_by_role("dialog")).to_contain_text("pve2")
+    press(page, "Cancel")
+    open_section(page, "Storage")
+    page.get_by_role("main").get_by_role("link", name="local").click()
+    expect(page).to_have_url(re.compile("#/storage/pve/local$"))
+    open_section(page, "Activity")
+    page.get_by_role("main").get_by_role("button", name="Start VM 120").click()
+    expect(page.get_by_role("log")).to_contain_text("TASK ERROR: no space left")
+
+
+def test_the_jobs_of_all_guests_are_listed_and_a_dead_nodes_job_is_not_ok(page: Page, server: Any) -> None:
+    server.world.replication += [
+        {"id": "100-0", "target": "pve3", "last_sync": int(time.time()) - 100, "error": "no space left"},
+        {"id": "110-0", "target": "pve", "last_sync": int(time.time()) - 100},
+    ]
+    open_section(page, "Protection", "Replication")
+    jobs = page.get_by_role("region", name="Replication")
+    expect(jobs.get_by_role("row", name="100 web")).to_contain_text("no space left")
+    expect(jobs.get_by_role("row", name="110 build")).to_contain_text("ago")
+    server.world.online -= {"pve2"}
+    expect(jobs.get_by_role("row", name="110 build")).to_contain_text("pve2 does not answer")
+    jobs.get_by_role("button", name="Add").click()
+    page.get_by_role("dialog").get_by_label("VM").select_option("101 database")
+    press(page, "Open its replication")
+    expect(page).to_have_url(re.compile("#/guest/101/replication$"))
+
+
+def test_a_phone_has_a_bar_and_a_user_gets_only_the_sections_of_their_rights(
+    open_page: Any, logged_in: Any, server: Any
+) -> None:
+    server.world.granted = {"/vms/100": dict.fromkeys(VM_USER, 1)}
+    page = logged_in(open_page(390))
+    bar = page.get_by_role("navigation", name="Shortcuts")
+    bar.get_by_role("link", name="VMs").click()
+    expect(page.locator("#main h1")).to_have_text("Virtual machines")
+    bar.get_by_role("button", name="Search").click()
+    expect(page.get_by_role("combobox", name="Search")).to_be_focused()
+    page.get_by_role("button", name="Navigation").click()
+    sections = page.get_by_role("navigation", name="Sections")
+    expect(sections.get_by_role("link", name="Storage")).to_be_visible()
+    expect(sections.get_by_role("link", name="Nodes")).to_have_count(0)
+    open_section(page, "Activity")
+    expect(sections).to_be_hidden()
