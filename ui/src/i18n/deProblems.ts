@@ -19,7 +19,7 @@ export const deProblems: Shape<typeof enProblems> = {
     disable: "Storage deaktivieren",
     disableAsk: (storage) => `Storage ${storage} deaktivieren?`,
     disableText:
-      "Kein Knoten verwendet den Storage mehr, und VMs mit Festplatten darauf starten nicht. Die Daten bleiben. Unter Rechenzentrum → Storage aktivieren Sie ihn wieder.",
+      "Kein Knoten verwendet den Storage mehr, und VMs mit Festplatten darauf starten nicht. Die Daten bleiben. Unter Storage aktivieren Sie ihn wieder.",
     haOff: "Aktivieren Sie HA unter Rechenzentrum → HA.",
     disarmed: "HA ist deaktiviert (disarmed). Fällt ein Knoten aus, werden seine VMs nicht neu gestartet.",
     arm: "Führen Sie nach Ihren Arbeiten „ha-manager crm-command arm-ha“ aus.",
@@ -111,6 +111,24 @@ export const deProblems: Shape<typeof enProblems> = {
       "Benachrichtigungen per Mail scheitern, weil /usr/sbin/sendmail fehlt.|Führen Sie „apt install postfix“ aus, oder verwenden Sie ein SMTP-Ziel.",
     "qdevice-package-missing":
       "Knoten {node} fehlt die Stimme des QDevice.|Führen Sie dort „apt install {packages}“ aus.",
+    "bridge-without-vlans":
+      "Die Bridge {bridge} auf {node} gibt keine VLANs an ihre Netzwerkkarte weiter. VMs mit VLAN-Tag erreichen das Netzwerk nicht.|Tragen Sie die erlaubten VLANs (bridge_vids) ein; das braucht das Paket ifupdown2. Oder stoppen Sie diese VMs, und schalten Sie „VLAN aware“ aus.",
+    "fence-agent-missing":
+      "Auf {node} fehlt der Fence-Agent {agent}. Der Knoten kann {fenced} nicht ausschalten.|Führen Sie auf {node} „apt install fence-agents“ aus.",
+    "fence-secret-readable":
+      "Für das Fence-Gerät {device} steht ein Geheimnis in /etc/pve/ha/fence.cfg: {options}.|Verschieben Sie es mit „ha-manager fence-set {device}“ dorthin, wo nur root es lesen kann.",
+    "smb-mount-unsafe":
+      "Knoten {node} hat den Storage {storage} ohne {options} eingehängt. Seine VMs können den Schreibzugriff auf ihre Festplatten verlieren, und ein Failover verzögert sich.|Fahren Sie auf {node} alle VMs herunter, die den Storage nutzen, und starten Sie sie, sobald dieser Eintrag verschwunden ist. Entfernen Sie „brl“ aus den Optionen des Storage, falls es dort steht.",
+    "nfs-mount-unsafe":
+      "Knoten {node} hat den Storage {storage} mit {options} eingehängt. Ein zweiter Schreiber oder ein langsamer Server kann die Festplatten seiner VMs beschädigen.|Entfernen Sie nolock, local_lock, soft und softerr aus den Optionen des Storage. Fahren Sie dann auf {node} alle VMs herunter, die ihn nutzen, und starten Sie sie, sobald dieser Eintrag verschwunden ist.",
+    "spice-package-missing":
+      "VM {vmid} kann nicht starten: Sie hat eine SPICE-Anzeige, aber QEMU auf {node} fehlt SPICE.|Führen Sie dort „apt install {packages}“ und „systemctl restart pvedaemon“ aus, oder stellen Sie die Anzeige der VM auf Standard-VGA um.",
+    "check-failed":
+      "Die Prüfung „{check}“ ist auf {node} fehlgeschlagen, daher kann diese Liste unvollständig sein: {reason}.|Suchen Sie die Ursache dort mit „journalctl -u pvedaemon“.",
+    "report-too-long":
+      "Knoten {node} hat mehr Probleme, als er melden kann. Nicht aufgeführt: {count}.|Beheben Sie die aufgeführten Probleme des Knotens. Danach erscheinen die übrigen.",
+    "guest-storage-unusable":
+      "VM {vmid} kann keine Festplatten öffnen, weil die Storage-Konfiguration ungültig ist.|Wenden Sie sich an den Administrator des Clusters. Falls die VM läuft, stoppen Sie sie bis dahin nicht.",
     "guest-unreachable":
       "VM {vmid} lässt sich nicht verwalten: Ihr Knoten {node} ist offline oder schreibgeschützt.|Wenden Sie sich an den Administrator des Knotens.",
   },
