@@ -256,23 +256,16 @@ def _should_stop_waiting(agent: Agent, status: ManagerStatus) -> bool:
     In maintenance mode, the LRM normally waits until the guests have moved away. It gives up in two cases:
 
     - Only the LRM restarts, and the node stays up.
-    - The node reboots during manual maintenance, and no other node can take the remaining guests.
+    - The node reboots or powers off, and none of the remaining guests can move.
     """
     remaining = [
         entry
         for entry in status.resources.values()
         if entry.node == agent.node and entry.state not in _IDLE_STATES
     ]
-    if agent.leaving is Leaving.REBOOT and agent.node in status.maintenance:
-        return bool(remaining) and all(map(_has_no_target, remaining))
-    return bool(remaining) and agent.leaving is Leaving.RESTART
-
-
-def _has_no_target(status: Status) -> bool:
-    """Returns whether a guest is stuck on a node in maintenance, because no other node can take it."""
-    # If a target exists, the HA manager begins the move as soon as it sets ``maintenance_node``.
-    unmoved = status.state is State.STARTED and status.maintenance_node == status.node
-    return unmoved and not status.failed_moves
+    return bool(remaining) and (
+        agent.leaving is Leaving.RESTART or all(entry.is_stranded for entry in remaining)
+    )
 
 
 def _relies_on_watchdog(status: Status) -> bool:

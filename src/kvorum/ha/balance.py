@@ -100,7 +100,9 @@ def _candidates(round: Round, source: str, loads: dict[str, float]) -> list[_Can
         source_load = max(loads[source] - weighted_load(need, board.nodes[source].capacity), 0.0)
         disk_nodes = [nodes for sid in bundle if (nodes := board.with_disks(sid)) is not None]
         fits = [board.fit(sid) for sid in bundle]
-        if any(fit.pinned for fit in fits):
+        if any(fit.pinned for fit in fits) or any(
+            round.statuses[sid].refused_revision == round.resources[sid].revision for sid in bundle
+        ):
             continue
         unfit = {node for fit in fits for node in (*fit.obstacles, *fit.not_live, *fit.emulated)}
         for target in ranks[0].intersection(*disk_nodes) - board.forbidden_nodes(leader) - unfit:

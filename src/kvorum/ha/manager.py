@@ -108,7 +108,9 @@ def _node_state(round: Round, name: str, before: NodeState) -> NodeState:
             return NodeState.MAINTENANCE
         if before is NodeState.ONLINE and maintenance:
             return NodeState.MAINTENANCE
-        return before if before is NodeState.MAINTENANCE and maintenance else NodeState.ONLINE
+        # A node that shuts down freezes the guests that can't move. The others must not return to it yet.
+        stays = maintenance or node.mode is Mode.RESTART
+        return before if before is NodeState.MAINTENANCE and stays else NodeState.ONLINE
     return before if before is NodeState.MAINTENANCE and maintenance else NodeState.UNKNOWN
 
 

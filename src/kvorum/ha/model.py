@@ -59,6 +59,8 @@ class State(StrEnum):
 
 MOVING = frozenset({State.MIGRATE, State.RELOCATE, State.REQUEST_START_BALANCE})
 """The states in which a resource is moving to another node (``Status.target``)."""
+MOVE_ATTEMPTS = 3
+"""After this many failed moves in a row, a node in maintenance no longer waits for the guest to leave."""
 
 
 class NodeState(StrEnum):
@@ -123,6 +125,8 @@ class Fit:
     """The nodes that will probably refuse a live migration of the guest."""
     pinned: str = ""
     """Why the running guest can't migrate to any node, as a sentence; empty if it can."""
+    refusals: Mapping[str, str] = field(default_factory=dict)
+    """The nodes of ``not_live`` that certainly refuse the migration, each with a sentence that says why."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -152,6 +156,12 @@ class Resource:
     Each node maps to the time of its newest restore point, in Unix seconds.
     """
     fit: Fit = Fit()
+    revision: int = field(default=1, compare=False)
+    """The version of the guest's configuration in the store."""
+    error: str = ""
+    """Why the latest start, stop or move on the guest's node has failed, as that node reports it."""
+    is_hopeless: bool = False
+    """Whether that job would fail again with any node, until somebody changes the guest."""
 
     @property
     def can_migrate_live(self) -> bool:
@@ -215,6 +225,20 @@ class Status:
     HA chooses these nodes last, so failback does not return the guest to them. A node leaves this list when
     it goes offline or into maintenance, or when the guest starts on it. Stopping the guest clears the list.
     """
+    error: str = ""
+    """Why the latest start, stop or move has failed. The next successful one clears it."""
+    refused_revision: int = 0
+    """The ``Resource.revision`` with which a move was refused for good, or 0.
+
+    HA moves the guest again only after its configuration has changed, after a stop, or on an order.
+    """
+
+    @property
+    def is_stranded(self) -> bool:
+        """Whether the guest stays on its node in maintenance, so that nobody should wait for it to leave."""
+        # If a move is possible, the HA manager begins it as soon as it sets ``maintenance_node``.
+        unmoved = self.state is State.STARTED and self.maintenance_node == self.node
+        return unmoved and (bool(self.refused_revision) or not 0 < self.failed_moves < MOVE_ATTEMPTS)
 
 
 @dataclass(frozen=True, slots=True)

@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from kvorum.ha.admission import Shortage
-from kvorum.ha.model import Disarm, ManagerStatus, Mode, Request, Resource, State, Status
+from kvorum.ha.model import Disarm, ManagerStatus, Mode, NodeState, Request, Resource, State, Status
 from kvorum.ha.reports import ENABLE, CrmReport, LateReset, LrmReport
 from kvorum.ha.timing import Timing
 from kvorum.ha.waits import Cause
@@ -21,6 +21,7 @@ from kvorum.replication.failover import Failover
 Row = dict[str, object]
 
 _MODES = {Mode.MAINTENANCE: "maintenance mode", Mode.RESTART: "restart mode", Mode.SHUTDOWN: "shutdown mode"}
+_RESTING = frozenset({State.STOPPED, State.FREEZE, State.ERROR})
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,6 +51,8 @@ class Facts:
     """The resources that were restarted from a replica and have not been fully replicated again since."""
     late_resets: Mapping[str, LateReset] = field(default_factory=dict)
     """The nodes whose watchdog resets them later than usual."""
+    quorum_reason: str = ""
+    """Why the store is read-only, with the remedy."""
 
 
 def overview(facts: Facts) -> list[Row]:
@@ -61,6 +64,8 @@ def overview(facts: Facts) -> list[Row]:
         "status": "OK" if facts.quorate else "No quorum!",
         "quorate": facts.quorate,
     }
+    if not facts.quorate and facts.quorum_reason:
+        quorum["kvorum-trouble"] = f"HA starts and moves no guest: {facts.quorum_reason}"
     rows = [quorum]
     if facts.master:
         rows += [_master(facts), _fencing(facts)]
@@ -117,7 +122,28 @@ def _lrm(node: str, facts: Facts) -> Row:
         row["kvorum-trouble"] = (
             f"{node} uses the normal times of HA, not the short ones. {report.slow_reason}"
         )
+    if facts.record.nodes.get(node) is NodeState.MAINTENANCE:
+        _add_maintenance(row, node, facts.record)
     return {**row, "status": status, "timestamp": report.timestamp}
+
+
+def _add_maintenance(row: Row, node: str, record: ManagerStatus) -> None:
+    """Add to the row of a node in maintenance which guests will still leave it, and which will stay."""
+    here = {sid: status for sid, status in record.resources.items() if node in (status.node, status.target)}
+    active = sorted((sid for sid, status in here.items() if status.state not in _RESTING), key=_sort_key)
+    staying = [sid for sid in active if here[sid].is_stranded]
+    leaving = [sid for sid in active if not here[sid].is_stranded]
+    row["kvorum-maintenance"] = {"leaving": leaving, "staying": staying, "done": not leaving}
+    if staying and not leaving:
+        _add_trouble(
+            row,
+            f"{node} is as empty as it will get: {', '.join(staying)} can't move. A reboot or shutdown of "
+            f"{node} stops these guests until the node is back.",
+        )
+
+
+def _add_trouble(row: Row, sentence: str) -> None:
+    row["kvorum-trouble"] = f"{row['kvorum-trouble']}\n{sentence}" if "kvorum-trouble" in row else sentence
 
 
 def late_reset_message(node: str, late: LateReset) -> str:
@@ -182,12 +208,16 @@ def _service(sid: str, facts: Facts) -> Row:
 def _add_wait(row: Row, sid: str, status: Status, facts: Facts) -> None:
     """Add to ``row`` what the resource is waiting for and, if known, how many seconds are left."""
     now, manager = time.time(), facts.crms.get(facts.master, CrmReport(0))
+    lrm = facts.lrms.get(status.node)
+    # A manager of Kvorum 0.2 keeps no errors in its record.
+    error = status.error or (lrm.failed[sid].reason if lrm and sid in lrm.failed else "")
+    if error:
+        row["kvorum-error"] = error
     if wait := manager.waiting.get(sid):
         countdown = {} if wait.until is None else {"left": max(0, int(wait.until - now))}
         row["kvorum-trouble"], row["kvorum-waits"] = wait.sentence, {"cause": str(wait.cause), **countdown}
-        lrm = facts.lrms.get(status.node)
-        if wait.cause in (Cause.RETRY, Cause.ERROR) and lrm and (failed := lrm.failed.get(sid)):
-            row["kvorum-trouble"] = f"{wait.sentence} The last error was: {failed.reason}"
+        if wait.cause in (Cause.RETRY, Cause.ERROR, Cause.IMMOVABLE) and error:
+            row["kvorum-trouble"] = f"{wait.sentence} The last error was: {error}"
     if status.state is not State.FENCE:
         return
     lost = manager.lost.get(status.node)

@@ -202,6 +202,27 @@ class Board:
         nodes = [node for rank in self._ranks_of_rule(sid) for node in sorted(rank) if node in obstacles]
         return obstacles[nodes[0]] if nodes else ""
 
+    def refusal(self, sid: str, node: str) -> str:
+        """Returns why the running resource can't migrate to ``node``; empty if no reason is known.
+
+        A resource does not migrate without its keep-together partners, so their reasons count too.
+        """
+        for member in (sid, *sorted(self._rules.together.get(sid, _NO_NODES) - {sid})):
+            fit, locations = self.fit(member), self._locations.get(member, ())
+            if locations and node not in locations and (reason := fit.pinned or fit.refusals.get(node)):
+                return reason if member == sid else f"A rule keeps it together with {member}. {reason}"
+        return ""
+
+    def immovable(self, sid: str, current: str) -> str:
+        """Returns why the running resource can migrate to none of the other nodes that may run it, or ""."""
+        reason = self.fit(sid).pinned
+        for rank in self.ranks(sid):
+            for node in sorted(rank - {current}):
+                if not (refusal := self.refusal(sid, node)):
+                    return ""
+                reason = reason or refusal
+        return reason
+
     def fits(self, sid: str, node: str) -> bool:
         """Returns whether ``node`` has enough memory for the resource and its keep-together partners."""
         needed = self._memory[node]

@@ -126,10 +126,15 @@ def truncate_failed(failed: Mapping[str, FailedJob]) -> dict[str, FailedJob]:
 
 
 def with_useful_retries(resource: Resource, failed: FailedJob | None) -> Resource:
-    """Returns the resource without restarts and relocations if its latest job can't succeed on any node."""
-    if failed is None or failed.failure != Failure.NEVER:
+    """Returns the resource with the failure of its latest job.
+
+    If that job can't succeed on any node, the resource has no restarts and no relocations.
+    """
+    if failed is None:
         return resource
-    return replace(resource, max_restart=0, max_relocate=0)
+    if failed.failure != Failure.NEVER:
+        return replace(resource, error=failed.reason)
+    return replace(resource, max_restart=0, max_relocate=0, error=failed.reason, is_hopeless=True)
 
 
 def encode(report: CrmReport | LrmReport) -> bytes:

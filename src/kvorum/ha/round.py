@@ -216,6 +216,8 @@ class Round:
             failed_nodes=old.failed_nodes if failed_nodes is None else failed_nodes,
             maintenance_node=old.maintenance_node if maintenance_node is None else maintenance_node,
             avoided_nodes=() if state is State.STOPPED else old.avoided_nodes,
+            error="" if state is State.STOPPED else old.error,
+            refused_revision=0 if state is State.STOPPED else old.refused_revision,
         )
         self.put(sid, new)
         if state is not old.state:

@@ -71,6 +71,8 @@ def _resource(sid: str, data: Mapping[str, Any]) -> Status:
         int(data.get("failed_moves", 0)),
         float(data.get("retry_at", 0)),
         tuple(data.get("avoided_nodes") or ()),
+        error=str(data.get("error", "")),
+        refused_revision=int(data.get("refused_revision", 0)),
     )
 
 
@@ -89,6 +91,8 @@ def _status_to_dict(sid: str, status: Status) -> dict[str, Any]:
         "failed_moves": status.failed_moves,
         "retry_at": status.retry_at,
         "avoided_nodes": list(status.avoided_nodes),
+        "error": status.error,
+        "refused_revision": status.refused_revision,
     }
     fields = {key: value for key, value in data.items() if value or (key == "timeout" and value is not None)}
     return fields if status.seen else fields | {"seen": 0}

@@ -43,10 +43,13 @@ def step(round: Round, sid: str) -> None:
         status = round.amend(sid, seen=True)
     _STEPS[status.state](round, sid, status)
     status = round.statuses[sid]
-    if status.state in _FREEZABLE:
-        node = round.facts.nodes.get(status.node)
-        if node is not None and node.mode is Mode.RESTART:
-            round.change(sid, State.FREEZE)
+    if status.state in _FREEZABLE and _is_restarting(round, status.node):
+        round.change(sid, State.FREEZE)
+
+
+def _is_restarting(round: Round, name: str) -> bool:
+    node = round.facts.nodes.get(name)
+    return node is not None and node.mode is Mode.RESTART
 
 
 def wanted(round: Round, sid: str) -> State:
@@ -74,7 +77,7 @@ def _started(round: Round, sid: str, status: Status) -> None:
             round.wait(sid, Cause.AWAY, f"Node {status.node} is not in the cluster at present.")
             return
         if status.maintenance_node != status.node:
-            status = round.amend(sid, maintenance_node=status.node)
+            status = round.amend(sid, maintenance_node=status.node, failed_moves=0, retry_at=0.0)
     resource = round.resources[sid]
     if resource.request is not Request.STARTED:
         round.change(sid, State.REQUEST_STOP)
@@ -95,9 +98,12 @@ def _started(round: Round, sid: str, status: Status) -> None:
                     )
                 avoided = {*status.avoided_nodes, *status.failed_nodes} - {status.node}
                 status = round.amend(sid, running=True, failed_nodes=(), avoided_nodes=tuple(sorted(avoided)))
+            if status.error and result is Result.OK and not status.failed_moves:
+                status = round.amend(sid, error="")
             if status.avoided_nodes:
                 status = _prune_avoided_nodes(round, sid, status)
-            _stay_or_move(round, sid, status, Prefer.CURRENT)
+            if not _is_restarting(round, status.node):  # the resource is about to be frozen
+                _stay_or_move(round, sid, status, Prefer.CURRENT)
 
 
 def _prune_avoided_nodes(round: Round, sid: str, status: Status) -> Status:
@@ -113,6 +119,7 @@ def _prune_avoided_nodes(round: Round, sid: str, status: Status) -> Status:
 def _start_failed(round: Round, sid: str, status: Status) -> None:
     """Handle a failed start: try another node, or enter ``error`` once ``max_relocate`` is used up."""
     failed = (*status.failed_nodes, status.node)
+    round.amend(sid, error=round.resources[sid].error)
     if len(failed) > round.resources[sid].max_relocate:
         round.log_event("recovery_policy_failed", service=sid, nodes=failed)
         round.change(sid, State.ERROR, failed_nodes=failed)
@@ -127,6 +134,17 @@ def _start_failed(round: Round, sid: str, status: Status) -> None:
 def _stay_or_move(round: Round, sid: str, status: Status, prefer: Prefer) -> bool:
     """Move the resource if it belongs on another node. Return whether it moves."""
     node = round.board.choose(sid, status, prefer)
+    if node is not None and node != status.node and prefer is Prefer.CURRENT:
+        node, reason = _migration_target(round, sid, status, node)
+        if reason:
+            if status.maintenance_node == status.node and round.online(status.node):
+                round.amend(sid, maintenance_node="")
+            round.wait(
+                sid,
+                Cause.IMMOVABLE,
+                f"It stays on {status.node}, because it can't migrate. {reason}".rstrip(),
+            )
+            return False
     if node is None or node == status.node:
         if status.maintenance_node == status.node and round.online(status.node):
             round.log_event("maintenance_stale_cleared", service=sid, node=status.node)
@@ -136,8 +154,7 @@ def _stay_or_move(round: Round, sid: str, status: Status, prefer: Prefer) -> boo
             round.wait(sid, Cause.MAINTENANCE, reason.rstrip())
         return False
     if round.facts.now < status.retry_at:
-        reason = f"Its move failed, and HA will try again. {round.board.fit(sid).pinned}"
-        round.wait(sid, Cause.RETRY, reason.rstrip(), status.retry_at)
+        round.wait(sid, Cause.RETRY, "Its move failed, and HA will try again.", status.retry_at)
         round.wait_until(status.retry_at)
         return False
     maintenance_node = status.maintenance_node
@@ -154,6 +171,21 @@ def _stay_or_move(round: Round, sid: str, status: Status, prefer: Prefer) -> boo
         maintenance_node=maintenance_node if leaves_for_maintenance else "",
     )
     return True
+
+
+def _migration_target(round: Round, sid: str, status: Status, best: str) -> tuple[str, str]:
+    """Returns the node to which a resource should migrate, if it belongs on ``best``.
+
+    If the resource must stay, the second value says why.
+    """
+    board = round.board
+    if status.refused_revision == round.resources[sid].revision:
+        return status.node, "HA tries again when its configuration changes."
+    if not status.running or not (reason := board.refusal(sid, best)):
+        return best, ""
+    willing = frozenset(node for node in board.nodes if not board.refusal(sid, node))
+    other = board.choose(sid, status, Prefer.CURRENT, among=willing)
+    return (status.node, reason) if other is None or other == status.node else (other, "")
 
 
 def _execute_order(round: Round, sid: str, status: Status) -> None:
@@ -178,7 +210,7 @@ def _can_move(round: Round, status: Status, order: Move) -> bool:
 def _moving(round: Round, sid: str, status: Status) -> None:
     result, owner = round.result(status), round.resources[sid].node
     if result is Result.OK or (result is Result.WRONG_NODE and owner == status.target):
-        round.amend(sid, failed_moves=0, retry_at=0.0)
+        round.amend(sid, failed_moves=0, retry_at=0.0, error="", refused_revision=0)
         round.change(sid, wanted(round, sid), node=status.target)
     elif result is Result.WRONG_NODE:
         round.log_event("location_fixup", service=sid, node=owner)
@@ -187,7 +219,14 @@ def _moving(round: Round, sid: str, status: Status) -> None:
         if result is Result.FAILED:
             round.log_event("migration_failed", service=sid, target=status.target)
             delay = min(RETRY_SECONDS * 2**status.failed_moves, MAX_RETRY_SECONDS)
-            round.amend(sid, failed_moves=status.failed_moves + 1, retry_at=round.facts.now + delay)
+            resource = round.resources[sid]
+            round.amend(
+                sid,
+                failed_moves=status.failed_moves + 1,
+                retry_at=round.facts.now + delay,
+                error=resource.error,
+                refused_revision=resource.revision if resource.is_hopeless and status.running else 0,
+            )
         round.change(sid, wanted(round, sid), node=status.node)
     elif round.lost(status.node):
         round.change(sid, State.FENCE)
@@ -201,6 +240,7 @@ def _request_stop(round: Round, sid: str, status: Status) -> None:
             round.change(sid, State.REQUEST_STOP, node=round.resources[sid].node)
         case Result.FAILED:
             round.log_event("stop_failed", service=sid)
+            round.amend(sid, error=round.resources[sid].error)
             round.change(sid, State.ERROR)
         case _ if round.lost(status.node):
             round.change(sid, State.FENCE)
@@ -247,6 +287,7 @@ def _recovery(round: Round, sid: str, status: Status) -> None:
     resource = round.resources[sid]
     if resource.lock in UNFINISHED:
         round.log_event("recovery_unfinished", service=sid, lock=resource.lock)
+        round.amend(sid, error=f"node '{status.node}' was lost while the VM had the lock '{resource.lock}'")
         round.change(sid, State.ERROR)
         return
     if resource.node not in ("", status.node):

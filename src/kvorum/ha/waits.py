@@ -32,6 +32,8 @@ class Cause(StrEnum):
     """The resource's node is in maintenance, and no other node may run the resource."""
     RETRY = "retry"
     """The resource's move failed, and HA retries it later."""
+    IMMOVABLE = "immovable"
+    """HA would move the running guest, but the guest can't migrate until somebody changes it or a node."""
     AGENT = "agent"
     """The LRM on the resource's node is not running."""
     ERROR = "error"

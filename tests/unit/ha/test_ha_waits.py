@@ -60,7 +60,7 @@ def test_a_waiting_resource_has_its_reason(status: Status, n1: Node, state: Node
 
 
 def test_a_resource_whose_move_failed_waits_until_the_next_try() -> None:
-    moving = Status(State.MIGRATE, "n1", "7", "n2", seen=True, running=True)
+    moving = Status(State.MIGRATE, "n1", "7", "n2", seen=True, running=True, maintenance_node="n1")
     record = ManagerStatus({"vm:1": moving}, {"n1": NodeState.MAINTENANCE, "n2": NodeState.ONLINE})
     n1 = Node("n1", mode=Mode.MAINTENANCE, results={"7": Result.FAILED})
     decisions = decide(

@@ -64,6 +64,7 @@ export const enHa = {
         replica: "a node with a complete replica of its disks",
         fit: "a node that has everything that it needs to start",
         maintenance: "a node that may run it during the maintenance",
+        immovable: "you: it can't migrate, so it stays on its node",
       },
     },
     states: {

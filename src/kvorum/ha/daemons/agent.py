@@ -246,6 +246,8 @@ class GuestAgent:
             if failed is None or not self._start_must_wait(job):
                 try_again = failed is not None and failed.failure == Failure.TRY_AGAIN
                 if resource := resources.get(job.sid):
+                    if failed and job.action is Action.START and self._facts.cannot_start_here(job.sid):
+                        resource = replace(resource, max_restart=0)
                     resources = {**resources, job.sid: reports.with_useful_retries(resource, failed)}
                 self._agent = decisions.finish(
                     self._agent, job, failed is None, resources, try_again=try_again

@@ -46,7 +46,13 @@ class GuestFacts:
             copies = self.replicas.copies(vmid_of(sid), file)
             fit = self.fits.fit(vmid_of(sid), file, cluster)
             resources[sid] = replace(
-                resources[sid], node=node, lock=lock_of(file.text), size=size, copies=copies, fit=fit
+                resources[sid],
+                node=node,
+                lock=lock_of(file.text),
+                size=size,
+                copies=copies,
+                fit=fit,
+                revision=file.version,
             )
         for records in read_records(self._store).values() if measured else ():
             for record in records:
@@ -86,6 +92,13 @@ class GuestFacts:
                 if file is not None:
                     configs[sid] = node, file
         return configs
+
+    def cannot_start_here(self, sid: str) -> bool:
+        """Returns whether this node is known to lack something that the guest needs, such as a bridge."""
+        return any(
+            self.fits.start_obstacle(vmid_of(sid), file, self._store.node)
+            for _, file in self.configs([sid]).values()
+        )
 
     def total(self, resources: Iterable[str]) -> Usage:
         """Returns the sum of the guests' configured CPUs and memory."""

@@ -21,6 +21,8 @@ from kvorum.replication import failover
 from kvorum.store import File, Store
 
 _NO_OFFER = Offer()
+_GUESSED = frozenset({Code.ACCELERATOR, Code.PROCESSOR})
+"""Only a running guest's QEMU knows whether these obstacles to a live migration are real."""
 
 
 class Cluster:
@@ -56,13 +58,14 @@ class _Inputs(NamedTuple):
 
 
 class _Answer(NamedTuple):
-    """The part of a ``Fit`` that is about one node. Only ``obstacle`` may contain the node's name."""
+    """The part of a ``Fit`` that is about one node. Only ``obstacle`` and ``refusal`` may name it."""
 
     node: str
     obstacle: str
     emulated: bool
     live: bool
     pinned: str
+    refusal: str
 
 
 class FitFacts:
@@ -105,6 +108,22 @@ class FitFacts:
             replica = {key: ReplicaDisk(disk.file) for key, disk in disks if disk.flag("replicate", True)}
         return judge(guest, Node(node, cluster.offer(node), replica), Way.FAILOVER)
 
+    def move_obstacle(self, vmid: int, file: File, node: str, *, live: bool) -> str:
+        """Returns a sentence that says why a migration to ``node`` would certainly be refused, or ""."""
+        verdict = self._migration(vmid, file, node, Way.LIVE if live else Way.OFFLINE)
+        return next((found.sentence for found in verdict.obstacles if found.code not in _GUESSED), "")
+
+    def start_obstacle(self, vmid: int, file: File, node: str) -> str:
+        """Returns a sentence that says why the guest could not start on ``node`` with its disks, or ""."""
+        verdict = self._migration(vmid, file, node, Way.OFFLINE)
+        findings = (*verdict.obstacles, *verdict.warnings)
+        harmless = ON_EVERY_NODE | {Code.ACCELERATOR}
+        return next((found.sentence for found in findings if found.code not in harmless), "")
+
+    def _migration(self, vmid: int, file: File, node: str, way: Way) -> Verdict:
+        cluster = self.cluster()
+        return judge(self._guest.of((vmid, file, cluster)), Node(node, cluster.offer(node)), way)
+
     def _new_cluster(self, inputs: tuple[tuple[str, ...], str, Iterable[tuple[str, bytes]]]) -> Cluster:
         online, storages, published = inputs
         decoded = {node: self._offers.of(node, data) for node, data in published}
@@ -129,6 +148,11 @@ class FitFacts:
             frozenset(name for name, answer in answers.items() if answer.emulated and cluster.has_kvm),
             frozenset(name for name, answer in answers.items() if not answer.live),
             next((answer.pinned for answer in answers.values() if answer.pinned), ""),
+            {
+                name: answer.refusal.replace(f"node '{answer.node}'", f"node '{name}'")
+                for name, answer in answers.items()
+                if answer.refusal
+            },
         )
 
 
@@ -180,9 +204,11 @@ def _judge(guest: Guest, node: Node) -> _Answer:
     refusals = judge(guest, node, Way.LIVE).obstacles
     pinned = next((found.sentence for found in refusals if found.code in ON_EVERY_NODE), "")
     live = all(found.code in ON_EVERY_NODE for found in refusals)
+    uncertain = ON_EVERY_NODE | _GUESSED
+    refusal = next((found.sentence for found in refusals if found.code not in uncertain), "")
     if guest.local_disks and not node.replica:
-        return _Answer(node.name, "", False, live, pinned)  # ``Resource.copies`` rules this node out
+        return _Answer(node.name, "", False, live, pinned, refusal)  # ``Resource.copies`` rules this node out
     verdict = judge(guest, node, Way.FAILOVER)
     obstacle = verdict.obstacles[0].sentence if verdict.obstacles else ""
     emulated = any(found.code is Code.ACCELERATOR for found in verdict.warnings)
-    return _Answer(node.name, obstacle, emulated, live, pinned)
+    return _Answer(node.name, obstacle, emulated, live, pinned, refusal)

@@ -60,6 +60,7 @@ async def current(ctx: Context, p: StatusQuestion) -> list[Row]:
             ctx.service(Prospects).failover_shortages(),
             {sid_of(entry.vmid): entry for entry in failover.read_all(store)},
             late_resets.read(store, store.membership.nodes),
+            quorum_reason=store.membership.reason,
         )
     )
     if p.verbose:

@@ -338,7 +338,9 @@ class Host:
             self.running.discard(job.sid)
         elif disks is not None and job.sid in disks.waiting:
             return lrm.finish(agent, job, False, resources)  # the guest is locked until it has its new disks
-        elif job.target in self.world.obstacles.nodes(job.sid, self.name):
+        elif job.target in self.world.obstacles.nodes(job.sid, self.name) or (
+            job.sid in self.world.obstacles.pinned and job.sid in self.running
+        ):
             return lrm.finish(agent, job, False, resources)  # the migration is refused
         else:
             self._migrate(job)

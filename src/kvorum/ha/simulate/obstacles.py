@@ -28,6 +28,8 @@ class Obstacles:
             if world.shape.obstacles and node != owner.node and world.rng.random() < SHARE
         )
         """A (resource id, node) pair for each obstacle."""
+        self.pinned = frozenset(sid for sid in owners if world.shape.obstacles and int(sid[-1]) % 3 == 0)
+        """The guests that can't migrate while they run, as if they used a USB device."""
 
     def change(self, sid: str, node: str, *, present: bool) -> None:
         """Add or remove an obstacle."""
@@ -42,7 +44,10 @@ class Obstacles:
     def fit(self, sid: str, owner: str) -> Fit:
         """Returns the value for ``Resource.fit``."""
         nodes = self.nodes(sid, owner)
-        return Fit({node: f"Node '{node}' lacks a bridge." for node in nodes}, not_live=nodes)
+        lacks = {node: f"Node '{node}' lacks a bridge." for node in nodes}
+        return Fit(
+            lacks, not_live=nodes, pinned="It has a device." if sid in self.pinned else "", refusals=lacks
+        )
 
     def check_choices(self, before: ManagerStatus, facts: Facts, decisions: Decisions) -> None:
         """Raise ``Violation`` if HA chooses a node with an obstacle. Only an order may name one."""
@@ -53,6 +58,8 @@ class Obstacles:
                 continue  # an earlier round has taken this order
             if status.state in (State.MIGRATE, State.RELOCATE) and old and old.target != status.target:
                 chosen.append((sid, status.target))
+                if sid in self.pinned and status.running:
+                    self._world.fail(f"{sid} is told to migrate, which it can't")
         for sid, node in chosen:
             if node in self.nodes(sid, facts.resources[sid].node):
                 self._world.fail(f"{sid} is sent to {node}, which can't run it")

@@ -46,7 +46,7 @@ def check_recovery(world: World) -> None:
         usable = targets - world.obstacles.nodes(sid, world.store.files.owners[sid].node)
         can_run = bool(usable) if world.disks is None else world.disks.has_data_on(sid, usable)
         if status and status.node in in_maintenance and status.state is not State.RECOVERY:
-            if can_run and not status.failed_moves:
+            if can_run and not status.failed_moves and sid not in world.obstacles.pinned:
                 world.fail(f"{sid} stays on {status.node}, which is in maintenance: {status}")
         elif running[sid] == 0 and not can_run:
             continue
