@@ -10,14 +10,14 @@ The prediction uses the same placement code as a real failover (``placement.Boar
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from typing import NamedTuple
 
 from kvorum.ha.manager import survey
 from kvorum.ha.model import ManagerStatus, Request, State, Status
 from kvorum.ha.placement import Board
-from kvorum.ha.round import Facts
+from kvorum.ha.round import UNFINISHED, Facts
 from kvorum.ha.transitions import NO_FIT, NO_REPLICA
 
 _UNTOUCHED_STATES = frozenset({State.ERROR, State.FREEZE})
@@ -57,6 +57,10 @@ class Outlook:
     """Maps the failed node's resources to their new nodes. A resource without a new node is left out."""
     shortages: Mapping[str, Shortage]
     """The failed node's resources that fit on no remaining node. Maps each resource id to the reason."""
+    left_behind: Mapping[str, Shortage] = field(default_factory=dict)
+    """The same for the resources that HA keeps off."""
+    immovable: Mapping[str, str] = field(default_factory=dict)
+    """The node's started resources that can't migrate away, each with the reason."""
 
 
 def admission(status: ManagerStatus, facts: Facts) -> tuple[Outlook, ...]:
@@ -99,14 +103,15 @@ def _survey(status: ManagerStatus, facts: Facts) -> tuple[Board, Mapping[str, St
 def _outlook(
     board: Board, statuses: Mapping[str, Status], facts: Facts, node: str, sids: Iterable[str]
 ) -> Outlook:
-    board = board.without(node)
-    moves, shortages = {}, {}
+    whole, board = board, board.without(node)
+    moves, shortages, left_behind, immovable = {}, {}, {}, {}
     for sid in sids:
         resource, status = facts.resources.get(sid), statuses[sid]
         if (
             status.state in _UNTOUCHED_STATES
             or resource is None
             or resource.request not in _RECOVERED_REQUESTS
+            or resource.lock in UNFINISHED
         ):
             continue
         recovering = Status(State.RECOVERY, node, maintenance_node=status.maintenance_node)
@@ -114,10 +119,14 @@ def _outlook(
         runs = resource.request is Request.STARTED
         if runs and (target is None or not board.fits(sid, target)):
             shortages[sid] = _find_shortage(board, sid)
+        elif target is None:
+            left_behind[sid] = _find_shortage(board, sid)
+        if runs and (reason := whole.immovable(sid, node)):
+            immovable[sid] = reason
         if target is not None:
             moves[sid] = target
             board.place(sid, Status(State.STARTED if runs else State.REQUEST_STOP, target))
-    return Outlook(node, moves, shortages)
+    return Outlook(node, moves, shortages, left_behind, immovable)
 
 
 def _find_shortage(board: Board, sid: str) -> Shortage:

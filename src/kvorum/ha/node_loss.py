@@ -1,6 +1,6 @@
 """Predicts what happens to each guest of a node if the node fails, shuts down or reboots.
 
-    loss = node_loss("n1", outlook, running, situation, quorate=True)
+    loss = node_loss("n1", outlook, vmids, situation, survivors("n1", shape, situation))
     for guest in loss.guests:
         print(guest.vmid, guest.target or guest.message)
 
@@ -10,11 +10,12 @@ a list of the guests that would stay off.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
-from dataclasses import dataclass
+from collections.abc import Collection, Mapping, Set
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from typing import NamedTuple
 
+from kvorum.cluster.quorum import Rules, Shape, has_quorum
 from kvorum.ha.admission import Outlook
 from kvorum.ha.agent import Policy
 from kvorum.ha.model import Request, Resource, State, Status, sid_of, vmid_of
@@ -47,6 +48,11 @@ _STAYS_OFF = {
     ),
     "quorum": "The other nodes have no majority of the votes, so nothing starts until {node} is back.",
     "daemons": "HA does not run in the cluster, so it stays off until {node} is back.",
+    "agents": "Too few of the other nodes run HA's services, so it stays off until {node} is back.",
+    "unprotected": (
+        "HA does not protect it yet, so it stays off until {node} is back or is confirmed to be off."
+    ),
+    "disabled": "It is disabled in HA, so it stays on {node}.",
     "disarmed": "HA is disarmed, so it stays off until {node} is back.",
     "frozen": "HA does not act on it at present, so it stays off until {node} is back.",
 }
@@ -65,6 +71,26 @@ class Consequence(NamedTuple):
     The value is a key of ``_STAYS_OFF`` or an ``admission.Cause``, and is empty if there is no problem.
     """
     message: str = ""
+    immovable: str = ""
+    """Why the running guest would not migrate before a maintenance or a shutdown."""
+
+
+class Reset(NamedTuple):
+    """A healthy node that its watchdog would reset."""
+
+    node: str
+    guests: tuple[int, ...]
+    """All guests that run there, including those that are not under HA."""
+
+
+class Survivors(NamedTuple):
+    """What the other nodes could do without one node."""
+
+    quorate: bool
+    """Whether they have a majority of the votes."""
+    can_recover: bool
+    """Whether enough of them run HA's services to take guests over."""
+    resets: tuple[Reset, ...]
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,6 +103,14 @@ class Situation:
     daemons: bool = True
     """Whether HA is running."""
     disarmed: bool = False
+    lrms: frozenset[str] = frozenset()
+    """The nodes that run pve-ha-lrm."""
+    crms: frozenset[str] = frozenset()
+    """The nodes that run pve-ha-crm."""
+    armed: frozenset[str] = frozenset()
+    """The nodes whose watchdog is armed."""
+    running: Mapping[str, Collection[int]] = field(default_factory=dict)
+    """The guests that run on each node."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,18 +123,44 @@ class Loss:
     guests: tuple[Consequence, ...]
     shutdown: OnShutdown
     reboot: OnShutdown
+    stopped: tuple[Consequence, ...] = ()
+    """The guests that are off. None of them starts, but HA may give one to another node."""
+    resets: tuple[Reset, ...] = ()
+
+
+def has_majority(shape: Shape, *, without: Set[str]) -> bool:
+    """Returns whether the present nodes, apart from those in ``without``, have more than half of all votes.
+
+    HA needs such a majority even if Corosync's options grant quorum with fewer votes.
+    """
+    plain = replace(shape, rules=Rules(), expected=None)
+    return has_quorum(plain, plain.present_nodes - without, device=plain.device_present)
+
+
+def survivors(node: str, shape: Shape, situation: Situation) -> Survivors:
+    """Returns what the other nodes could do if ``node`` were lost."""
+    if shape.device is not None and shape.device.guest_node == node:
+        shape = replace(shape, device=replace(shape.device, present=False))
+    others = shape.present_nodes - {node}
+    # Only pve-ha-lrm confirms the heartbeats that renew a lease.
+    has_lease = has_majority(shape, without={node, *(others - situation.lrms)})
+    reset = () if has_lease else sorted(others & situation.armed)
+    return Survivors(
+        has_majority(shape, without={node}),
+        has_lease and bool(others & situation.crms),
+        tuple(Reset(name, tuple(sorted(situation.running.get(name, ())))) for name in reset),
+    )
 
 
 def node_loss(
-    node: str, outlook: Outlook | None, running: Collection[int], situation: Situation, *, quorate: bool
+    node: str, outlook: Outlook | None, vmids: Collection[int], situation: Situation, others: Survivors
 ) -> Loss:
     """Returns what would happen to a node's guests if the node were lost.
 
-    The result covers the guests that run on the node or that HA is about to start there. It leaves out guests
-    whose requested state is ``stopped`` or ``disabled``. ``quorate`` is whether the other nodes have a
-    majority of the votes.
+    ``vmids`` are all guests of the node. ``Loss.guests`` has those that run or that HA is about to start. A
+    guest whose requested state is ``stopped`` or ``disabled`` counts as off.
     """
-    running_sids = {sid_of(vmid) for vmid in running}
+    running_sids = {sid_of(vmid) for vmid in situation.running.get(node, ())}
     resources = situation.resources
     sids = {sid for sid in running_sids if sid not in resources or resources[sid].request not in _KEPT_OFF}
     sids |= {
@@ -108,28 +168,35 @@ def node_loss(
         for sid, resource in resources.items()
         if resource.node == node and resource.request is Request.STARTED
     }
-    guests = tuple(_fate(sid, node, outlook, situation, quorate) for sid in sorted(sids, key=vmid_of))
+    outlook = outlook or Outlook(node, {}, {})
+    guests = tuple(_fate(sid, outlook, situation, others) for sid in sorted(sids, key=vmid_of))
+    off = (sid for sid in map(sid_of, sorted(vmids)) if sid not in sids)
+    stopped = tuple(_fate(sid, outlook, situation, others) for sid in off)
+    recovers = others.quorate and others.can_recover
     shutdown, reboot = _POLICY_OUTCOMES[situation.policy]
-    if not quorate and shutdown is OnShutdown.RECOVER:
+    if not recovers and shutdown is OnShutdown.RECOVER:
         shutdown = OnShutdown.WAIT
-    if not quorate and reboot is OnShutdown.RECOVER:
+    if not recovers and reboot is OnShutdown.RECOVER:
         reboot = OnShutdown.WAIT
-    return Loss(node, quorate, guests, shutdown, reboot)
+    if situation.disarmed or not situation.daemons:
+        shutdown = reboot = OnShutdown.WAIT
+    return Loss(node, others.quorate, guests, shutdown, reboot, stopped, others.resets)
 
 
-def _fate(sid: str, node: str, outlook: Outlook | None, situation: Situation, quorate: bool) -> Consequence:
-    vmid, cause = vmid_of(sid), _stay_off_cause(sid, situation, quorate)
+def _fate(sid: str, outlook: Outlook, situation: Situation, others: Survivors) -> Consequence:
+    target, shortage = outlook.moves.get(sid, ""), outlook.shortages.get(sid) or outlook.left_behind.get(sid)
+    status, cause = situation.statuses.get(sid), _stay_off_cause(sid, situation, others.quorate)
+    if not cause and target and not others.can_recover:
+        cause = "agents"
+    elif not cause and target and (status is None or not status.seen):
+        cause = "unprotected"
+    elif not cause and not target and shortage is None:
+        cause = "frozen"
+    immovable = outlook.immovable.get(sid) or (shortage.message if shortage and not target else "")
     if cause:
-        return Consequence(vmid, "", cause, _STAYS_OFF[cause].format(node=node))
-    target = outlook.moves.get(sid, "") if outlook is not None else ""
-    shortage = outlook.shortages.get(sid) if outlook is not None else None
-    if shortage is not None:
-        return Consequence(vmid, target, shortage.cause, shortage.message)
-    return (
-        Consequence(vmid, target)
-        if target
-        else Consequence(vmid, "", "frozen", _STAYS_OFF["frozen"].format(node=node))
-    )
+        return Consequence(vmid_of(sid), "", cause, _STAYS_OFF[cause].format(node=outlook.node), immovable)
+    cause, message = shortage or ("", "")
+    return Consequence(vmid_of(sid), target, cause, message, immovable)
 
 
 def _stay_off_cause(sid: str, situation: Situation, quorate: bool) -> str:
@@ -138,6 +205,8 @@ def _stay_off_cause(sid: str, situation: Situation, quorate: bool) -> str:
         return "unmanaged"
     if resource.request is Request.IGNORED:
         return "ignored"
+    if resource.request is Request.DISABLED:
+        return "disabled"
     if not situation.daemons:
         return "daemons"
     if situation.disarmed:

@@ -8,11 +8,12 @@ Existing clients and scripts depend on the wording of the status texts.
 from __future__ import annotations
 
 import time
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
 from kvorum.ha.admission import Shortage
-from kvorum.ha.model import Disarm, ManagerStatus, Mode, NodeState, Request, Resource, State, Status
+from kvorum.ha.model import Disarm, ManagerStatus, Mode, NodeState, Request, Resource, State, Status, sid_of
+from kvorum.ha.protection import Gap, Kind
 from kvorum.ha.reports import ENABLE, CrmReport, LateReset, LrmReport
 from kvorum.ha.timing import Timing
 from kvorum.ha.waits import Cause
@@ -53,6 +54,8 @@ class Facts:
     """The nodes whose watchdog resets them later than usual."""
     quorum_reason: str = ""
     """Why the store is read-only, with the remedy."""
+    gaps: Sequence[Gap] = ()
+    """The gaps in HA's protection, apart from the ``shortages``."""
 
 
 def overview(facts: Facts) -> list[Row]:
@@ -72,7 +75,15 @@ def overview(facts: Facts) -> list[Row]:
     if facts.master or facts.resources or facts.crms or facts.lrms:
         rows += [_lrm(node, facts) for node in sorted(facts.nodes)]
     sids = sorted(facts.resources.keys() | facts.record.resources.keys(), key=_sort_key)
-    return rows + [_service(sid, facts) for sid in sids]
+    rows += [_service(sid, facts) for sid in sids]
+    by_id = {row["id"]: row for row in rows}
+    for gap in facts.gaps:
+        row = by_id.get(f"service:{sid_of(gap.vmid)}" if gap.vmid else f"lrm:{gap.node}", {})
+        if gap.kind is Kind.IMMOVABLE:
+            row["kvorum-immovable"] = gap.reason
+        if "kvorum-waits" not in row and (gap.vmid or "timestamp" in row):
+            _add_trouble(row, gap.sentence)
+    return rows
 
 
 def _master(facts: Facts) -> Row:

@@ -12,6 +12,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
+from kvorum.cluster.current import configuration_of
+from kvorum.cluster.quorum import Device, Shape, Voter
+from kvorum.guests import owners
 from kvorum.guests.status.statistics import read_records
 from kvorum.ha import changes, reports
 from kvorum.ha.admission import Cause, Outlook, Shortage, outlooks
@@ -20,11 +23,16 @@ from kvorum.ha.changes import read_status
 from kvorum.ha.daemons.facts import GuestFacts
 from kvorum.ha.daemons.fit import Cluster, remarks
 from kvorum.ha.daemons.replicas import Coverage
-from kvorum.ha.model import ManagerStatus, Node, Resource, vmid_of
-from kvorum.ha.node_loss import Situation
+from kvorum.ha.model import ManagerStatus, Mode, Node, Resource, vmid_of
+from kvorum.ha.node_loss import Loss, Situation, node_loss, survivors
 from kvorum.ha.round import Facts
+from kvorum.replication import failover
+from kvorum.replication.freshness import Freshness
+from kvorum.replication.freshness_reader import FreshnessReader
 from kvorum.store import Store
 
+DEVICE_KEY = "ha-qdevice"
+"""The key under which a node publishes whether it has the QDevice's vote, as ``1`` or ``0``."""
 _OUTCOME_TEXTS = dict.fromkeys(Cause, "can't start elsewhere") | {Cause.REPLICA: "stays off"}
 
 
@@ -36,6 +44,8 @@ class _CacheKey:
     nodes: dict[str, Node]
     replicas: Coverage
     cluster: Cluster
+    points: dict[str, bytes]
+    """The announced restore points. A guest fails over to the node with the newest one."""
 
 
 class Prospects:
@@ -44,6 +54,8 @@ class Prospects:
     def __init__(self, store: Store) -> None:
         self._store = store
         self._guests = GuestFacts(store)
+        self._freshness = FreshnessReader(store)
+        self._resources: dict[str, Resource] = {}
         self._cache: tuple[_CacheKey, tuple[Outlook, ...]] | None = None
 
     def outlooks(self) -> tuple[Outlook, ...]:
@@ -53,11 +65,16 @@ class Prospects:
         """
         nodes = self._nodes()
         key = _CacheKey(
-            self._store.version, nodes, self._guests.replicas.coverage(), self._guests.fits.cluster()
+            self._store.version,
+            nodes,
+            self._guests.replicas.coverage(),
+            self._guests.fits.cluster(),
+            dict(self._store.published(failover.KEY)),
         )
         if self._cache is None or self._cache[0] != key:
             constraints = changes.read(self._store).constraints(tuple(nodes))
-            facts = Facts(nodes, self._guests.resources(), constraints, self._guests.scheduler())
+            self._resources = self._guests.resources()
+            facts = Facts(nodes, self._resources, constraints, self._guests.scheduler())
             self._cache = key, outlooks(read_status(self._store), facts)
         return self._cache[1]
 
@@ -80,10 +97,64 @@ class Prospects:
     def situation(self) -> Situation:
         """Returns the cluster-wide state of HA that ``node_loss`` needs."""
         status: ManagerStatus = read_status(self._store)
-        resources: dict[str, Resource] = self._guests.resources()
-        daemons = reports.daemons_run(self._store)
-        policy, disarmed = self._guests.shutdown_policy(), status.disarm is not None
-        return Situation(resources, status.resources, policy, daemons=daemons, disarmed=disarmed)
+        self.outlooks()  # reads the resources
+        lrms = reports.lrm_reports(self._store)
+        armed = (node for node, lrm in lrms.items() if lrm.state == "active" and lrm.mode is not Mode.DISARM)
+        return Situation(
+            self._resources,
+            status.resources,
+            self._guests.shutdown_policy(),
+            daemons=reports.daemons_run(self._store),
+            disarmed=status.disarm is not None,
+            lrms=frozenset(lrms),
+            crms=frozenset(reports.crm_reports(self._store)),
+            armed=frozenset(armed),
+            running=self._running(),
+        )
+
+    def shape(self) -> Shape:
+        """Returns the voters as the store knows them. The QDevice is present unless a node says otherwise."""
+        store, configuration = self._store, configuration_of(self._store)
+        voters = tuple(Voter(member.name, member.votes, member.online) for member in store.membership.members)
+        if configuration is None:
+            return Shape(voters)
+        # The list of members follows a change of corosync.conf with a delay.
+        listed = {node.name for node in configuration.nodes}
+        voters, device = tuple(voter for voter in voters if voter.name in listed), configuration.device
+        present = b"0" not in store.published(DEVICE_KEY).values()
+        if device is None:
+            return Shape(voters)
+        return Shape(voters, Device(device.votes, present, "ffsplit" if device.votes == 1 else "lms"))
+
+    def losses(self, situation: Situation, shape: Shape, *, with_stopped: bool = True) -> list[Loss]:
+        """Returns the consequences of the loss of each node."""
+        by_node = {prediction.node: prediction for prediction in self.outlooks()}
+        vmids: dict[str, list[int]] = {}
+        for vmid, node in owners(self._store.guests()).items() if with_stopped else ():
+            vmids.setdefault(node, []).append(vmid)
+        return [
+            node_loss(
+                name, by_node.get(name), vmids.get(name, ()), situation, survivors(name, shape, situation)
+            )
+            for name in self._store.membership.nodes
+        ]
+
+    def replicas(self, vmid: int) -> tuple[Freshness, ...]:
+        """Returns the state of each of a guest's replicas."""
+        return self._freshness.of(vmid)
+
+    def replica_on(self, vmid: int, node: str) -> Freshness | None:
+        """Returns the replica from which a guest would start on ``node``, if it needs one."""
+        usable = (replica for replica in self.replicas(vmid) if replica.node == node and replica.usable)
+        return max(usable, key=lambda replica: replica.at, default=None)
+
+    def left_behind(self, sid: str, target: str) -> list[str]:
+        """Returns a sentence for each thing that a resource would lose in a failover to ``target``."""
+        return [
+            found.sentence
+            for _, file in self._guests.configs([sid]).values()
+            for found in self._guests.fits.failover(vmid_of(sid), file, target).lost
+        ]
 
     def remarks(self, situation: Situation, targets: Mapping[str, str]) -> dict[str, list[str]]:
         """Returns what each resource would lose on its node in ``targets``, and what is not certain there."""
@@ -98,12 +169,13 @@ class Prospects:
                 by_resource[sid].append(f"It can't migrate before a shutdown. {fit.pinned}")
         return by_resource
 
-    def running(self) -> dict[str, list[int]]:
-        """Returns a mapping from each node to the ids of its running VMs."""
+    def _running(self) -> dict[str, list[int]]:
+        """Returns a mapping from each online node to the ids of its running VMs."""
         by_node = read_records(self._store)
         return {
             node: [record.vmid for record in records if record.status == "running"]
             for node, records in by_node.items()
+            if self._store.membership.is_online(node)
         }
 
     def _nodes(self) -> dict[str, Node]:

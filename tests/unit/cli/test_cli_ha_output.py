@@ -96,3 +96,23 @@ def test_ha_manager_outlook_shows_the_outcome_for_each_guest() -> None:
         "\tat a shutdown: its HA guests move to other nodes first",
         "\tat a reboot: its HA guests move to other nodes first",
     ]
+
+
+def test_ha_manager_outlook_names_resets_stopped_guests_and_the_data_at_risk() -> None:
+    replica = {"job": "100-0", "point": 1e9, "behind": 12.3, "complete": 0}
+    row = {
+        "node": "n2",
+        "guests": [{"vmid": 100, "target": "n3", "replica": replica}],
+        "stopped": [{"vmid": 101, "target": "n3", "replica": replica | {"complete": 1}}, {"vmid": 102}],
+        "resets": [{"node": "n1", "guests": [200, 201]}],
+        "shutdown": "wait",
+        "reboot": "wait",
+    }
+    _, reset, _, at_risk, *stopped = ha.outlook([row], PRESENTATION).splitlines()[:-2]
+    assert reset == "\tn1 is reset by its watchdog, with its guests 200, 201"
+    assert at_risk.endswith("which is 12 s ago.")
+    assert stopped == [
+        "\t101 is off, and moves to n3",
+        "\t\tIts replica has everything.",
+        "\toff, and not available until it is back: 102",
+    ]

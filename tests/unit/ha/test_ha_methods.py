@@ -503,7 +503,7 @@ async def test_the_outlook_of_a_node_has_all_its_running_guests(api: Api) -> Non
     causes = {guest["vmid"]: guest["cause"] for guest in rows["n1"]["guests"]}
     assert causes == {100: "alone", 101: "unmanaged"}
     assert rows["n1"]["quorate"]
-    assert (rows["n1"]["shutdown"], rows["n2"]["guests"]) == ("recover", [])
+    assert (rows["n1"]["shutdown"], rows["n2"]["guests"]) == ("wait", []), "no other node runs HA"
 
 
 FENCE = "/kvorum/cluster/ha/fence-devices"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Mapping
+from typing import Any
 
 from kvorum.cli.arguments import Presentation
 from kvorum.cli.failures import CommandFailure
@@ -45,16 +46,37 @@ def outlook(value: object, presentation: Presentation) -> str:
     text = ""
     for row in rows:
         text += f"If {row['node']} fails:\n"
+        if not row.get("online", True):
+            text += "\tit is offline now\n"
+        for reset in row.get("resets", ()):
+            guests = f", with its guests {', '.join(map(str, reset['guests']))}" if reset["guests"] else ""
+            when = ", also at a shutdown or reboot" if row.get("shutdown_resets") else ""
+            text += f"\t{reset['node']} is reset by its watchdog{guests}{when}\n"
         for guest in row["guests"]:
             where = f"starts on {guest['target']}" if guest.get("target") else "stays off"
             reason = f". {guest['reason']}" if guest.get("reason") else ""
             text += f"\t{guest['vmid']} {where}{reason}\n"
-            text += "".join(f"\t\t{remark}\n" for remark in guest.get("remarks", ()))
+            text += _details(guest)
         if not row["guests"]:
             text += "\tno guest is running there\n"
+        for guest in (guest for guest in row.get("stopped", ()) if guest.get("target")):
+            text += f"\t{guest['vmid']} is off, and moves to {guest['target']}\n{_details(guest)}"
+        if staying := [str(guest["vmid"]) for guest in row.get("stopped", ()) if not guest.get("target")]:
+            text += f"\toff, and not available until it is back: {', '.join(staying)}\n"
         text += f"\tat a shutdown: {_OUTCOME_TEXTS[row['shutdown']]}\n"
         text += f"\tat a reboot: {_OUTCOME_TEXTS[row['reboot']]}\n"
     return text
+
+
+def _details(guest: Mapping[str, Any]) -> str:
+    """Returns the lines below a guest in the outlook."""
+    lines = list(guest.get("remarks", ()))
+    if (replica := guest.get("replica")) and replica["complete"]:
+        lines.insert(0, "Its replica has everything.")
+    elif replica:
+        point = time.strftime("%F %T", time.localtime(replica["point"]))
+        lines.insert(0, f"It would lose what it wrote since {point}, which is {replica['behind']:.0f} s ago.")
+    return "".join(f"\t\t{line}\n" for line in lines)
 
 
 def sections(value: object, presentation: Presentation) -> str:

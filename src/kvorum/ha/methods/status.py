@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import time
 from dataclasses import replace
 from typing import Any, NotRequired, TypedDict
 
@@ -10,23 +11,26 @@ import msgspec
 from pydantic import Field
 
 from kvorum.cluster.current import present_shape
-from kvorum.cluster.quorum import Rules, Shape, has_quorum
 from kvorum.core import property_string
 from kvorum.guests import owners
 from kvorum.ha import config, status_file
+from kvorum.ha.admission import Cause
 from kvorum.ha.changes import read_file, read_status
 from kvorum.ha.config import RESOURCES
 from kvorum.ha.daemons import late_resets
 from kvorum.ha.methods.models import AUDIT, Row
 from kvorum.ha.model import sid_of
-from kvorum.ha.node_loss import Loss, OnShutdown, node_loss
+from kvorum.ha.node_loss import Consequence, OnShutdown
 from kvorum.ha.overview import Facts, overview
 from kvorum.ha.prospects import Prospects
+from kvorum.ha.protection import Gaps, Kind
 from kvorum.ha.reports import crm_reports, lrm_reports
 from kvorum.interface import Boolean, Command, Context, NoParameters, Parameters, method
 from kvorum.replication import failover
 from kvorum.store import Store
 from kvorum.store.options import cluster_option
+
+_IN_STATUS = (Kind.IMMOVABLE, Kind.NEGLECTED, Kind.MAJORITY)
 
 
 class StatusQuestion(Parameters):
@@ -61,11 +65,34 @@ async def current(ctx: Context, p: StatusQuestion) -> list[Row]:
             {sid_of(entry.vmid): entry for entry in failover.read_all(store)},
             late_resets.read(store, store.membership.nodes),
             quorum_reason=store.membership.reason,
+            gaps=[gap for gap in Gaps(store, ctx.service(Prospects)).find() if gap.kind in _IN_STATUS],
         )
     )
     if p.verbose:
         rows.append({"id": "full", "type": "full", "node": store.node, "status": "", "full": _full(store)})
     return rows
+
+
+class DataAtRisk(TypedDict):
+    """The replica from which a guest would start."""
+
+    job: str
+    point: float
+    """The time of its newest restore point, in Unix seconds."""
+    behind: float
+    """How many seconds of writes would be lost now."""
+    complete: bool
+    """Whether the replica has everything."""
+    neglect: NotRequired[str]
+    """A code such as ``disabled`` that says why no job keeps the replica fresh."""
+
+
+class NodeReset(TypedDict):
+    """A healthy node that its watchdog would reset."""
+
+    node: str
+    guests: list[int]
+    """All VMs that run on that node, including those that are not under HA."""
 
 
 class GuestFate(TypedDict):
@@ -80,6 +107,10 @@ class GuestFate(TypedDict):
     """The cause as a sentence."""
     remarks: NotRequired[list[str]]
     """What the guest would lose on its target node, and what is not known about that node."""
+    replica: NotRequired[DataAtRisk]
+    """Missing if the guest has no target, or if the target uses the same disks."""
+    immovable: NotRequired[str]
+    """Why the running guest would not migrate away before a maintenance or a shutdown."""
 
 
 class NodeOutlook(TypedDict):
@@ -93,6 +124,13 @@ class NodeOutlook(TypedDict):
     shutdown: OnShutdown
     """What happens to the node's HA guests after an orderly shutdown."""
     reboot: OnShutdown
+    online: bool
+    stopped: list[GuestFate]
+    """The guests that are off, and the templates. None of them starts, but HA gives some to a ``target``."""
+    resets: list[NodeReset]
+    """The other nodes that would be reset, because they could no longer renew their leases."""
+    shutdown_resets: bool
+    """Whether an orderly shutdown or reboot of the node would reset these nodes too."""
 
 
 @method(
@@ -107,49 +145,60 @@ async def outlook(ctx: Context, p: NoParameters) -> list[NodeOutlook]:
     The result has one entry for each node.
     """
     prospects = ctx.service(Prospects)
-    by_node = {prediction.node: prediction for prediction in prospects.outlooks()}
-    running, situation = prospects.running(), prospects.situation()
-    targets = {sid: target for prediction in by_node.values() for sid, target in prediction.moves.items()}
-    remarks = prospects.remarks(situation, targets)
     shape, _ = await present_shape(ctx.store)
+    situation = prospects.situation()
+    losses = prospects.losses(situation, shape if shape.device is not None else prospects.shape())
+    targets = {
+        sid_of(guest.vmid): guest.target
+        for loss in losses
+        for guest in (*loss.guests, *loss.stopped)
+        if guest.target
+    }
+    remarks = prospects.remarks(situation, targets)
+
+    def fates(guests: tuple[Consequence, ...]) -> list[GuestFate]:
+        return [_fate(guest, prospects, remarks.get(sid_of(guest.vmid), [])) for guest in guests]
+
     return [
-        _to_node_outlook(
-            node_loss(
-                name,
-                by_node.get(name),
-                running.get(name, ()),
-                situation,
-                quorate=majority_without(shape, name),
-            ),
-            remarks,
+        NodeOutlook(
+            node=loss.node,
+            quorate=loss.quorate,
+            guests=fates(loss.guests),
+            shutdown=loss.shutdown,
+            reboot=loss.reboot,
+            online=ctx.store.membership.is_online(loss.node),
+            stopped=fates(loss.stopped),
+            resets=[NodeReset(node=reset.node, guests=list(reset.guests)) for reset in loss.resets],
+            shutdown_resets=bool(loss.resets),
         )
-        for name in ctx.store.membership.nodes
+        for loss in losses
     ]
 
 
-def majority_without(shape: Shape, node: str) -> bool:
-    """Returns whether the nodes other than ``node`` have more than half of all votes.
-
-    HA needs such a majority even if Corosync's options grant quorum with fewer votes.
-    """
-    plain = replace(shape, rules=Rules(), expected=None)
-    return has_quorum(plain, plain.present_nodes - {node}, device=plain.device_present)
-
-
-def _to_node_outlook(loss: Loss, remarks: dict[str, list[str]]) -> NodeOutlook:
-    guests = []
-    for guest in loss.guests:
-        fate = GuestFate(vmid=guest.vmid)
-        if guest.target:
-            fate["target"] = guest.target
-            if sentences := remarks.get(sid_of(guest.vmid)):
-                fate["remarks"] = sentences
-        if guest.cause:
-            fate["cause"], fate["reason"] = guest.cause, guest.message
-        guests.append(fate)
-    return NodeOutlook(
-        node=loss.node, quorate=loss.quorate, guests=guests, shutdown=loss.shutdown, reboot=loss.reboot
-    )
+def _fate(guest: Consequence, prospects: Prospects, remarks: list[str]) -> GuestFate:
+    fate = GuestFate(vmid=guest.vmid)
+    if guest.target:
+        fate["target"] = guest.target
+    if guest.cause:
+        fate["cause"], fate["reason"] = guest.cause, guest.message
+    if guest.immovable:
+        fate["immovable"] = guest.immovable
+    if guest.target and (replica := prospects.replica_on(guest.vmid, guest.target)):
+        behind = round(replica.behind_s(time.time()), 1)
+        fate["replica"] = DataAtRisk(
+            job=replica.job, point=replica.at, behind=behind, complete=replica.has_everything
+        )
+        if replica.neglect:
+            fate["replica"]["neglect"] = str(replica.neglect)
+            remarks = [*remarks, f"Its replica gets older and older, because {replica.neglect_text}."]
+    elif guest.cause == Cause.REPLICA:
+        unusable = (replica for replica in prospects.replicas(guest.vmid) if not replica.usable)
+        remarks = [
+            f"The replica of job {each.job} is unusable, because {each.unusable_text}." for each in unusable
+        ]
+    if remarks:
+        fate["remarks"] = remarks
+    return fate
 
 
 @method("GET", "/cluster/ha/status/manager_status", permission=AUDIT)

@@ -13,7 +13,7 @@ from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.ha.daemons.measurements import Measurements
 from kvorum.ha.daemons.watchdog_devices import explain
 from kvorum.ha.methods.models import AUDIT
-from kvorum.ha.methods.status import majority_without
+from kvorum.ha.node_loss import has_majority
 from kvorum.ha.reports import ENABLE, WatchdogReport, lrm_reports
 from kvorum.ha.watchdogs import Driver
 from kvorum.interface import (
@@ -169,7 +169,7 @@ async def _check_idle(ctx: Context) -> None:
             f"HA has armed the watchdog of {node}. Move its guests away first: "
             f"ha-manager crm-command node-maintenance enable {node}"
         )
-    if armed and not majority_without((await present_shape(ctx.store))[0], node):
+    if armed and not has_majority((await present_shape(ctx.store))[0], without={node}):
         raise KvorumError(
             f"Without {node} the cluster has no majority, so the test would also reset {', '.join(armed)}. "
             "Repeat it when more nodes are online."

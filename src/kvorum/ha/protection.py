@@ -1,0 +1,114 @@
+"""Finds the gaps in HA's protection: what would go wrong at a node's failure or maintenance.
+
+    for gap in Gaps(store, prospects).find():
+        print(gap.sentence)
+
+The status, the list of problems, the cluster's log and the warnings of commands all use this one list.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from enum import StrEnum
+
+from kvorum.ha import reports
+from kvorum.ha.admission import Cause, Outlook
+from kvorum.ha.config import RESOURCES
+from kvorum.ha.model import sid_of, vmid_of
+from kvorum.ha.node_loss import Loss
+from kvorum.ha.prospects import Prospects
+from kvorum.replication.freshness import Neglect
+from kvorum.store import Store
+
+_ABANDONED = frozenset({Neglect.NO_JOB, Neglect.REMOVING, Neglect.DISABLED, Neglect.NO_SCHEDULE})
+"""Replication itself reports the jobs that fail or are overdue."""
+
+
+class Kind(StrEnum):
+    """What would go wrong. Each value is the start of the gap's sentence."""
+
+    STAYS_OFF = "If {node} fails, {sid} can't start on another node."
+    NO_ROOM = "If {node} fails, {sid} may not fit on another node."
+    IMMOVABLE = "{sid} can't migrate, so it stays on {node} in a maintenance, and is stopped for a reboot."
+    NEGLECTED = "If {node} fails, {sid} starts from a replica that no job keeps fresh."
+    LEAVES_BEHIND = "If {node} fails, {sid} starts without a part of its configuration."
+    MAJORITY = "If {node} fails, HA can't start guests, because the other nodes have no majority."
+
+
+@dataclass(frozen=True, slots=True)
+class Gap:
+    """One gap. Two gaps are equal if they have the same kind, subject and cause, whatever their wording."""
+
+    kind: Kind
+    vmid: int
+    """0 if the gap is about a node."""
+    cause: str
+    node: str = field(compare=False)
+    reason: str = field(compare=False)
+    """The cause as sentences."""
+    is_started: bool = field(default=True, compare=False)
+    """Whether HA is to keep the guest running."""
+
+    @property
+    def sentence(self) -> str:
+        """Says what would go wrong, and why."""
+        return f"{self.kind.format(node=self.node, sid=sid_of(self.vmid))} {self.reason}"
+
+
+class Gaps:
+    """Derives the gaps from HA's predictions."""
+
+    def __init__(self, store: Store, prospects: Prospects) -> None:
+        self._store, self._prospects = store, prospects
+
+    def find(self) -> list[Gap]:
+        """Returns all gaps. There are none while HA is not used. Raises the errors of ``read_status``."""
+        if not self._is_used():
+            return []
+        prospects = self._prospects
+        gaps = [gap for outlook in prospects.outlooks() for gap in self._of_guests(outlook)]
+        losses = prospects.losses(prospects.situation(), prospects.shape(), with_stopped=False)
+        online = self._store.membership.online
+        return gaps + [gap for loss in losses if loss.node in online and (gap := _of_node(loss))]
+
+    def of_guest(self, vmid: int) -> list[Gap]:
+        """Returns the gaps of one guest, including what a failover would leave behind."""
+        sid, gaps = sid_of(vmid), list[Gap]()
+        for outlook in self._prospects.outlooks() if self._is_used() else ():
+            gaps += [gap for gap in self._of_guests(outlook) if gap.vmid == vmid]
+            for reason in (
+                self._prospects.left_behind(sid, outlook.moves[sid]) if sid in outlook.moves else ()
+            ):
+                # The sentence may name the target, which is no part of the cause.
+                cause = reason.replace(f"'{outlook.moves[sid]}'", "").replace(f"'{outlook.node}'", "")
+                gaps.append(Gap(Kind.LEAVES_BEHIND, vmid, cause, outlook.node, reason))
+        return gaps
+
+    def _is_used(self) -> bool:
+        """Returns whether HA could move a guest. On a single node, it only restarts guests."""
+        store, file = self._store, self._store.read(RESOURCES)
+        return bool(file and file.data and len(store.membership.nodes) > 1 and reports.lrm_reports(store))
+
+    def _of_guests(self, outlook: Outlook) -> Iterator[Gap]:
+        node = outlook.node
+        for sid, (cause, message) in (*outlook.shortages.items(), *outlook.left_behind.items()):
+            kind = Kind.NO_ROOM if cause is Cause.MEMORY else Kind.STAYS_OFF
+            yield Gap(kind, vmid_of(sid), cause, node, message, is_started=sid in outlook.shortages)
+        for sid, reason in outlook.immovable.items():
+            yield Gap(Kind.IMMOVABLE, vmid_of(sid), "", node, reason)
+        for sid, target in outlook.moves.items():
+            replica = self._prospects.replica_on(vmid_of(sid), target)
+            if replica is not None and replica.neglect in _ABANDONED:
+                reason = f"{replica.neglect_text[0].upper()}{replica.neglect_text[1:]}."
+                yield Gap(Kind.NEGLECTED, vmid_of(sid), str(replica.neglect), node, reason)
+
+
+def _of_node(loss: Loss) -> Gap | None:
+    if not loss.resets and all(guest.cause not in ("quorum", "agents") for guest in loss.guests):
+        return None
+    sentences = ["Too few of them run HA's services."] if loss.quorate else []
+    for node, guests in loss.resets:
+        running = f", with its guests {', '.join(map(str, guests))}" if guests else ""
+        sentences.append(f"{node} is reset by its watchdog{running}.")
+    return Gap(Kind.MAJORITY, 0, loss.node, loss.node, " ".join(sentences) or "Its guests stay off.")
