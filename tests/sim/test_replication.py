@@ -49,6 +49,9 @@ class FakeVolumes(Volumes):
         self.blocks[volume] = [0] * size_bytes
         return volume
 
+    async def exists(self, volume: str) -> bool:
+        return volume in self.blocks
+
     async def grow(self, volume: str, size_bytes: int) -> None:
         self.step()
         blocks = self.blocks[volume]

@@ -121,7 +121,9 @@ class Changes:
                         log_line(notice)
                 options = replace(options, changes=settings)
                 changed = staged(config, options) if running else applied_to_stopped(config, options)
-                await self._registry.replace(config, changed, who=who, digest=digest)
+                # A new volume can get the name of a disk that the configuration names, but that is gone.
+                made = {*operation.note.volumes} - {*map(str, _volumes(config, dropped_keys))}
+                await self._registry.replace(config, changed, who=who, digest=digest, rewritten=made)
             if running:
                 await self._hotplug_pending(changed, settings.keys() | options.delete, who, log_line)
 

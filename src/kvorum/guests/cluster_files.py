@@ -14,4 +14,5 @@ FILES = (
         remove_node=lambda text, node: "\n" if text.strip() == node.name else text,
     ),
     ClusterFile(FIREWALL_FILE),
+    ClusterFile("disk-ids/{vmid}"),
 )

@@ -8,10 +8,11 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import re
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping, Sequence
 
 from kvorum.core.errors import Conflict, KvorumError
 from kvorum.core.memo import MemoEach
+from kvorum.guests import disk_ids
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.errors import GuestError
 from kvorum.store import Delete, Edit, Expect, File, MakeDirectory, Store, Write, edit_files, expect_digest
@@ -129,7 +130,8 @@ class Registry:
         """Write a new guest's configuration. Raises ``Conflict`` if any node uses the id."""
         if owner := self.owner(config.vmid):
             raise Conflict(f"VM {config.vmid} already exists on node '{owner}'")
-        await self._write(config, Expect(self.path(config.vmid), None), who)
+        ids = disk_ids.following(self.store, None, config)
+        await self._write(config, Expect(self.path(config.vmid), None), who, ids)
 
     async def edit(
         self,
@@ -146,23 +148,35 @@ class Registry:
         given and does not match the current configuration.
         """
         file = self.file(vmid)
-        config = GuestConfig.parse(vmid, file.text, file.path, file.version).edit(changes, delete)
+        before = GuestConfig.parse(vmid, file.text, file.path, file.version)
+        config = before.edit(changes, delete)
         expect = expect_digest(file, file.path, digest) if digest else Expect(file.path, file.version)
-        await self._write(config, expect, who)
+        await self._write(config, expect, who, disk_ids.following(self.store, before, config))
         return config
 
-    async def replace(self, before: GuestConfig, after: GuestConfig, *, who: str, digest: str = "") -> None:
+    async def replace(
+        self,
+        before: GuestConfig,
+        after: GuestConfig,
+        *,
+        who: str,
+        digest: str = "",
+        moved: Mapping[str, str] | None = None,
+        rewritten: Collection[str] = (),
+    ) -> None:
         """Replace the old configuration (``before``) with a new one (``after``).
 
         The old configuration must be one that this registry has read or written. Raises ``Conflict`` if that
-        configuration or ``digest`` is out of date.
+        configuration or ``digest`` is out of date. For ``moved`` and ``rewritten``, see
+        ``disk_ids.following``.
         """
         file = self.file(before.vmid)
         written, version = self._written.get(before.vmid, (None, None))
         if file.version != (version if written is before else before.version):
             raise Conflict(f"another user changed '{file.path}' in the meantime; try again")
         expect = expect_digest(file, file.path, digest) if digest else Expect(file.path, file.version)
-        await self._write(after, expect, who)
+        ids = disk_ids.following(self.store, before, after, moved=moved, rewritten=rewritten)
+        await self._write(after, expect, who, ids)
 
     async def remove(self, vmid: int, who: str) -> None:
         """Remove a guest's configuration."""
@@ -184,7 +198,7 @@ class Registry:
         await edit_files(self.store, change, who=who)
         self._written.pop(vmid, None)
 
-    async def _write(self, config: GuestConfig, expect: Expect, who: str) -> None:
+    async def _write(self, config: GuestConfig, expect: Expect, who: str, ids: Sequence[Write]) -> None:
         operation = Write.of(expect.path, config.document.render())
-        version = await self.store.transact([operation], [expect], who=who)
+        version = await self.store.transact([operation, *ids], [expect], who=who)
         self._written[config.vmid] = config, version

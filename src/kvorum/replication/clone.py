@@ -15,6 +15,7 @@ from kvorum.guests import GuestConfig, GuestManager
 from kvorum.guests.clone import plan
 from kvorum.guests.clone.plan import CloneOptions
 from kvorum.guests.config.devices import boot_order
+from kvorum.guests.config.drives import is_foreign
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.volumes.unfinished import Unfinished
 from kvorum.interface import TaskLog
@@ -53,12 +54,14 @@ async def clone(
             unfinished.operation(newid, "clone", creates_guest=True, log=log) as operation,
         ):
             original = GuestConfig.parse(replica.vmid, point.config)
-            new, warnings = cloned(original, newid, point.disks.keys(), manager.registry.path(newid), name)
+            # An older version may have replicated a disk of another guest.
+            disks = {k: v for k, v in point.disks.items() if not is_foreign(replica.vmid, original.disks[k])}
+            new, warnings = cloned(original, newid, disks.keys(), manager.registry.path(newid), name)
             for warning in warnings:
                 log.warn(warning)
             await manager.registry.create(new, who)
             new_disks = {}
-            for key, name in point.disks.items():
+            for key, name in disks.items():
                 source = VolumeId.parse(name)
                 kind, disk = storages.of(source), original.disks[key]
                 format = "raw" if key == "tpmstate0" else kind.format(source)

@@ -18,6 +18,7 @@ import msgspec
 
 from kvorum.core import sections
 from kvorum.core.features import GENERATIONS
+from kvorum.guests import disk_ids
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.fit.model import local_disks
 from kvorum.replication.replica import Replica, same_guest
@@ -50,6 +51,8 @@ class Copy(msgspec.Struct, frozen=True, kw_only=True):
     """Maps each disk's key to the id of the original volume on the source node."""
     uuid: str = ""
     """The guest's SMBIOS UUID."""
+    ids: Mapping[str, str] = {}
+    """Maps each disk's key to the original disk's id. It is empty for a restore point from before the ids."""
 
 
 class Failover(msgspec.Struct, frozen=True, kw_only=True):
@@ -87,6 +90,8 @@ class Needs(NamedTuple):
     """The guest's local disks, as a mapping from disk key to volume id."""
     uuid: str = ""
     """The guest's SMBIOS UUID."""
+    ids: disk_ids.Ids | None = None
+    """The ids of the guest's disks, or ``None`` if the disks are still known by their names."""
 
 
 def identity(config: GuestConfig) -> str:
@@ -137,26 +142,39 @@ def read_shared_storages(store: Store) -> frozenset[str]:
     return shared_storages(file.text if file is not None else "")
 
 
-def needs(config: GuestConfig, shared: Collection[str]) -> Needs | None:
-    """Returns what a replica of the guest must contain, or ``None`` if the guest has no local disks."""
+def needs(config: GuestConfig, shared: Collection[str], ids: disk_ids.Ids | None = None) -> Needs | None:
+    """Returns what a replica of the guest must contain, or ``None`` if the guest has no local disks.
+
+    ``ids`` is the result of ``disk_ids.read``. Without it, only restore points from before the ids count.
+    """
     disks = {key: str(disk.volume) for key, disk in local_disks(config, shared).items()}
-    return Needs(identity(config), disks, uuid_of(config)) if disks else None
+    return Needs(identity(config), disks, uuid_of(config), ids) if disks else None
+
+
+def read_needs(store: Store, config: GuestConfig) -> Needs | None:
+    """Like ``needs``, but reads the shared storages and the ids from the store."""
+    return needs(config, read_shared_storages(store), disk_ids.read(store, config.vmid))
+
+
+def held(needs: Needs, copy: Copy) -> dict[str, str]:
+    """Returns the part of ``needs.disks`` of which a restore point has a copy."""
+    return {
+        key: volume
+        for key, volume in needs.disks.items()
+        if key in copy.disks
+        and same_guest(copy, needs)
+        and disk_ids.of(needs.ids, volume).matches(copy.ids.get(key, ""), copy.disks[key])
+    }
 
 
 def newest(needs: Needs, vmid: int, copies: Iterable[Copy]) -> Copy | None:
     """Returns the newest restore point in ``copies`` that contains all of the guest's current local disks.
 
-    A disk counts only if it was copied from the volume that the guest uses now. For example, a failover to
-    node B gives the guest new volumes. The restore points on node C were copied from the old volumes, so they
-    are ignored. Node C is usable again once node B has replicated to it.
+    A copy counts only if it has the disk's present id. For example, a failover to node B ends the ids of the
+    guest's disks. The restore points on node C have the old ids, so they are ignored. Node C is usable again
+    once node B has replicated to it.
     """
-    complete = [
-        copy
-        for copy in copies
-        if copy.vmid == vmid
-        and same_guest(copy, needs)
-        and all(copy.disks.get(key) == volume for key, volume in needs.disks.items())
-    ]
+    complete = [copy for copy in copies if copy.vmid == vmid and held(needs, copy) == needs.disks]
     return max(complete, key=lambda copy: copy.at, default=None)
 
 
@@ -173,7 +191,7 @@ def copy_of(replica: Replica) -> Copy | None:
     sources = {key: str(config.disks[key].volume) for key in point.disks if key in config.disks}
     return Copy(
         job=replica.job, vmid=replica.vmid, guest=replica.guest, at=point.at, disks=sources,
-        uuid=uuid_of(config),
+        uuid=uuid_of(config), ids=point.ids,
     )  # fmt: skip
 
 

@@ -79,7 +79,7 @@ class Failovers:
 
         An unchanged list is repeated every ``PUBLISH_INTERVAL_S`` seconds. An empty list is not repeated.
         """
-        replicas = await asyncio.to_thread(self._receiver.replicas.all)
+        replicas = await asyncio.to_thread(self._receiver.replicas.existing)
         self._copies.keep_only({replica.job for replica in replicas})
         data, (published_at, published) = (
             failover.encode(filter(None, map(self._copy, replicas))),
@@ -174,7 +174,7 @@ class Failovers:
         if file is None:
             return
         if job is not None:
-            needs = failover.needs(GuestConfig.parse(vmid, file.text), failover.read_shared_storages(store))
+            needs = failover.read_needs(store, GuestConfig.parse(vmid, file.text))
             copies = failover.decode(store.published(failover.KEY)).get(job.target, ())
             if needs is not None and failover.newest(needs, vmid, copies) is None:
                 return

@@ -15,7 +15,9 @@ import msgspec
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.memo import Memo, MemoEach
+from kvorum.guests import disk_ids
 from kvorum.guests.config import GuestConfig
+from kvorum.guests.config.drives import is_foreign
 from kvorum.guests.fit.model import local_disks
 from kvorum.replication import failover
 from kvorum.replication.failover import Copy, Needs
@@ -30,6 +32,8 @@ ERRORS_KEY = "replication-errors"
 ERROR_CHARACTERS = 300
 
 _Published = tuple[tuple[str, bytes], ...]
+_Inputs = tuple[File, frozenset[str], File | None]
+"""A guest's configuration, the shared storages, and the file with the ids of its disks."""
 
 
 class _Disks(NamedTuple):
@@ -43,7 +47,7 @@ class FreshnessReader:
     def __init__(self, store: Store) -> None:
         self._store = store
         self._shared = Memo(failover.shared_storages)
-        self._disks: MemoEach[int, tuple[File, frozenset[str]], _Disks] = MemoEach(_disks)
+        self._disks: MemoEach[int, _Inputs, _Disks] = MemoEach(_disks)
         self._copies = Memo(_copies_by_guest)
         self._errors = Memo(_decode_errors)
         self._jobs = Memo(_jobs_by_guest)
@@ -60,7 +64,8 @@ class FreshnessReader:
         node, disks = "", _Disks(None, ())
         if path is not None and (file := store.read(path)) is not None:
             storages, record = store.read("storage.cfg"), failover.read(store, vmid)
-            disks = self._disks.of(vmid, (file, self._shared.of(storages.text if storages else "")))
+            shared = self._shared.of(storages.text if storages else "")
+            disks = self._disks.of(vmid, (file, shared, store.read(disk_ids.path(vmid))))
             node = record.source if record is not None and not record.settled else path.split("/")[1]
         errors = self._errors.of(self._published(ERRORS_KEY)).get(node, {})
         guest = Guest(
@@ -131,14 +136,16 @@ def _jobs_by_guest(all_jobs: Mapping[str, Job]) -> dict[int, list[Job]]:
     return by_guest
 
 
-def _disks(vmid: int, inputs: tuple[File, frozenset[str]]) -> _Disks:
-    file, shared = inputs
+def _disks(vmid: int, inputs: _Inputs) -> _Disks:
+    file, shared, ids = inputs
     try:
         config = GuestConfig.parse(vmid, file.text, file.path)
         excluded = [
-            key for key, disk in local_disks(config, shared).items() if not disk.flag("replicate", True)
+            key
+            for key, disk in local_disks(config, shared).items()
+            if not disk.flag("replicate", True) or is_foreign(vmid, disk)
         ]
         replicated = config.edit({}, frozenset(excluded)) if excluded else config
     except KvorumError:
         return _Disks(None, ())
-    return _Disks(failover.needs(replicated, shared), tuple(excluded))
+    return _Disks(failover.needs(replicated, shared, disk_ids.parse(ids)), tuple(excluded))

@@ -57,6 +57,8 @@ class Point(msgspec.Struct, frozen=True, kw_only=True):
     """The guest's configuration at the time of the restore point."""
     sent_bytes: int = msgspec.field(default=0, name="sent")
     """The number of bytes that the source sent to bring the replica from the previous point to this one."""
+    ids: Mapping[str, str] = {}
+    """The id of each original disk (``guests.disk_ids``), by key. It is empty while a node knows no ids."""
 
     @property
     def snapshot(self) -> str:
@@ -142,6 +144,16 @@ def completed(replica: Replica, point: Point, keep: int, held: Collection[str] =
     newest = points[-max(1, keep) :]
     retained = tuple(candidate for candidate in points if candidate in newest or candidate.id in held)
     return msgspec.structs.replace(replica, points=retained)
+
+
+def without_volumes(replica: Replica, gone: Collection[str]) -> Replica:
+    """Returns the record of a replica that has lost some volumes. Its restore points keep the other disks."""
+    points = (
+        msgspec.structs.replace(point, disks={k: v for k, v in point.disks.items() if v not in gone})
+        for point in replica.points
+    )
+    volumes = {key: entry for key, entry in replica.volumes.items() if entry[0] not in gone}
+    return msgspec.structs.replace(replica, volumes=volumes, points=tuple(p for p in points if p.disks))
 
 
 def find_point(replica: Replica, id: str) -> Point | None:

@@ -40,6 +40,10 @@ class Volumes(ABC):
         """
 
     @abstractmethod
+    async def exists(self, volume: str) -> bool:
+        """Returns whether a volume exists. Raises ``KvorumError`` if its storage can't tell."""
+
+    @abstractmethod
     async def grow(self, volume: str, size_bytes: int) -> None:
         """Enlarge a volume to this size if necessary. The new part reads as zeroes."""
 
@@ -96,6 +100,8 @@ class Disk(msgspec.Struct, frozen=True, kw_only=True):
     size: int
     storage: str
     """The disk's storage on the source."""
+    id: str = ""
+    """The disk's id (``guests.disk_ids``). It is empty while a node knows no ids."""
 
 
 class Replicas:
@@ -111,8 +117,10 @@ class Replicas:
         """The jobs whose replicas are known to have no leftover volumes or snapshots."""
         self.changed = asyncio.Event()
         """Set when a record was written."""
-        self._receiving = set[str]()
-        """The jobs whose volumes are being written."""
+        self._receiving: dict[str, Mapping[str, Disk]] = {}
+        """The disks that are being received, by job."""
+        self._vanished: dict[str, set[str]] = {}
+        """The volumes that ``find_vanished`` has missed, by job."""
         self._expired: dict[str, tuple[Point, ...]] = {}
         """Maps job ids to the expired restore points whose snapshots ``clean_up`` still has to remove."""
         self._readers: Counter[tuple[str, str]] = Counter()
@@ -141,6 +149,26 @@ class Replicas:
         """Returns all records that can be read. This call blocks."""
         return [replica for _, replica in read_all(self._folder, Replica) if isinstance(replica, Replica)]
 
+    def existing(self) -> list[Replica]:
+        """Like ``all``, but leaves out the volumes that ``find_vanished`` has missed. This call blocks."""
+        return [
+            core.without_volumes(replica, gone) if (gone := self._vanished.get(replica.job)) else replica
+            for replica in self.all()
+        ]
+
+    async def find_vanished(self, job: str) -> set[str]:
+        """Returns the volumes of a replica that no longer exist. Raises ``KvorumError``.
+
+        The record keeps them until the next run, because they may come back with their file system.
+        """
+        replica = await self.current(job)
+        volumes = {volume for volume, _ in replica.volumes.values()} if replica is not None else set()
+        gone = {volume for volume in volumes if not await self._volumes.exists(volume)}
+        if gone != self._vanished.get(job, set()):
+            self._vanished[job] = gone
+            self.changed.set()
+        return gone
+
     async def is_ready(self, blank: Replica, disks: Mapping[str, Disk]) -> bool:
         """Returns whether a replica is ready. If so, its volumes can stay open: ``begin`` won't change them.
 
@@ -150,6 +178,8 @@ class Replicas:
         """
         stored = await self.current(blank.job)
         if stored is None or blank.job not in self._tidied or not _is_same_guest(stored, blank):
+            return False
+        if await self.find_vanished(blank.job):
             return False
         return {key: size for key, (_, size) in stored.volumes.items()} == _sizes(disks)
 
@@ -168,6 +198,10 @@ class Replicas:
             await self.remove(job)  # another guest had the same id
             stored = None
         replica = stored or blank
+        if gone := await self.find_vanished(job):
+            replica = core.without_volumes(replica, gone)
+            await self._write(replica)
+            self._tidied.discard(job)
         if job not in self._tidied:
             replica = await self._tidy(replica)
         fresh = core.outdated(replica, sizes)
@@ -196,7 +230,7 @@ class Replicas:
         replica = msgspec.structs.replace(replica, volumes=volumes)
         if replica != stored:
             await self._write(replica)  # the record must be on disk before the volumes get any data
-        self._receiving.add(job)
+        self._receiving[job] = disks
         return replica, fresh
 
     def point(self, job: str, id: str) -> tuple[Replica, Point]:
@@ -238,7 +272,8 @@ class Replicas:
         if replica is None or job not in self._receiving:
             raise ReplicationError(f"replication job {job}: no transfer is in progress")
         held = [id for (job_id, id), readers in self._readers.items() if job_id == job and readers]
-        after = core.completed(replica, point, keep, held)
+        ids = {key: disk.id for key, disk in self._receiving[job].items() if disk.id}
+        after = core.completed(replica, msgspec.structs.replace(point, ids=ids), keep, held)
         assert after.newest is not None
         name = after.newest.snapshot
         volumes = after.newest.disks
@@ -248,7 +283,7 @@ class Replicas:
             await open_volumes.snapshot(opened, name)
         await _await_all(self._volumes.snapshot(volumes[key], name) for key in volumes.keys() - opened)
         await self._write(after)
-        self._receiving.discard(job)
+        self._receiving.pop(job, None)
         self._expired[job] = tuple(old for old in replica.points if old not in after.points)
         return after
 

@@ -103,8 +103,8 @@ class Rollback:
             await self._sender.run(job, log, keep_point=saved)
         except KvorumError as error:
             log.warn(
-                f"the rolled-back disks could not be replicated: {error}; until the job's next run, a "
-                "failover would use the disks from before the rollback"
+                f"the rolled-back disks could not be replicated: {error}; until the job's next run, the "
+                "replica has only the disks from before the rollback"
             )
 
     async def _restore_disks(
@@ -140,7 +140,9 @@ class Rollback:
                         {key: remote[key] for key in local}, target, extents, RateLimiter(job.rate_bytes_s)
                     )
                 changes = failover.new_vmgenid_setting(self._manager.store, config)
-                await registry.edit(vmid, changes, frozenset({"lock"}), who=who)
+                current, restored = registry.config(vmid), [config.disks[key].file for key in extents]
+                after = current.edit(changes, frozenset({"lock"}))
+                await registry.replace(current, after, who=who, rewritten=restored)
         except BaseException as error:
             if not maybe_modified:
                 await asyncio.shield(registry.edit(vmid, {}, frozenset({"lock"}), who=who))
@@ -221,14 +223,20 @@ class Rollback:
     ) -> AsyncIterator[Mapping[str, PointDisk]]:
         """Open the guest's own disks for writing, and yield them by key.
 
-        Opens only disks that are replicated and are listed in ``keys``.
+        Opens only disks that are replicated, writable, and listed in ``keys``.
         """
         disks, nodes = replicated(config, self._storages), {}
         for key in sorted(disks.keys() ^ keys):
             side = "the VM" if key in keys else "the restore point"
             log.warn(f"{key} is omitted, because {side} has no such disk")
+        for key in sorted(disks.keys() & keys):
+            if disks[key].flag("ro", False):
+                log.warn(f"{key} is omitted, because it is read-only (ro=1)")
+                del disks[key]
         if not disks.keys() & keys:
-            raise ReplicationError(f"VM {config.vmid} has none of the disks of this restore point")
+            raise ReplicationError(
+                f"VM {config.vmid} has none of the disks of this restore point, or only read-only ones"
+            )
         async with contextlib.AsyncExitStack() as stack:
             for key in disks.keys() & keys:
                 volume = disks[key].volume

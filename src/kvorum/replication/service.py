@@ -6,22 +6,26 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
 from kvorum.core.background import cancelled_on_exit, keep_running
+from kvorum.guests.disk_ids import follow_hand_edits
 from kvorum.replication.boot_tests import BootTests
 from kvorum.replication.failover_disks import Failovers
 from kvorum.replication.runner import Runner
 from kvorum.replication.source import Sender
 from kvorum.replication.target import Receiver
+from kvorum.store import Store
 
 
 @asynccontextmanager
 async def running(
-    runner: Runner, failovers: Failovers, tests: BootTests, sender: Sender, receiver: Receiver
+    store: Store, runner: Runner, failovers: Failovers, tests: BootTests, sender: Sender, receiver: Receiver
 ) -> AsyncIterator[None]:
     """Run this node's jobs while the context is open. On exit, close the connections and the replicas."""
     loops = [
         keep_running("boot tests", tests.run),
         keep_running("replication", runner.run_forever),
         keep_running("failovers", failovers.run),
+        keep_running("replica volumes", receiver.watch_volumes),
+        keep_running("disk ids", lambda: follow_hand_edits(store)),
     ]
     try:
         async with cancelled_on_exit(*loops):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import base64
 import contextlib
+import secrets
 import time
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
@@ -12,8 +13,10 @@ from pathlib import Path
 
 import msgspec
 
-from kvorum.guests import GuestConfig, GuestManager
+from kvorum.guests import GuestConfig, GuestManager, disk_ids
 from kvorum.guests.config import Disk as GuestDisk
+from kvorum.guests.config.drives import is_foreign
+from kvorum.guests.config.references import foreign_message, volume_references
 from kvorum.guests.errors import GuestError, GuestLocked
 from kvorum.guests.point_in_time import (
     Extent,
@@ -85,9 +88,16 @@ class Sender:
         disks = replicated(config, self._storages)
         if not disks:
             raise ReplicationError(
-                f"VM {job.vmid} has no disk to replicate: all disks are on shared storages or have "
-                "replicate=0"
+                f"VM {job.vmid} has no disk to replicate: all disks are on shared storages, have "
+                "replicate=0, or belong to another VM"
             )
+        for ref in volume_references(config):
+            if ref.is_foreign and not ref.section and ref.key in _wanted(config, self._storages):
+                log.warn(f"{foreign_message(ref)}, so it is not replicated")
+        # The ids are read before the disks. A disk that is replaced in between is then sent under an id that
+        # has ended, which does no harm.
+        file = self._manager.registry.file(job.vmid)
+        ids = await disk_ids.assign(self._manager.store, file, [disk.file for disk in disks.values()])
         base = self._last_points.pop((job.id, job.target), "") or await self.newest(job)
         if not keep_point and self._manager.registry.lock(job.vmid) == LOCK:
             raise GuestLocked(
@@ -100,7 +110,7 @@ class Sender:
                 wanted=lambda key, _: key in disks, tracker=bitmap_prefix(job.id), base=base,
             ) as point:  # fmt: skip
                 sizes = await asyncio.to_thread(_sizes, point.disks.values())
-                ready = await self._begin(job, config, {key: disks[key] for key in point.disks}, sizes)
+                ready = await self._begin(job, point.config, sizes, ids)
                 extents = {}
                 for key, disk in point.disks.items():
                     newest = ready.replica.newest
@@ -127,20 +137,21 @@ class Sender:
         return str(await self.call(job, "newest") or "")
 
     async def _begin(
-        self, job: Job, config: GuestConfig, disks: Mapping[str, GuestDisk], sizes: Mapping[str, int]
+        self, job: Job, config: GuestConfig, sizes: Mapping[str, int], ids: disk_ids.Ids | None
     ) -> Ready:
-        requested = tuple(
-            Disk(key=key, size=sizes[key], storage=disk.volume.storage)
-            for key, disk in disks.items()
-            if disk.volume is not None
-        )
+        requested = []
+        for key, size in sizes.items():
+            volume = config.disks[key].volume
+            assert volume is not None
+            id = "" if ids is None else disk_ids.of(ids, str(volume)).id or secrets.token_hex(12)
+            requested.append(Disk(key=key, size=size, storage=volume.storage, id=id))
         node = self._manager.store.node
         request = Request(
             job=job.id,
             vmid=job.vmid,
             guest=identity(config),
             source=node,
-            disks=requested,
+            disks=tuple(requested),
             uuid=uuid_of(config),
         )
         answer = await self.call(job, "begin", request=msgspec.json.encode(request).decode())
@@ -199,7 +210,11 @@ def bitmap_prefix(id: str) -> str:
 
 
 def replicated(config: GuestConfig, storages: Storages) -> dict[str, GuestDisk]:
-    """Returns the guest's disks that are replicated: all local disks, except those with ``replicate=0``."""
+    """Returns the guest's disks that are replicated: its own local disks without ``replicate=0``."""
+    return {key: disk for key, disk in _wanted(config, storages).items() if not is_foreign(config.vmid, disk)}
+
+
+def _wanted(config: GuestConfig, storages: Storages) -> dict[str, GuestDisk]:
     disks = {}
     for key, disk in config.disks.items():
         if disk.volume is None or disk.is_cdrom or not disk.flag("replicate", True):

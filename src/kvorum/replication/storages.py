@@ -63,6 +63,9 @@ class StorageVolumes(Volumes):
         format = snapshot_format(kind)
         return str(await kind.allocate(vmid, size_bytes, format, f"vm-{vmid}-{suffix}", on_reserve))
 
+    async def exists(self, volume: str) -> bool:
+        return await self._storage_of(volume).exists(VolumeId.parse(volume))
+
     async def grow(self, volume: str, size_bytes: int) -> None:
         kind, id = self._storage_of(volume), VolumeId.parse(volume)
         if await kind.size(id) < size_bytes:

@@ -21,7 +21,8 @@ from dataclasses import dataclass, replace
 import msgspec
 
 from kvorum.core.ids import VolumeId
-from kvorum.guests import GuestConfig, GuestManager, config_path
+from kvorum.guests import GuestConfig, GuestManager, config_path, disk_ids
+from kvorum.guests.config import Disk
 from kvorum.guests.config.references import replaced
 from kvorum.guests.fit import Guest, Node, ReplicaDisk, Verdict, Way, judge, offers
 from kvorum.guests.hibernate.state import awake
@@ -79,9 +80,13 @@ class Switch:
         """
         vmid, store, replica = record.vmid, self._store, copy.replica
         judge = CopyJudge(store, record.source)
-        verdict = judge.verdict(GuestConfig.parse(vmid, file.text, file.path), copy.disks)
+        before = GuestConfig.parse(vmid, file.text, file.path)
+        earlier = _earlier_disks(store, before, copy, log)
+        verdict = judge.verdict(before, {key: disk for key, disk in copy.disks.items() if key not in earlier})
         _warn(verdict, log)
         after = verdict.config.edit(failover.new_vmgenid_setting(store, verdict.config))
+        for key in earlier:
+            after = after.with_unused(Disk(copy.disks[key].volume, {}))
         if replica is not None and (point := replica.newest) is not None:
             # The TPM's state may be copied to a new volume, which lacks the earlier restore points.
             if TPM not in point.disks and not after.template:
@@ -131,7 +136,7 @@ async def commit(store: Store, record: Failover, file: File, after: GuestConfig,
         edit.check_unchanged(file)
         if file.path != path:
             edit.add(*missing_folders(store, store.node), Rename(file.path, path))
-        edit.add(Write.of(path, text))
+        edit.add(Write.of(path, text), *disk_ids.renewed(store, record.vmid))
         if record.volumes:
             edit.write(failover.path(record.vmid), msgspec.json.encode(record))
         if (job := jobs(store).get(record.job)) is not None and job.target == store.node:
@@ -154,6 +159,24 @@ class CopyJudge:
         guest = Guest(config, self._lost_node, self._storages)
         verdict = judge(guest, replace(self._node, replica=disks), Way.FAILOVER)
         return replace(verdict, config=awake(verdict.config))
+
+
+def _earlier_disks(store: Store, config: GuestConfig, copy: LocalCopy, log: TaskLog) -> list[str]:
+    """Returns the keys under which a replica has another disk than the guest, and warns about them.
+
+    If the replica has none of the present disks, it is a whole earlier state of the guest. Only an
+    administrator chooses such a replica, so its disks are used.
+    """
+    needs = failover.read_needs(store, config)
+    if needs is None or copy.replica is None or (point := failover.copy_of(copy.replica)) is None:
+        return []
+    if not (held := failover.held(needs, point)):
+        log.warn(f"the replica is from before the last restore, rollback or failover of VM {config.vmid}")
+        return []
+    keys = sorted(needs.disks.keys() & copy.disks.keys() - held.keys())
+    for key in keys:
+        log.warn(f"{key}: the replica has an earlier disk, which the VM keeps as an unused disk")
+    return keys
 
 
 def _warn(verdict: Verdict, log: TaskLog) -> None:

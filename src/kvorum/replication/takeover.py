@@ -53,7 +53,7 @@ async def take_over(
                 f"the replica of job {job} is of another VM that had the id {vmid}, or the VM's SMBIOS UUID "
                 f"has changed; to use it anyway, make a new VM from it: pvesr clone {job} NEWID"
             )
-        needs = failover.needs(before, failover.read_shared_storages(store))
+        needs = failover.read_needs(store, before)
         record = Failover(
             vmid=vmid, job=job, source=old_node, target=node, at=point.at, lost_s=0.0,
             volumes=needs.disks if needs else {}, uuid=failover.uuid_of(before),

@@ -41,6 +41,8 @@ If the next run begins within this time, it reuses the processes that serve the 
 """
 BUSY_CHECKS = 600
 """Limits how long a run waits for another operation to release the guest. Checks are 0.1 s apart."""
+WATCH_S = 10.0
+"""How often the target checks that the volumes of its replicas still exist."""
 DIGEST_BYTES = 16
 """Source and target compare disk blocks by their SHA-256 digests, shortened to this many bytes."""
 
@@ -256,6 +258,16 @@ class Receiver:
         """Remove a job's replica. Raises ``KvorumError``."""
         async with self.exclusive(job):
             await self.replicas.remove(job)
+
+    async def watch_volumes(self) -> None:
+        """Look for vanished volumes, so that this node does not announce them. Runs until it is cancelled."""
+        while True:
+            for replica in await asyncio.to_thread(self.replicas.all):
+                if not self._lock(replica.job).locked():  # otherwise a volume may be changing its name
+                    with contextlib.suppress(KvorumError, TimeoutError):
+                        async with asyncio.timeout(WATCH_S):
+                            await self.replicas.find_vanished(replica.job)
+            await asyncio.sleep(WATCH_S)
 
     async def close(self) -> None:
         """Stop serving all volumes. Each running operation first gets ``CLOSE_S`` seconds to finish."""

@@ -407,7 +407,7 @@ def _replication(base: _Base, guests: _Guests, notifications: _Notifications) ->
     add(BootTests, tests)
     rollback = add(Rollback, Rollback(manager, storages, sender, state / "unsaved-rollbacks"))
     base.services.checks.add("replication", lambda: failed_jobs(store, runner.status))
-    part = replication_service.running(runner, failovers, tests, sender, receiver)
+    part = replication_service.running(store, runner, failovers, tests, sender, receiver)
     finishers = [failovers.finisher, rollback.finisher, tests.finisher]
     return _Replication(runner, copies, failovers, last_states, finishers, part)
 

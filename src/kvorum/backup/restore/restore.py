@@ -33,6 +33,7 @@ from kvorum.guests.config import Disk
 from kvorum.guests.config.drives import free_key
 from kvorum.guests.config.references import own_volumes
 from kvorum.guests.destroy import Removal
+from kvorum.guests.disk_ids import volumes_of
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.lifecycle import power
 from kvorum.guests.point_in_time import storage_daemon
@@ -128,7 +129,7 @@ class Restores:
                     await self._restore_live(prepared, before, after, rate_kib_s, who, log)
                 else:
                     await self._extract(prepared, new_disks, rate_kib_s, log)
-                    await self._registry.replace(before, after, who=who)
+                    await self._registry.replace(before, after, who=who, rewritten=volumes_of(after))
             store, rules = self._registry.store, FIREWALL_FILE.format(vmid=vmid)
             if prepared.plan.firewall:
                 await store.transact([Write.of(rules, prepared.plan.firewall)], who=who)

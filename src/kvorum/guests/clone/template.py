@@ -161,4 +161,5 @@ class Templates:
                     log.line(f"{key}: '{base}' is now a template disk")
         finally:
             after = config.edit(bases, frozenset({"lock"}))
-            await self._registry.replace(config, after, who="root@pam")
+            moved = {config.disks[key].file: after.disks[key].file for key in bases}
+            await self._registry.replace(config, after, who="root@pam", moved=moved)

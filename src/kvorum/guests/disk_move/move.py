@@ -156,7 +156,8 @@ class Mover:
         guest.config = after
 
     async def _commit(self, config: GuestConfig, after: GuestConfig, options: DiskMoveOptions) -> None:
-        await self._manager.registry.replace(config, after, who=options.who)
+        names = {disk_of(config, options.key).file: disk_of(after, options.key).file}
+        await self._manager.registry.replace(config, after, who=options.who, moved=names)
 
 
 async def mirror_to(

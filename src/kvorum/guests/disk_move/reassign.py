@@ -11,6 +11,7 @@ from dataclasses import dataclass
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
+from kvorum.guests import disk_ids
 from kvorum.guests.claims import guests_naming
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import owned
@@ -147,8 +148,12 @@ class Reassigner:
         registry = self._manager.registry
         source, target = registry.file(move.vmid), registry.file(move.target_vmid)
         texts = reassigned(registry.config(move.vmid), registry.config(move.target_vmid), move, new)
-        await self._manager.store.transact(
-            [Write.of(file.path, text) for file, text in zip((source, target), texts, strict=True)],
+        store, writes = self._manager.store, []
+        for vmid, text in zip((move.vmid, move.target_vmid), texts, strict=True):
+            writes.append(Write.of(registry.path(vmid), text))
+            writes += disk_ids.following(store, registry.config(vmid), GuestConfig.parse(vmid, text))
+        await store.transact(
+            writes,
             [Expect(file.path, file.version) for file in (source, target)],
             who=move.who,
         )

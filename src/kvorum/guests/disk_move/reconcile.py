@@ -91,9 +91,8 @@ class DiskReconciler:
         unused = [disk.volume for disk in config.unused.values()]
         for volume in (*recorded, *unused):
             if volume is not None and await self._uses(guest, key, volume):
-                await self._manager.registry.replace(
-                    config, with_drive_volume(config, key, volume), who="root@pam"
-                )
+                after, moved = with_drive_volume(config, key, volume), {config.disks[key].file: str(volume)}
+                await self._manager.registry.replace(config, after, who="root@pam", moved=moved)
                 log.warning("VM %d: %s stays on '%s', because QEMU still uses it", guest.vmid, key, volume)
                 return
         configured, qemu_path = config.disks[key].file, await block_nodes.current_file(guest.monitor, key)

@@ -200,6 +200,8 @@ class _Case:
         if not ref.pending and not key.startswith("unused"):
             code = Code.REPLICA if ref.disk.flag("replicate", True) else Code.EXCLUDED
             remedy = "replicate the VM there" if code is Code.REPLICA else "remove replicate=0 from the disk"
+            if ref.is_foreign:
+                code, remedy = Code.FOREIGN, f"{ref.remedy}, because replication copies only a VM's own disks"
             if self._node.replica:
                 remedy += f", or start the VM without this disk by 'pvesr take-over' on node '{name}'"
             message = f"{key}: node '{name}' has no replica of '{volume}'"

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Coroutine, Mapping
+from collections.abc import Coroutine, Mapping, Sequence
 
 import msgspec
 
@@ -81,17 +81,17 @@ class TargetNode:
 
 
 async def move_configuration(
-    store: Store, vmid: int, version: int, target: str, write: Write, *, who: str
+    store: Store, vmid: int, version: int, target: str, writes: Sequence[Write], *, who: str
 ) -> None:
     """Move a guest's configuration to the target in one transaction.
 
-    The transaction fails unless the configuration still has the version number ``version``. ``write`` is the
-    store operation that writes the configuration's new text on the target. Raises ``OutcomeUnknown`` if the
+    The transaction fails unless the configuration still has the version number ``version``. ``writes`` has
+    the configuration's new text on the target, and the ids of its disks. Raises ``OutcomeUnknown`` if the
     transaction may or may not have succeeded.
     """
     source = config_path(store.node, vmid)
     operations: list[Operation] = [*missing_folders(store, target)]
-    operations += [Rename(source, config_path(target, vmid)), write]
+    operations += [Rename(source, config_path(target, vmid)), *writes]
     expect = [Expect(source, version)]
     try:
         await store.transact(operations, expect, who=who, timeout=COMMIT_TIMEOUT_S)

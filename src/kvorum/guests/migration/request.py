@@ -89,9 +89,13 @@ def moved_text(request: Request, text: str, new_volumes: Mapping[str, str]) -> s
     ``new_volumes`` maps the key of each copied disk to its volume id on the target. These ids replace the old
     ones. The setting ``lock`` is removed.
     """
-    names = {disk.volid: new_volumes[disk.key] for disk in request.disks if disk.key in new_volumes}
-    config = renamed(GuestConfig.parse(request.vmid, text), names)
+    config = renamed(GuestConfig.parse(request.vmid, text), new_names(request, new_volumes))
     return config.edit({}, frozenset({"lock"})).document.render()
+
+
+def new_names(request: Request, new_volumes: Mapping[str, str]) -> dict[str, str]:
+    """Maps each copied disk's volume on the source to its volume on the target."""
+    return {disk.volid: new_volumes[disk.key] for disk in request.disks if disk.key in new_volumes}
 
 
 def copied(request: Request) -> list[str]:

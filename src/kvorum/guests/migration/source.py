@@ -22,7 +22,9 @@ import msgspec
 
 from kvorum.core import durable
 from kvorum.core.errors import Failure, KvorumError, OutcomeUnknown
+from kvorum.guests import disk_ids
 from kvorum.guests.config import GuestConfig
+from kvorum.guests.config.references import renamed
 from kvorum.guests.errors import GuestError, MigrationFailed
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.migration import secret
@@ -39,6 +41,7 @@ from kvorum.guests.migration.request import (
     copied_attached,
     copied_unused,
     moved_text,
+    new_names,
 )
 from kvorum.guests.migration.sequence import Do, Outcome, State, begin, step
 from kvorum.guests.migration.transfer import (
@@ -350,10 +353,13 @@ class Migration:
             await send_changes(guest.monitor, self._request.copies, self._replica.record)
 
     async def _commit(self) -> None:
+        store, options, write = self._manager.store, self._options, self._target_write()
+        before = GuestConfig.parse(options.vmid, self._config_text)
+        moved = new_names(self._request, self._answer.volumes if self._answer else {})
+        ids = disk_ids.following(store, before, renamed(before, moved), moved=moved) if moved else []
         await move_configuration(
-            self._manager.store, self._options.vmid, self._version, self._options.target,
-            self._target_write(), who=self._options.who,
-        )  # fmt: skip
+            store, options.vmid, self._version, options.target, [write, *ids], who=options.who
+        )
 
     def _target_write(self) -> Write:
         """Returns the store operation that writes the guest's configuration on the target."""

@@ -223,7 +223,8 @@ class Snapshots:
             await self._manager.end(vmid, f"going back to snapshot '{snapshot.name}'")
         await Disks(self._storages, vmid, None).roll_back(snapshot.disks, snapshot.name, log)
         after = tree.rolled_back(config, snapshot.name, str(uuid.uuid4()))
-        await self._registry.replace(config, after, who="root@pam")
+        rolled_back = [disk.file for disk in snapshot.disks.values()]
+        await self._registry.replace(config, after, who="root@pam", rewritten=rolled_back)
 
     async def _resume_from_memory(
         self, config: GuestConfig, snapshot: Snapshot, volume: VolumeId, log: TaskLog

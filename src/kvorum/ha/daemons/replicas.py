@@ -16,6 +16,7 @@ import msgspec
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.memo import Memo, MemoEach
+from kvorum.guests import disk_ids
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.document import Document
 from kvorum.guests.fit import ReplicaDisk
@@ -32,15 +33,16 @@ Coverage = frozenset[tuple[str, str, str, tuple[str, ...]]]
 """The replicas in the cluster. Each is a tuple (node, job, guest, volumes).
 
 ``node`` holds the replica, and ``job`` is the replication job's id. ``guest`` is a hash that distinguishes
-the guest from earlier guests with the same id. ``volumes`` has the ids of the guest's original volumes.
+the guest from earlier guests with the same id. ``volumes`` has the names and ids of the original disks.
 """
 
 
 class _NeedsInputs(NamedTuple):
-    """A guest's configuration and the names of the shared storages. They determine which disks are local."""
+    """A guest's configuration, the names of the shared storages, and the file with the ids of the disks."""
 
     config: File
     shared: frozenset[str]
+    ids: File | None
 
 
 class ReplicaFacts:
@@ -84,7 +86,7 @@ class ReplicaFacts:
         by_node = {}
         for node, copies in self._read().get(vmid, {}).items():
             contents = (
-                {key: ReplicaDisk(volume) for key, volume in needs.disks.items() & copy.disks.items()}
+                {key: ReplicaDisk(volume) for key, volume in failover.held(needs, copy).items()}
                 for copy in copies
                 if same_guest(copy, needs)
             )
@@ -95,12 +97,12 @@ class ReplicaFacts:
         """Returns what a replica of the guest must contain, or ``None`` if all nodes can access its disks."""
         storages = self._store.read(STORAGES)
         shared = self._shared.of(storages.text if storages is not None else "")
-        return self._needs.of(vmid, _NeedsInputs(file, shared))
+        return self._needs.of(vmid, _NeedsInputs(file, shared, self._store.read(disk_ids.path(vmid))))
 
     def coverage(self) -> Coverage:
         """Returns which replicas exist on which nodes. The times of their restore points are left out."""
         return frozenset(
-            (node, copy.job, copy.guest, tuple(copy.disks.values()))
+            (node, copy.job, copy.guest, (*copy.disks.values(), *copy.ids.values()))
             for copies in self._read().values()
             for node, node_copies in copies.items()
             for copy in node_copies
@@ -151,7 +153,7 @@ def _needs(vmid: int, inputs: _NeedsInputs) -> Needs | None:
         config = GuestConfig.parse(vmid, inputs.config.text, inputs.config.path)
     except KvorumError:
         return None  # no node can start a guest with an invalid configuration
-    return failover.needs(config, inputs.shared)
+    return failover.needs(config, inputs.shared, disk_ids.parse(inputs.ids))
 
 
 def _from_replica(

@@ -302,7 +302,8 @@ def _check_disks(ctx: Context, vmid: int, source: str, target: str) -> None:
     disks = replicated(GuestConfig.parse(vmid, file.text if file else ""), storages)
     if not disks:
         raise KvorumError(
-            f"VM {vmid} has no disk to replicate: all disks are on shared storages or have replicate=0"
+            f"VM {vmid} has no disk to replicate: all disks are on shared storages, have replicate=0, or "
+            "belong to another VM"
         )
     for key, disk in disks.items():
         assert disk.volume is not None

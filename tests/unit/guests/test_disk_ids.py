@@ -1,0 +1,113 @@
+"""Tests which changes of a guest keep the id of a disk, and which end it."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+
+import pytest
+
+from kvorum.core.background import cancelled_on_exit
+from kvorum.core.features import Advertised, own_advertised, render_version_file, version_file_path
+from kvorum.guests import GuestConfig, Registry, disk_ids
+from kvorum.replication import failover
+from kvorum.replication.failover import Copy
+from kvorum.store import Member, Membership
+from kvorum.store.memory import MemoryStore
+
+DISK, OTHER = "local:100/vm-100-disk-0.raw", "fast:vm-100-disk-0"
+TEXT = f"scsi0: {DISK}\n"
+
+
+class Guest:
+    """VM 100 on n1, in a cluster that replicates."""
+
+    def __init__(self) -> None:
+        members = tuple(Member(f"n{id}", id, "127.0.0.1", True) for id in (1, 2))
+        self.store = MemoryStore("n1", Membership("test", members, True, 1))
+        self.registry = Registry(self.store)
+
+    async def set_versions(self, *, old: str = "") -> None:
+        for node in ("n1", "n2"):
+            advertised = Advertised("0.2.0", ()) if node == old else own_advertised("0.3.0")
+            await self.store.write(version_file_path(node), render_version_file(advertised))
+
+    async def copy(self) -> Copy:
+        """Returns the restore point that a run would make now."""
+        config = self.registry.config(100)
+        volume = config.disks["scsi0"].file
+        ids = await disk_ids.assign(self.store, self.registry.file(100), [volume])
+        return Copy(
+            job="100-0", vmid=100, guest=failover.identity(config), at=1.0, disks={"scsi0": volume},
+            ids={"scsi0": ids[volume].id} if ids is not None else {},
+        )  # fmt: skip
+
+    def counts(self, copy: Copy) -> bool:
+        needs = failover.read_needs(self.store, self.registry.config(100))
+        assert needs is not None
+        return failover.newest(needs, 100, [copy]) is not None
+
+    async def become(
+        self, text: str, moved: Mapping[str, str] | None = None, rewritten: tuple[str, ...] = ()
+    ) -> None:
+        before, after = self.registry.config(100), GuestConfig.parse(100, text)
+        await self.registry.replace(before, after, who="root@pam", moved=moved, rewritten=rewritten)
+
+
+@pytest.fixture(params=["a copy with ids", "a copy from 0.2.0", "a copy from 0.2.0 and a newer one"])
+async def copied(request: pytest.FixtureRequest) -> tuple[Guest, Copy]:
+    guest = Guest()
+    await guest.set_versions(old="n2" if "0.2.0" in request.param else "")
+    await guest.store.write("replication.cfg", "")
+    await guest.registry.create(GuestConfig.parse(100, TEXT), "root@pam")
+    copy = await guest.copy()
+    assert bool(copy.ids) == bool(guest.store.names(disk_ids.FOLDER)) == ("0.2.0" not in request.param)
+    await guest.set_versions()
+    if "newer" in request.param:
+        assert (await guest.copy()).ids
+    assert guest.counts(copy) and guest.registry.file(100).text == TEXT
+    return guest, copy
+
+
+async def test_a_copy_counts_as_long_as_the_disks_history_goes_on(copied: tuple[Guest, Copy]) -> None:
+    guest, copy = copied
+    await guest.become(f"unused0: {DISK}\n")
+    await guest.become(f"scsi0: {DISK},size=2G\nunused0: local:100/vm-100-disk-1.raw\n")
+    assert guest.counts(copy)
+    await guest.become(f"scsi0: {OTHER}\nunused0: {DISK}\n", moved={DISK: OTHER})
+    assert guest.counts(copy)
+    await guest.become(TEXT)
+    assert not guest.counts(copy), "the volume that the move has left behind is outdated"
+
+
+@pytest.mark.parametrize("way", ["destroyed disk", "rewritten", "failover", "destroyed VM", "damaged file"])
+async def test_a_copy_does_not_count_for_other_content_under_the_same_name(
+    copied: tuple[Guest, Copy], way: str
+) -> None:
+    guest, copy = copied
+    if way == "destroyed disk":
+        await guest.become("memory: 32\n")
+        await guest.become(TEXT)
+    elif way == "rewritten":
+        await guest.become(TEXT, rewritten=(DISK,))
+    elif way == "failover":
+        await guest.store.transact(disk_ids.renewed(guest.store, 100))
+    elif way == "destroyed VM":
+        await guest.registry.remove(100, "root@pam")
+        await guest.registry.create(GuestConfig.parse(100, TEXT), "root@pam")
+    else:
+        await guest.store.write(disk_ids.path(100), "{")
+    assert not guest.counts(copy)
+    assert guest.counts(await guest.copy()) and not guest.counts(copy)
+
+
+async def test_a_disk_that_is_removed_and_added_by_hand_is_a_new_disk(copied: tuple[Guest, Copy]) -> None:
+    guest, copy = copied
+    newer = await guest.copy()
+    changed = asyncio.ensure_future(anext(guest.store.watch(disk_ids.FOLDER)))
+    async with cancelled_on_exit(asyncio.create_task(disk_ids.follow_hand_edits(guest.store))):
+        await asyncio.sleep(0)
+        for text in ("memory: 32\n", TEXT):
+            await guest.store.write(guest.registry.path(100), text)
+        await asyncio.wait_for(changed, 60)
+    assert not guest.counts(copy) and not guest.counts(newer)

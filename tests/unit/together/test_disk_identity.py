@@ -1,0 +1,69 @@
+"""Tests that replicas count only for their own disks, and that disks keep their names."""
+
+from __future__ import annotations
+
+import pytest
+from three_nodes import ThreeNodes, until
+
+from kvorum.core.errors import KvorumError
+from kvorum.replication import failover, target
+
+LOCAL = "local:0.01,format=qcow2"
+
+
+def holders(cluster: ThreeNodes, vmid: int = 100) -> set[str]:
+    """Returns the other nodes that announce a replica of the VM's present disks."""
+    needs = failover.read_needs(cluster.store, cluster.config(vmid))
+    assert needs is not None
+    copies = failover.decode(cluster["n3"].store.published(failover.KEY))
+    return {node for node in copies if failover.newest(needs, vmid, copies[node])} - {cluster.node_of(vmid)}
+
+
+@pytest.fixture(autouse=True)
+def _quick_watch(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(target, "WATCH_S", 1.0)
+
+
+async def test_a_replica_counts_only_for_the_disks_that_it_was_made_from(three_nodes: ThreeNodes) -> None:
+    await three_nodes.create(100, scsi0=LOCAL, scsi1=LOCAL)
+    await three_nodes.replicate(100, "n2")
+    await until(lambda: holders(three_nodes) == {"n2"})
+    vm, name = three_nodes.vm(100), three_nodes.config(100).disks["scsi1"].file
+
+    next(three_nodes["n2"].paths.state.glob("vz/images/100/*scsi1*")).unlink()
+    await until(lambda: not holders(three_nodes))
+    await three_nodes.run_replication(100)
+    await until(lambda: holders(three_nodes) == {"n2"})
+    assert len(three_nodes["n2"].images()) == 2
+
+    await three_nodes.call("PUT", "/cluster/replication/100-0", {"disable": True})
+    await three_nodes.run("POST", f"{vm}/move_disk", {"disk": "scsi0", "storage": "local", "format": "raw"})
+    assert holders(three_nodes) == {"n2"}
+    await three_nodes.call("PUT", f"{vm}/unlink", {"idlist": "scsi1", "force": True})
+    await three_nodes.run("POST", f"{vm}/config", {"scsi1": "local:0.02,format=qcow2"})
+    assert three_nodes.config(100).disks["scsi1"].file == name and not holders(three_nodes)
+
+    await three_nodes["n1"].kill()
+    path = "/kvorum/nodes/n2/replicas/100-0/take-over"
+    task = await three_nodes.run("POST", path, {"source-is-off": True})
+    assert "scsi1: the replica has an earlier disk" in task.log
+    config = three_nodes.config(100)
+    assert list(config.disks) == ["scsi0"] and len(config.unused) == 1
+    assert len(three_nodes["n2"].images()) == 2
+
+
+async def test_replication_leaves_borrowed_and_read_only_disks_alone(three_nodes: ThreeNodes) -> None:
+    await three_nodes.create(200, scsi0=LOCAL)
+    borrowed = f"{three_nodes.config(200).disks['scsi0'].file},ro=1"
+    await three_nodes.create(101, scsi0=borrowed)
+    with pytest.raises(KvorumError, match="belong to another VM"):
+        await three_nodes.replicate(101, "n2")
+    await three_nodes.create(100, scsi0=LOCAL, scsi1=borrowed, scsi2=f"{LOCAL},ro=1")
+    await three_nodes.replicate(100, "n2")
+    assert "which belongs to another VM (200)" in (await three_nodes.run_replication(100)).log
+    await three_nodes.call("PUT", "/cluster/replication/100-0", {"points": 5})
+    point, *_ = await three_nodes.call("GET", "/kvorum/replication/100-0/points")
+    assert point["disks"] == "scsi0 scsi2"
+    path = "/kvorum/nodes/n1/replication/100-0/rollback"
+    task = await three_nodes.run("POST", path, {"point": point["point"]})
+    assert "scsi2 is omitted, because it is read-only" in task.log
