@@ -97,7 +97,11 @@ class NodeView(Store):
     ) -> int:
         if self.failures and (failure := self.failures.pop(0)) is not None:
             raise failure
-        return await self._shared.transact(operations, expect, who=who, timeout=timeout)
+        self._shared.writer = self._node
+        try:
+            return await self._shared.transact(operations, expect, who=who, timeout=timeout)
+        finally:
+            self._shared.writer = ""
 
     def watch(self, prefix: str = "") -> AsyncIterator[Change]:
         return self._shared.watch(prefix)

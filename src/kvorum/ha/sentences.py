@@ -18,6 +18,7 @@ _SENTENCES: Mapping[str, str] = {
     "disarm_complete": "HA is disarmed on all nodes",
     "disarm_deferred": "HA will be disarmed when these resources are stable: {services}",
     "disarm_location_update": "{service} was moved to {node} by hand",
+    "failover_undone": "{service} is handed back to {node}, because {reason}",
     "fence_ack": "node {node} is off or has lost its lease, so its guests can start on other nodes",
     "fence_agent_failed": "node {node} could not be switched off, so its guests keep waiting: {reason}",
     "fence_agent_off": "node {node} was switched off by {device}",
@@ -55,6 +56,7 @@ _SENTENCES: Mapping[str, str] = {
 
 
 LOGGED: Mapping[str, Severity] = {
+    "failover_undone": Severity.ERROR,
     "fence_agent_failed": Severity.ERROR,
     "fence_agent_off": Severity.WARNING,
     "fence_agent_on_failed": Severity.ERROR,

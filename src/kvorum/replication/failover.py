@@ -4,14 +4,18 @@ Nodes announce the newest restore point of each replica. The store keeps the ann
 
 When a guest's node is lost, one transaction adds a ``Failover`` record and moves the guest to a node with a
 replica. That node switches the guest to the replica's disks (``failover_disks``), and then starts the guest.
+If it can't, it undoes the failover. ``failover_steps`` has the rules.
 """
 
 from __future__ import annotations
 
+import contextlib
+import functools
 import hashlib
+import itertools
 import uuid
 import zlib
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 import msgspec
@@ -20,10 +24,12 @@ from kvorum.core import sections
 from kvorum.core.features import GENERATIONS
 from kvorum.guests import disk_ids
 from kvorum.guests.config import GuestConfig
+from kvorum.guests.config.document import Document
 from kvorum.guests.fit.model import local_disks
+from kvorum.guests.registry import config_path, lock_of
 from kvorum.replication.replica import Replica, same_guest
 from kvorum.storage.entry import StorageEntry
-from kvorum.store import VALUE_BYTES, Store
+from kvorum.store import VALUE_BYTES, Delete, File, Operation, Rename, Store, Write
 from kvorum.store.node_versions import node_versions
 
 KEY = "replicas"
@@ -31,7 +37,14 @@ KEY = "replicas"
 TTL_S = 30.0
 FOLDER = "ha/failover"
 LOCK = "rollback"
-"""The lock that a failover sets. The guest stays locked until it uses the replica's disks."""
+"""The lock that a failover sets. The guest stays locked until it uses the replica's disks.
+
+The API publishes the possible locks as a closed list, so a failover shares this one. Its record tells it from
+a rollback (see ``unfinished``).
+"""
+REFUSALS_KEY = "replica-refusals"
+"""The key under which a node publishes why it can't start guests from some of its replicas."""
+MAX_REFUSALS, MAX_REASON = 100, 250
 
 
 class Copy(msgspec.Struct, frozen=True, kw_only=True):
@@ -77,9 +90,18 @@ class Failover(msgspec.Struct, frozen=True, kw_only=True):
     guest: str = ""
     """A hash that distinguishes the guest from earlier guests with the same id (see ``identity``)."""
     volumes: Mapping[str, str] = {}
-    """The guest's local disks on the lost node, as a mapping from disk key to volume id."""
+    """The guest's local disks on the lost node, as a mapping from disk key to volume id.
+
+    The switch adds the volumes that the guest leaves behind, under keys such as ``unused0``.
+    """
     uuid: str = ""
     """The guest's SMBIOS UUID."""
+    untidy: bool = False
+    """Whether the guest's new node still has to clean up after the switch."""
+    stale_snapshots: tuple[str, ...] = ()
+    """The snapshots that the guest has lost, but that its shared disks may still contain."""
+    earlier: tuple[Failover, ...] = ()
+    """The guest's earlier failovers whose lost nodes have not taken over their old disks yet."""
 
 
 class Needs(NamedTuple):
@@ -241,7 +263,123 @@ def read_all(store: Store) -> list[Failover]:
     return [record for record in records if record is not None]
 
 
+def chain(record: Failover | None) -> tuple[Failover, ...]:
+    """Returns a guest's latest failover and its earlier ones, as separate records."""
+    return () if record is None else (msgspec.structs.replace(record, earlier=()), *record.earlier)
+
+
+def stored(vmid: int, records: Sequence[Failover]) -> Write | Delete:
+    """Returns the store operation that replaces a guest's ``chain`` of failovers."""
+    if not records:
+        return Delete(path(vmid))
+    latest = msgspec.structs.replace(records[0], earlier=tuple(records[1:]))
+    return Write(path(vmid), msgspec.json.encode(latest))
+
+
+def added(store: Store, record: Failover) -> Write | Delete:
+    """Returns the store operation that makes ``record`` the latest failover. It replaces a pending one."""
+    completed = [each for each in chain(read(store, record.vmid)) if each.settled]
+    return stored(record.vmid, [msgspec.structs.replace(record, earlier=()), *completed])
+
+
+def without(store: Store, record: Failover) -> Write | Delete:
+    """Returns the store operation that removes one failover from the guest's ``chain``."""
+    return stored(record.vmid, [each for each in chain(read(store, record.vmid)) if each != chain(record)[0]])
+
+
+def tidied(record: Failover) -> Failover:
+    """Returns the record as it is after the clean-up on the guest's new node."""
+    return msgspec.structs.replace(record, untidy=False, stale_snapshots=())
+
+
+def fingerprint(record: Failover) -> str:
+    """Returns six hex digits that identify a failover in names. Kvorum 0.2 computes the same ones."""
+    text = repr(record).partition(", untidy=")[0] + ")"
+    return hashlib.sha256(text.encode()).hexdigest()[:6]
+
+
+def undone(store: Store, record: Failover, file: File, node: str) -> list[Operation]:
+    """Returns the store operations that end a pending failover, and put the guest on ``node``.
+
+    ``file`` is the guest's configuration. It gets back the lock that it had before the failover.
+    """
+    target, document = config_path(node, record.vmid), Document.parse(file.text)
+    if lock_of(file.text) == LOCK:
+        document = (
+            document.edit({"lock": record.lock}) if record.lock else document.edit({}, frozenset({"lock"}))
+        )
+    move = [Rename(file.path, target)] if target != file.path else []
+    return [*move, Write.of(target, document.render()), without(store, record)]
+
+
+def guest_of(store: Store, record: Failover) -> tuple[File, GuestConfig] | None:
+    """Returns the configuration of a record's guest. ``None`` if it is gone, or another guest has its id."""
+    location = store.read(config_path(record.target, record.vmid))
+    if location is None and (other := store.guests().get(str(record.vmid))) is not None:
+        location = store.read(other)
+    if location is None:
+        return None
+    config = _parsed(record.vmid, location.text)
+    is_same = not record.guest or same_guest(record, Needs(identity(config), {}, uuid_of(config)))
+    return (location, config) if is_same else None
+
+
+@functools.lru_cache(maxsize=256)
+def _parsed(vmid: int, text: str) -> GuestConfig:
+    return GuestConfig.parse(vmid, text)
+
+
+def is_untouched(record: Failover, config: GuestConfig) -> bool:
+    """Returns whether a guest still has the identity and the disks with which its failover began."""
+    files = {key: disk.file for key, disk in config.disks.items()}
+    same_state = config.lock == LOCK or record.guest in ("", identity(config))
+    return same_state and record.volumes.items() <= files.items()
+
+
+def unfinished(store: Store, vmid: int) -> Failover | None:
+    """Returns the record of a guest that waits on its new node for the switch to its replica's disks.
+
+    A record does not count if its guest was destroyed, moved or given other disks meanwhile.
+    """
+    record = read(store, vmid)
+    if record is None or record.settled or (found := guest_of(store, record)) is None:
+        return None
+    file, config = found
+    return record if file.path == config_path(record.target, vmid) and is_untouched(record, config) else None
+
+
 def pending(store: Store, vmid: int) -> bool:
     """Returns whether a guest has failed over but has not been switched to its replica's disks yet."""
-    record = read(store, vmid)
-    return record is not None and not record.settled
+    return unfinished(store, vmid) is not None
+
+
+def completed(store: Store) -> list[Failover]:
+    """Returns the latest failover of each existing guest that has really been switched to a copy."""
+    return [record for record in read_all(store) if record.settled and guest_of(store, record) is not None]
+
+
+# Refused replicas
+
+
+def encode_refusals(reasons: Mapping[str, str]) -> bytes:
+    """Returns the value for ``REFUSALS_KEY``. ``reasons`` maps each job's id to the error of its replica."""
+    short = {job: text[:MAX_REASON] for job, text in itertools.islice(reasons.items(), MAX_REFUSALS)}
+    return zlib.compress(msgspec.msgpack.encode(short))
+
+
+def refusals(store: Store, vmid: int) -> dict[tuple[str, str], str]:
+    """Returns why nodes can't start a guest from their replicas, as clauses by node and job."""
+    return {
+        (node, job): f"node {node} could not start VM {vmid} from its replica: {reason}"
+        for node, data in store.published(REFUSALS_KEY).items()
+        for job, reason in _decode_refusals(data).get(str(vmid), {}).items()
+    }
+
+
+@functools.lru_cache(maxsize=64)
+def _decode_refusals(data: bytes) -> dict[str, dict[str, str]]:
+    by_guest: dict[str, dict[str, str]] = {}
+    with contextlib.suppress(msgspec.MsgspecError, zlib.error):  # a later version may use another format
+        for job, reason in msgspec.msgpack.decode(zlib.decompress(data), type=dict[str, str]).items():
+            by_guest.setdefault(job.partition("-")[0], {})[job] = reason
+    return by_guest

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import functools
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
 
 import msgspec
@@ -149,6 +149,8 @@ class Guest:
     errors: Mapping[str, str]
     """Maps the id of each failing job to its last error."""
     online: Collection[str]
+    refusals: Mapping[tuple[str, str], str] = field(default_factory=dict)
+    """Why a failover to a replica has failed, by node and job."""
 
 
 def judge(guest: Guest, now: float) -> tuple[Freshness, ...]:
@@ -194,6 +196,8 @@ def _unusable(guest: Guest, job: str, node: str, copy: Copy | None) -> tuple[Unu
         return Unusable.NO_POINT, f"VM {vmid} itself is on the job's target, node {node}"
     if node not in guest.online:
         return Unusable.TARGET_OFF, f"node {node} is offline"
+    if copy is None and (node, job) in guest.refusals:
+        return Unusable.NO_POINT, guest.refusals[node, job]
     if copy is None:
         holders = (name for name, copies in guest.copies.items() if any(each.job == job for each in copies))
         if former := min((name for name in holders if name != guest.node), default=""):

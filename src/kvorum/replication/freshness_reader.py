@@ -63,14 +63,14 @@ class FreshnessReader:
         path = self._paths.of(store.version).get(str(vmid))
         node, disks = "", _Disks(None, ())
         if path is not None and (file := store.read(path)) is not None:
-            storages, record = store.read("storage.cfg"), failover.read(store, vmid)
+            storages, record = store.read("storage.cfg"), failover.unfinished(store, vmid)
             shared = self._shared.of(storages.text if storages else "")
             disks = self._disks.of(vmid, (file, shared, store.read(disk_ids.path(vmid))))
-            node = record.source if record is not None and not record.settled else path.split("/")[1]
+            node = record.source if record is not None else path.split("/")[1]
         errors = self._errors.of(self._published(ERRORS_KEY)).get(node, {})
         guest = Guest(
             vmid, node, disks.needs, disks.excluded, guest_jobs, copies, read_mark(store, vmid), errors,
-            store.membership.online,
+            store.membership.online, failover.refusals(store, vmid),
         )  # fmt: skip
         return judge(guest, time.time() if now is None else now)
 

@@ -13,7 +13,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import hashlib
 import time
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from pathlib import Path
@@ -24,6 +23,7 @@ from kvorum.core import durable
 from kvorum.core.ids import VolumeId
 from kvorum.core.intents import SUFFIX, Intent, read_all
 from kvorum.guests import GuestConfig, GuestManager, config_path
+from kvorum.guests.claims import guests_naming
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.leftovers import Keeper, Leftover
 from kvorum.guests.snapshots.disks import Disks
@@ -89,7 +89,7 @@ class LastStateClaims(RecordClaimant[LastState]):
 class FailoverClaims(Claimant):
     """The claims on the disks that VMs have left on this node at a failover.
 
-    They last until the VM has a replica again. By then, a ``LastState`` with the same holder has the disks.
+    They last until this node has made a ``LastState`` with the same holder, and has removed the record.
     """
 
     label = "failover"
@@ -105,7 +105,8 @@ class FailoverClaims(Claimant):
                 "was not replicated",
                 remedy=f"run 'pvesr run {record.job}' to turn it into a replica that keeps this data",
             )
-            for record in failover.read_all(self._store)
+            for latest in failover.read_all(self._store)
+            for record in failover.chain(latest)
             if record.source == self._store.node
             for key, name in record.volumes.items()
         ]  # fmt: skip
@@ -147,6 +148,19 @@ class LastStates(Keeper):
             )
         del self._conversions[job]
         await task
+
+    async def secure(self, record: Failover) -> None:
+        """Make sure that a ``LastState`` keeps the disks that a VM has left here. Raises ``KvorumError``."""
+        if await asyncio.to_thread(self._intent(_last_state(record, {}, {})).read) is not None:
+            return
+        volumes = {key: VolumeId.parse(name) for key, name in record.volumes.items()}
+        left = {
+            key: str(volume)
+            for key, volume in volumes.items()
+            if await self._exists(volume) and record.vmid not in await guests_naming(self._storages, volume)
+        }
+        if left:
+            await durable.in_thread(self._write_record, record, {}, left)
 
     async def _convert_to_replica(self, record: Failover, request: Request) -> None:
         """Create a replica from the disks that a VM left on this node at a failover, preserving their data.
@@ -199,7 +213,7 @@ class LastStates(Keeper):
         parts: the disk's key, its original volume id, and the volume id that it gets in the replica.
         """
         disks, number = [], record.job.partition("-")[2]
-        suffix = hashlib.sha256(repr(record).encode()).hexdigest()[:6]
+        suffix = failover.fingerprint(record)
         for key, name in record.volumes.items():
             old = VolumeId.parse(name)
             kind = self._storages.of(old)

@@ -4,7 +4,7 @@ HA's failover and the administrator's take-over both use this routine::
 
     async with gate.hold(Operation(Kind.TAKE_OVER, vmid, origin)), receiver.exclusive(job):
         record = await switch.run(file, LocalCopy.of_replica(replica), record, who=who, log=log)
-        await switch.release_replica(record, log)
+        await switch.tidy(record, log)
 
 One store transaction is the commit point. It moves the guest's configuration to this node, points its disks
 at the copy's volumes, removes its lock, writes the ``Failover`` record and reverses the replication job.
@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
 
 import msgspec
@@ -23,8 +23,10 @@ import msgspec
 from kvorum.core.ids import VolumeId
 from kvorum.guests import GuestConfig, GuestManager, config_path, disk_ids
 from kvorum.guests.config import Disk
-from kvorum.guests.config.references import replaced
+from kvorum.guests.config.drives import is_cloudinit
+from kvorum.guests.config.references import renamed, replaced, volume_references
 from kvorum.guests.fit import Guest, Node, ReplicaDisk, Verdict, Way, judge, offers
+from kvorum.guests.fit.model import local_disks
 from kvorum.guests.hibernate.state import awake
 from kvorum.guests.registry import missing_folders
 from kvorum.guests.snapshots import tree
@@ -79,6 +81,10 @@ class Switch:
         that the guest runs nowhere. Raises ``KvorumError``. After an error, it is safe to call this again.
         """
         vmid, store, replica = record.vmid, self._store, copy.replica
+        if (begun := failover.unfinished(store, vmid)) is not None and begun.source != store.node:
+            record = msgspec.structs.replace(record, source=begun.source)  # the node that has the disks
+        if (waiting := self._manager.running(vmid)) is not None and waiting.record.incoming:
+            await self._manager.end(vmid, "its node was lost during the migration")
         judge = CopyJudge(store, record.source)
         before = GuestConfig.parse(vmid, file.text, file.path)
         earlier = _earlier_disks(store, before, copy, log)
@@ -93,7 +99,10 @@ class Switch:
                 after = _with_earlier_points(judge, after, replica)
             for volume in point.disks.values():
                 await self._replicas.roll_back_volume(replica, volume, point)
-        async with self._unfinished.operation(vmid, "start from replica", log=log) as operation:
+        record, saved_memory = _with_losses(record, before, after, failover.read_shared_storages(store))
+        async with self._unfinished.operation(
+            vmid, "start from replica", volumes=saved_memory, log=log
+        ) as operation:
             if TPM in copy.disks and (state := after.disks.get(TPM)) is not None and state.volume is not None:
                 raw = await raw_tpm_state(self._storages, vmid, state.volume, operation)
                 after = replaced(after, state.volume, raw, state.size_bytes or 0)
@@ -104,6 +113,51 @@ class Switch:
         what = "the disks of its replica" if replica is not None else "the copy of its disks"
         log.line(f"VM {vmid} uses {what} on node '{store.node}', as they were at {moment}")
         return record
+
+    async def tidy(self, record: Failover, log: TaskLog) -> bool:
+        """Clean up after the commit, so that the guest's configuration and its volumes agree.
+
+        The caller holds the guest's mutex and the job's replica. Returns ``False`` if a restore point is
+        being read, so that this must be repeated. Raises ``KvorumError``.
+        """
+        vmid, store = record.vmid, self._store
+        if record.target == store.node and not await self.release_replica(record, log):
+            return False
+        config = self._manager.registry.config(vmid)
+        local = local_disks(config, failover.read_shared_storages(store))
+        if stale := [name for name in record.stale_snapshots if name not in tree.snapshots(config)]:
+            await self._manager.stale_locks.pass_if_fenced(vmid, log.line)
+            own = {ref.key: ref.disk for ref in volume_references(config) if ref.is_owned and not ref.section}
+            shared = {
+                key: disk for key, disk in own.items() if key not in local and self._has_snapshots(disk)
+            }
+            for name in stale:
+                await Disks(self._storages, vmid, self._manager.running(vmid)).delete(shared, name, log)
+        if config.template:
+            await self._make_bases(config, local)
+
+        def mark_tidy(edit: Edit) -> None:
+            if edit.exists(failover.path(vmid)):
+                records = failover.chain(failover.read(store, vmid))
+                edit.add(failover.stored(vmid, [failover.tidied(each) for each in records]))
+
+        await edit_files(store, mark_tidy, who="root@pam")
+        return True
+
+    def _has_snapshots(self, disk: Disk) -> bool:
+        if disk.volume is None or not (kind := self._storages.of(disk.volume)).capabilities.shared:
+            return False
+        return kind.capabilities.snapshots_of(kind.format(disk.volume), small=True) is not None
+
+    async def _make_bases(self, config: GuestConfig, disks: Mapping[str, Disk]) -> None:
+        """Turn a template's new volumes into base images, which linked clones need."""
+        bases = {}
+        for disk in disks.values():
+            assert disk.volume is not None
+            kind = self._storages.of(disk.volume)
+            if kind.format(disk.volume) in kind.capabilities.clones:
+                bases[disk.file] = str(await kind.make_base(disk.volume))
+        await self._manager.registry.replace(config, renamed(config, bases), who="root@pam")
 
     async def release_replica(self, record: Failover, log: TaskLog) -> bool:
         """Remove the replica after the commit, except for the volumes and snapshots that the guest has got.
@@ -137,8 +191,8 @@ async def commit(store: Store, record: Failover, file: File, after: GuestConfig,
         if file.path != path:
             edit.add(*missing_folders(store, store.node), Rename(file.path, path))
         edit.add(Write.of(path, text), *disk_ids.renewed(store, record.vmid))
-        if record.volumes:
-            edit.write(failover.path(record.vmid), msgspec.json.encode(record))
+        edit.original(failover.path(record.vmid))
+        edit.add(failover.added(store, record))
         if (job := jobs(store).get(record.job)) is not None and job.target == store.node:
             direction = {"source": store.node, "target": record.source}
             edit.write(FILE, changed(edit.text(FILE), record.job, direction))
@@ -177,6 +231,26 @@ def _earlier_disks(store: Store, config: GuestConfig, copy: LocalCopy, log: Task
     for key in keys:
         log.warn(f"{key}: the replica has an earlier disk, which the VM keeps as an unused disk")
     return keys
+
+
+def _with_losses(
+    record: Failover, before: GuestConfig, after: GuestConfig, shared: Collection[str]
+) -> tuple[Failover, list[VolumeId]]:
+    """Returns the record with all that the guest leaves behind, and its useless saved memory.
+
+    The record lists the volumes on the lost node, so that they stay protected and can be found. Saved memory
+    on a shared storage belongs to disks that the guest no longer has.
+    """
+    volumes, memory = dict(record.volumes), []
+    for ref in volume_references(before):
+        if not ref.is_owned or is_cloudinit(ref.disk):
+            continue
+        if ref.volume.storage in shared:
+            memory += [ref.volume] if ref.key == "vmstate" else []
+        elif ref.disk.file not in volumes.values():
+            volumes[f"{ref.section.lower()}-{ref.key}".lstrip("-")] = ref.disk.file
+    stale = tuple(name for name in tree.snapshots(before) if name not in tree.snapshots(after))
+    return msgspec.structs.replace(record, volumes=volumes, stale_snapshots=stale, untidy=True), memory
 
 
 def _warn(verdict: Verdict, log: TaskLog) -> None:

@@ -60,5 +60,5 @@ async def take_over(
         )  # fmt: skip
         switch = Switch(manager, storages, unfinished, receiver)
         record = await switch.run(file, LocalCopy.of_replica(replica), record, who=who, log=log)
-        await switch.release_replica(record, log)
+        await switch.tidy(record, log)
     return point.at

@@ -84,7 +84,7 @@ from kvorum.guests.migration.migrations import Migrations
 from kvorum.guests.migration.recovery import stopped_finisher
 from kvorum.guests.migration.session import IncomingClaims
 from kvorum.guests.migration.source import Services as MigrationServices
-from kvorum.guests.migration.target import Incoming
+from kvorum.guests.migration.target import Arrivals, Incoming
 from kvorum.guests.point_in_time import PointsInTime
 from kvorum.guests.qemu.runtime import RunFiles
 from kvorum.guests.qemu.starter import QemuStarter
@@ -337,7 +337,7 @@ def _guests(base: _Base, machine: Machine, participants: Sequence[Participant]) 
         starter,
         CLUSTER_FILES,
         report_crash=lambda text: base.cluster_log.note(ROOT, text, Severity.ERROR),
-        participants=lambda: [*participants, points],
+        participants=lambda: [*participants, points, arrivals],
         wake=lambda config, log_line: hibernator.wake(config, log_line),
     )
     add(GuestManager, manager)
@@ -351,6 +351,7 @@ def _guests(base: _Base, machine: Machine, participants: Sequence[Participant]) 
     add(SpiceSessions, SpiceSessions())
     base.services.checks.add("kvm", lambda: emulation.check_kvm(manager), every_s=emulation.CHECK_EVERY_S)
     incoming = add(Incoming, Incoming(manager, storages, state))
+    arrivals: Arrivals = Arrivals(incoming)
     unlock_stopped = stopped_finisher(manager)
     found = add(FoundRunning, FoundRunning(manager, hibernator, points, unlock_stopped))
     finishers = [
@@ -398,7 +399,7 @@ def _replication(base: _Base, guests: _Guests, notifications: _Notifications) ->
     )
     add(Receiver, receiver)
     last_states: LastStates = add(LastStates, LastStates(manager, storages, receiver, state / "last-states"))
-    failovers = add(Failovers, Failovers(manager, storages, guests.unfinished, receiver))
+    failovers = add(Failovers, Failovers(manager, storages, guests.unfinished, receiver, last_states))
     sender = add(Sender, Sender(manager, storages, points, base.peers, folder))
     arrived = partial(clean_up_arrived, manager, storages, receiver)
     runner = add(Runner, Runner(store, sender, receiver, points, arrived, notify))

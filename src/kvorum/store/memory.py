@@ -33,6 +33,8 @@ class MemoryStore(Store):
         )
         self._watchers: set[asyncio.Queue[Change]] = set()
         self._membership_changed = asyncio.Event()
+        self.writer = ""
+        """The node that the history names for a change, if several nodes share this store."""
         self._revisions: list[tuple[str, Revision]] = []
         self._leases: dict[str, tuple[str, float]] = {}
         self._published: dict[str, dict[str, tuple[bytes, float]]] = {}
@@ -122,7 +124,9 @@ class MemoryStore(Store):
         if change.file is not None or old is not None:
             number, data = len(self._revisions) + 1, old.data if old else None
             size = None if data is None else len(data)
-            revision = Revision(number, time.time(), change.version, who, self._node, size, data)
+            revision = Revision(
+                number, time.time(), change.version, who, self.writer or self._node, size, data
+            )
             self._revisions.append((change.path, revision))
 
     async def hold(self, name: str, owner: str, seconds: float) -> float:

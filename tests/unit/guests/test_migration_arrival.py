@@ -36,8 +36,14 @@ async def test_only_one_change_that_moves_and_unlocks_is_a_commit(
     assert await asyncio.wait_for(waiting, 10) is ending
 
 
-async def test_a_daemon_that_starts_later_does_not_know_who_moved_the_guest() -> None:
+@pytest.mark.parametrize(("mover", "ending"), [("n1", Ending.UNLOCKED), ("n3", Ending.TAKEN)])
+async def test_a_daemon_that_starts_later_learns_from_the_history_who_moved_the_guest(
+    mover: str, ending: Ending
+) -> None:
     members = tuple(Member(name=f"n{i}", nodeid=i, address="127.0.0.1", online=True) for i in (1, 2))
     store = MemoryStore("n2", Membership(cluster="c", members=members, quorate=True, version=1))
+    store.writer = mover
     await store.write(TARGET_PATH, FREE)
-    assert await asyncio.wait_for(wait_for_ending(store, 100, "n1", locked=True), 10) is Ending.UNLOCKED
+    store.writer = "n2"
+    await store.write(TARGET_PATH, f"{FREE}lock: backup\n")
+    assert await asyncio.wait_for(wait_for_ending(store, 100, "n1", locked=True), 10) is ending

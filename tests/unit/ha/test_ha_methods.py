@@ -210,6 +210,10 @@ async def test_a_lost_node_is_confirmed_to_be_off_and_no_other(api: Api) -> None
 async def test_status_shows_the_data_loss_of_a_guest_that_started_from_its_replica(api: Api) -> None:
     await api("POST", "resources", sid="100")
     record = Failover(vmid=100, job="100-0", source="n2", target="n1", at=1_700_000_000.0, lost_s=12.4)
+    for untrue in (record, msgspec.structs.replace(record, settled=True, guest="of an earlier VM 100")):
+        await api.store.write(failover.path(100), msgspec.json.encode(untrue))
+        assert not any("kvorum-failover" in row for row in await api("GET", "status/current"))
+    record = msgspec.structs.replace(record, settled=True)
     await api.store.write(failover.path(100), msgspec.json.encode(record))
     rows = {row["id"]: row for row in await api("GET", "status/current")}
     assert rows["service:vm:100"]["kvorum-failover"] == {"node": "n2", "point": 1_700_000_000, "lost": 12.4}

@@ -111,7 +111,12 @@ async def test_the_manager_writes_a_takeover_from_a_replica_and_reports_the_data
     await store.transact(operations, expect)
     assert "lock: rollback" in str(store.read(TO))
     assert failover.pending(store, 100)
-    (event,) = events
+    assert not events and not crm._facts.replicas.outcomes(), "the guest does not use its replica yet"
+    begun = failover.read(store, 100)
+    assert begun is not None
+    await store.transact([failover.added(store, msgspec.structs.replace(begun, settled=True))])
+    (event,) = crm._facts.replicas.outcomes()
+    assert not crm._facts.replicas.outcomes()
     assert "the last 12 s before node n1 failed are lost" in sentence(event)
 
 

@@ -117,8 +117,9 @@ class LostNode:
 
     def __init__(self, replication: Replication) -> None:
         self.replication, self.node = replication, replication.world.nodes["n2"]
+        node = self.node
         self.failovers = Failovers(
-            self.node.manager, self.node.storages, self.node.unfinished, replication.receiver
+            node.manager, node.storages, node.unfinished, replication.receiver, node.services.get(LastStates)
         )
         self.facts = ReplicaFacts(self.node.store)
 

@@ -90,9 +90,6 @@ FINISHED = {
 }  # fmt: skip
 FAILOVER = {"vmid": 100, "job": "100-0", "source": "n2", "target": "n1", "at": 1.0, "lost_s": 1.0}
 STUCK = {
-    "failover without its replica": Left(
-        "the failover of VM 100", "lock: rollback\n", store=JOB | {"ha/failover/100": json.dumps(FAILOVER)}
-    ),
     "rollback that has changed the disks": Left("run 'pvesr rollback' again", "lock: rollback\n", store=JOB),
     "damaged link change": Left("link-change.json", store={"link-change.json": "{"}),
     **{
@@ -153,6 +150,22 @@ async def test_what_cannot_be_finished_is_kept_and_stays_listed(tmp_path: Path, 
     (listed,) = await leftovers.find()
     assert left.says in listed.why and left.says in log.text and "qm unlock" not in log.text
     assert is_locked(store) == bool(left.config) and all((tmp_path / path).exists() for path in left.files)
+
+
+async def test_a_failover_without_its_replica_and_its_source_is_listed_and_ended(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("kvorum.replication.failover_disks.PAUSE_S", 0.0)
+    left = Left(
+        "the failover of VM 100", "lock: rollback\n", store=JOB | {"ha/failover/100": json.dumps(FAILOVER)}
+    )
+    daemon, store = await restarted(tmp_path, left)
+    leftovers, log = daemon.services.get(Leftovers), Lines()
+    (listed,) = await leftovers.find()
+    assert left.says in listed.why
+    await leftovers.clean(log)
+    assert "has ended without its replica" in log.text
+    assert not is_locked(store) and not store.names("ha/failover") and await leftovers.find() == []
 
 
 async def test_the_clean_up_of_a_busy_guest_is_tried_again(

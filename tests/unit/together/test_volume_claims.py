@@ -20,6 +20,7 @@ import kvorum
 from kvorum.core.errors import KvorumError, PermissionDenied
 from kvorum.core.ids import VolumeId
 from kvorum.core.intents import Intent
+from kvorum.guests import config_path
 from kvorum.guests.migration.request import Request
 from kvorum.guests.migration.target import Incoming
 from kvorum.guests.status.statistics import read_records
@@ -275,9 +276,11 @@ async def failed_over(case: Case) -> AsyncIterator[None]:
         vmid=OTHER + 2, job=f"{OTHER + 2}-0", source="n1", target="n2", at=0, lost_s=0, settled=True,
         volumes={"scsi0": str(case.volume)},
     )  # fmt: skip
+    record, guest = msgspec.structs.replace(record, untidy=True), config_path("gone", record.vmid)
+    await case.cluster.store.write(guest, "memory: 32\n")  # on a node that does not end the failover
     await case.cluster.store.write(failover.path(record.vmid), msgspec.json.encode(record).decode())
     yield
-    await case.cluster.store.transact([Delete(failover.path(record.vmid))])
+    await case.cluster.store.transact([Delete(failover.path(record.vmid)), Delete(guest)])
 
 
 CLAIMS: dict[str, dict[str, MakeClaim]] = {

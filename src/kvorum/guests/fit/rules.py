@@ -214,6 +214,8 @@ class _Case:
             f"it stays on node '{self._guest.node}', where 'qm disk rescan --vmid {vmid}' finds it once the "
             "VM is back"
         )
+        if self._guest.local_disks:
+            remedy = f"it stays on node '{self._guest.node}', where 'qm disk leftovers' lists it"
         self.lost.append(Finding(code, message, remedy, key, volume))
 
     def _check_storage_at_boot(self, ref: VolumeReference, volume: VolumeId) -> None:

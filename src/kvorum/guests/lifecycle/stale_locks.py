@@ -45,6 +45,11 @@ def fenced_record(vmid: int, fenced_node: str, new_node: str) -> Write:
     return Write.of(f"{_folder(new_node)}/{vmid}", f"{fenced_node}\n")
 
 
+def was_fenced(store: Store, vmid: int) -> bool:
+    """Returns whether HA has just brought a guest to this node from a fenced one."""
+    return store.read(f"{_folder(store.node)}/{vmid}") is not None
+
+
 def _folder(node: str) -> str:
     return f"nodes/{node}/fenced-guests"
 

@@ -4,6 +4,9 @@ The source commits a migration with one transaction, which moves the guest's con
 removes the lock ``migrate``. So if the configuration arrives here and is still locked, the source has not
 committed. Instead, an administrator or high availability has moved the configuration. In that case, the
 source may still run the guest, and the memory on this node may be incomplete.
+
+HA and a take-over also remove or replace that lock. The store's history tells them from the source, because
+it has the node that made each change.
 """
 
 from __future__ import annotations
@@ -13,8 +16,10 @@ import contextlib
 from collections.abc import AsyncIterator
 from enum import Enum, auto
 
+from kvorum.core import plain_text
 from kvorum.core.errors import DeadlineExceeded
 from kvorum.guests.errors import GuestError
+from kvorum.guests.lifecycle.stale_locks import was_fenced
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.registry import config_path, lock_of
 from kvorum.store import Change, Store
@@ -23,6 +28,7 @@ ARRIVE_S = 10.0
 """How long QEMU may take to load the remaining memory after the source has sent everything."""
 POLL_S = 0.05
 LOCK = "migrate"
+FAILOVER_LOCK = "rollback"
 
 
 class Ending(Enum):
@@ -45,6 +51,11 @@ class Ending(Enum):
 
     The source would have removed the lock, so somebody else must have moved the configuration.
     """
+    TAKEN = auto()
+    """HA or an administrator has taken the guest over from the source, which counts as lost.
+
+    The source may have run the guest after it sent the memory, so what has arrived here is worthless.
+    """
     CANCELLED = auto()
     """The source has cancelled the migration.
 
@@ -52,7 +63,7 @@ class Ending(Enum):
     daemon restarts during a migration.
     """
     GONE = auto()
-    """The migrating guest's configuration was removed, or is on neither the source nor this node."""
+    """The migrating guest's configuration was removed, or somebody has moved it to a third node."""
 
 
 def ending_of(store: Store, vmid: int) -> Ending | None:
@@ -87,14 +98,44 @@ async def wait_for_ending(store: Store, vmid: int, source: str, *, locked: bool)
                 ending = None  # the source may still run the guest; wait until it calls or goes offline
             elif ending is None and locked and lock != LOCK:
                 ending = Ending.GONE if file is None else Ending.CANCELLED
+            if ending in (Ending.UNLOCKED, Ending.GONE):
+                is_commit = ending is Ending.UNLOCKED and detector.is_commit
+                # Skipping the history keeps the pause of a normal migration short.
+                is_plain = is_commit and store.membership.is_online(source) and not was_fenced(store, vmid)
+                if not is_plain and await taken_at(store, vmid, source):
+                    return Ending.TAKEN
+                return Ending.COMMITTED if is_commit else ending
             if ending is not None:
-                return Ending.COMMITTED if ending is Ending.UNLOCKED and detector.is_commit else ending
+                return ending
             locked = locked or lock == LOCK
             await changed.wait()
     finally:
         for task in watchers:
             task.cancel()
         await asyncio.gather(*watchers, return_exceptions=True)
+
+
+async def taken_at(store: Store, vmid: int, source: str) -> int:
+    """Returns the store's version at which another node than ``source`` took the guest over, or 0.
+
+    A guest that has arrived with the lock ``migrate`` was only moved. Raises ``KvorumError``.
+    """
+    path = store.guests().get(str(vmid), "")
+    if not path or (file := store.read(path)) is None or lock_of(file.text) == LOCK:
+        return 0
+    if path != (own := config_path(store.node, vmid)):
+        left = {change.version for change in await store.history(config_path(source, vmid), 1)}
+        if any(change.version in left and change.node == source for change in await store.history(own)):
+            return 0  # the source has committed, and the guest has moved on from this node
+    changes = await store.history(path)
+    arrival = next((change for change in changes if change.size is None), None)
+    if arrival is None or arrival.node in ("", source):
+        return 0
+    if later := [change for change in changes if change.version > arrival.version]:
+        arrived = (await store.revision(path, later[-1].number)).before or b""
+        if lock_of(plain_text.decode(arrived)) == LOCK:
+            return 0
+    return arrival.version
 
 
 class _CommitDetector:

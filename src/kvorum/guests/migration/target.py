@@ -5,8 +5,10 @@ The decision depends on what happens to the guest's configuration in the store (
 - If the source commits the migration, the guest is resumed here at once. The source's ``resume`` call usually
   comes later, and then only waits until the guest runs.
 - If the source cancels the migration and keeps the guest, everything that was created here is removed.
+- The same happens if HA or an administrator takes the guest over from a lost source.
 - If the configuration arrives but part of the guest's memory does not, the guest can't be resumed. This node
-  ends QEMU and keeps the disks. It then boots the guest again, unless the disks may be incomplete too.
+  ends QEMU and keeps the disks. It then boots the guest again, unless the disks may be incomplete too
+  or HA manages the guest.
 """
 
 from __future__ import annotations
@@ -28,7 +30,7 @@ from kvorum.core.intents import IntentLog
 from kvorum.core.recovery import RETRY_S, Finisher, Pending
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.errors import GuestError, GuestLocked, QmpError
-from kvorum.guests.gate import Kind, Operation, Origin
+from kvorum.guests.gate import Kind, Operation, Origin, Participant
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.migration import arrival, secret
 from kvorum.guests.migration.arrival import Ending
@@ -39,6 +41,7 @@ from kvorum.guests.migration.session import Session
 from kvorum.guests.qemu.disks import node_name
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.qemu.nic import announce
+from kvorum.guests.registry import config_path, lock_of
 from kvorum.guests.snapshots.quiesce import thaw_later
 from kvorum.storage import Storages
 from kvorum.store import Expect, Write
@@ -57,6 +60,8 @@ ORPHAN_S = 180.0
 If two checks in a row find the migration abandoned, the target ends the QEMU that waits for the guest. The
 interval is long enough for a working source to move the guest's configuration to the target.
 """
+DISCARD_S = 30.0
+"""How long a failover waits for the removal of the QEMU and the disks that a migration has left."""
 
 
 class Incomplete(GuestError):
@@ -127,6 +132,14 @@ class Incoming:
         session = self._sessions.get(vmid)
         if session is not None and session.request.token == token and not session.resumed:
             await self._roll_back(session, source_has_disks=True)
+
+    async def prepare_for(self, operation: Operation) -> None:
+        """Let the switch to a replica wait until a lost source's migration has been cleared away."""
+        session = self._sessions.get(operation.vmid)
+        if operation.kind is not Kind.TAKE_OVER or session is None or session.watcher is None:
+            return
+        if self._manager.registry.owner(operation.vmid) == self._manager.store.node:
+            await asyncio.wait({session.watcher}, timeout=DISCARD_S)
 
     def attach(self, waiting: Iterable[RunningGuest]) -> None:
         """Take over the QEMUs that were waiting for an incoming migration when the daemon started."""
@@ -283,6 +296,8 @@ class Incoming:
             case Ending.CANCELLED | Ending.GONE:
                 has_disks = ending is Ending.CANCELLED or store.membership.is_online(request.source)
                 await self._roll_back(session, source_has_disks=has_disks)
+            case Ending.TAKEN:
+                await self._discard_taken(session)
             case Ending.MOVED:
                 await self._boot_again(session, committed=False)
             case Ending.COMMITTED | Ending.UNLOCKED:
@@ -407,7 +422,9 @@ class Incoming:
                 vmid, source, ", ".join(map(str, session.volumes.values())), source,
             )  # fmt: skip
             return
-        if alive and session.request.running:
+        if session.request.running and await self._manager.gate.started_by_others([vmid]):
+            log.warning("VM %d: its memory did not arrive from '%s'; HA starts the VM again", vmid, source)
+        elif alive and session.request.running:
             log.warning(
                 "VM %d: '%s' went offline before its memory was transferred; the VM boots again here",
                 vmid,
@@ -441,11 +458,27 @@ class Incoming:
                 await store.transact([write], [Expect(file.path, file.version)], who="root@pam")
                 return
 
-    async def _roll_back(self, session: Session, *, source_has_disks: bool) -> None:
+    async def _discard_taken(self, session: Session) -> None:
+        """Remove what has arrived of a guest that was taken over from the source."""
+        store, request = self._manager.store, session.request
+        file = store.read(config_path(store.node, request.vmid))
+        # Until the switch to the replica, the configuration names the source's volumes. The copies on this
+        # node may have the same names, but they are not meant.
+        awaits_replica = (
+            file is not None
+            and lock_of(file.text) == arrival.FAILOVER_LOCK
+            and file.version == await arrival.taken_at(store, request.vmid, request.source)
+        )
+        log.warning(
+            "VM %d was taken over from '%s', so its migration is undone", request.vmid, request.source
+        )
+        await self._roll_back(session, source_has_disks=True, insist=awaits_replica)
+
+    async def _roll_back(self, session: Session, *, source_has_disks: bool, insist: bool = False) -> None:
         """Remove everything that was created on this node for a migration that has failed.
 
         Set ``source_has_disks`` if the source certainly still has the guest's complete disks. Otherwise the
-        copies of the disks on this node are kept.
+        copies of the disks on this node are kept. ``insist`` also removes a copy that a configuration names.
         """
         if session.done:
             return
@@ -457,8 +490,20 @@ class Incoming:
                 continue  # the copy existed before, and the next replication updates it
             if source_has_disks:
                 with contextlib.suppress(KvorumError):
-                    await self._storages.volumes.remove(volume, releasing=session.request.token)
+                    await self._storages.volumes.remove(
+                        volume, releasing=session.request.token, insist=insist
+                    )
             else:
                 source = session.request.source
                 log.warning("'%s' is a copy from '%s', which is offline; the copy is kept", volume, source)
         await self._end(session)
+
+
+class Arrivals(Participant):
+    """The part of incoming migrations in the gate."""
+
+    def __init__(self, incoming: Incoming) -> None:
+        self._incoming = incoming
+
+    async def prepare(self, operation: Operation) -> None:
+        await self._incoming.prepare_for(operation)

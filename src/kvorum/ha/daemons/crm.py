@@ -31,7 +31,6 @@ from kvorum.ha.daemons.cluster import DeviceVote, read_cluster
 from kvorum.ha.daemons.facts import GuestFacts
 from kvorum.ha.daemons.link import Counting, Link, LogText, SeenHeartbeat, Subscribe, connected
 from kvorum.ha.daemons.power_switch import PowerSwitch
-from kvorum.ha.daemons.replicas import replica_used
 from kvorum.ha.fencing import Judge
 from kvorum.ha.manager import decide
 from kvorum.ha.model import Event, Mode, Node, NodeState, vmid_of
@@ -214,6 +213,8 @@ class Crm:
         except KvorumError as error:
             log.error("%s Remove the file, and HA creates a new one.", error)
             return False
+        for event in self._facts.replicas.outcomes():
+            self._log_event(event)
         lost = {name for name, state in stored.status.nodes.items() if state is NodeState.FENCE}
         self._power.reconcile(stored.records, lost)
         nodes = self._nodes(stored)
@@ -347,14 +348,13 @@ class Crm:
                 operations += takeover.operations(guest_file, decision, verdict)
                 events += takeover.losses(decision, verdict)
             elif decision.sid in configs:
-                replica_operations, record = self._facts.replicas.takeover(
+                replica_operations, _ = self._facts.replicas.takeover(
                     configs[decision.sid][1],
                     decision,
                     time.time() - self._judge.age(decision.source, self._clock()),
                 )
                 operations += replica_operations
                 expected.add(failover.path(vmid_of(decision.sid)))
-                events += [replica_used(record)] if record is not None else []
         operations += [takeover.permit(each) for each in decisions.takeovers if each.sid in configs]
         expected |= {file.path for _, file in configs.values()}
         return operations, [Expect.as_read(path, store.read(path)) for path in sorted(expected)], events

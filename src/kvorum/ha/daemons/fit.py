@@ -8,6 +8,7 @@ until the guest or that profile changes.
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Iterable, Mapping
+from dataclasses import replace
 from typing import NamedTuple
 
 from kvorum.core.memo import Memo, MemoEach
@@ -90,9 +91,12 @@ class FitFacts:
 
     def fit(self, vmid: int, file: File, cluster: Cluster) -> Fit:
         """Returns the value for ``Resource.fit``. ``file`` is the guest's configuration."""
-        record = failover.read(self._store, vmid)
-        origin = record.source if record is not None and not record.settled else ""
-        return self._fits.of(vmid, _Inputs(cluster, file, self._replicas.disks(vmid, file), origin))
+        record = failover.unfinished(self._store, vmid)
+        origin = record.source if record is not None else ""
+        fit = self._fits.of(vmid, _Inputs(cluster, file, self._replicas.disks(vmid, file), origin))
+        refusals = failover.refusals(self._store, vmid).items()
+        refused = {node: f"{text[0].upper()}{text[1:]}." for (node, _), text in refusals}
+        return replace(fit, obstacles={**fit.obstacles, **refused}) if refused else fit
 
     def failover(self, vmid: int, file: File, node: str, *, replicated: bool | None = None) -> Verdict:
         """Returns the verdict on a failover to ``node``.

@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 from collections.abc import AsyncIterator
 
-from kvorum.core.errors import KvorumError
+from kvorum.core.errors import Failure, KvorumError
 from kvorum.guests import GuestManager
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.lifecycle import power
@@ -50,8 +50,13 @@ class NodeGuests:
         return frozenset(guest.vmid for guest in self._manager.all_running() if not guest.record.incoming)
 
     def busy(self, vmid: int) -> bool:
-        """Returns whether an operation is running on the guest. A stale lock does not count."""
-        return self._manager.gate.busy(vmid) is not None
+        """Returns whether an operation is running on the guest. A stale lock does not count.
+
+        An incoming migration counts. The switch to a replica doesn't, because ``start`` joins it.
+        """
+        if (guest := self._manager.running(vmid)) is not None and guest.record.incoming:
+            return True
+        return self._manager.gate.busy(vmid) is not None and not self._failovers.is_settling(vmid)
 
     def changes(self) -> AsyncIterator[None]:
         """Yields whenever a guest starts or ends here."""
@@ -66,6 +71,8 @@ class NodeGuests:
         with contextlib.suppress(KvorumError):  # most guests need no permit
             await takeover.add_missing_permit(self._manager.store, vmid, self._permits)
         await self._failovers.settle(vmid, log)
+        if (owner := self._manager.registry.owner(vmid)) not in (None, self._manager.store.node):
+            raise KvorumError(f"VM {vmid} is on node '{owner}' now").meaning(Failure.TRY_AGAIN)
         if self._manager.registry.lock(vmid) not in ("", SUSPENDED):
             await self._manager.stale_locks.pass_if_fenced(vmid, log.line)  # the repair opens the disks
             await self._host.settle()

@@ -12,8 +12,6 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import NamedTuple
 
-import msgspec
-
 from kvorum.core.errors import KvorumError
 from kvorum.core.memo import Memo, MemoEach
 from kvorum.guests import disk_ids
@@ -26,7 +24,7 @@ from kvorum.ha.round import Lock, Takeover
 from kvorum.replication import failover
 from kvorum.replication.failover import Copy, Failover, Needs
 from kvorum.replication.replica import same_guest
-from kvorum.store import Delete, File, Operation, Rename, Store, Write
+from kvorum.store import File, Operation, Rename, Store, Write
 
 STORAGES = "storage.cfg"
 Coverage = frozenset[tuple[str, str, str, tuple[str, ...]]]
@@ -55,6 +53,8 @@ class ReplicaFacts:
             lambda published: _by_guest(failover.decode(dict(published)))
         )
         self._needs: MemoEach[int, _NeedsInputs, Needs | None] = MemoEach(_needs)
+        self._awaited: dict[int, Failover] = {}
+        """The failovers whose outcome has not been reported yet."""
 
     def copies(self, vmid: int, file: File) -> dict[str, float] | None:
         """Returns the nodes that have a complete replica of a guest, as the value for ``Resource.copies``.
@@ -68,8 +68,7 @@ class ReplicaFacts:
         if needs is None:
             return None
         times = {node: copy.at for node, copy in self._complete(vmid, needs).items()}
-        record = failover.read(self._store, vmid)
-        if record is not None and not record.settled:
+        if (record := failover.unfinished(self._store, vmid)) is not None:
             times.setdefault(record.target, record.at)
             times[record.source] = math.inf  # the source still has the disks that the configuration names
         else:
@@ -118,17 +117,35 @@ class ReplicaFacts:
         Unix seconds.
         """
         vmid = vmid_of(decision.sid)
-        record, needs = failover.read(self._store, vmid), self.needs(vmid, file)
+        store, needs = self._store, self.needs(vmid, file)
         lock = "" if decision.lock is Lock.REMOVE else lock_of(file.text)
-        if record is not None and not record.settled:
+        if (begun := failover.read(store, vmid)) is not None and not begun.settled and lock == failover.LOCK:
+            lock = begun.lock
+        if (record := failover.unfinished(store, vmid)) is not None:
             if decision.target == record.source:
-                return _undo_failover_operations(file, decision, record), None
+                return failover.undone(store, record, file, record.source), None
             # The failover's target was lost before it ran the guest. The disks remain on ``record.source``.
-            decision, lock = replace(decision, source=record.source), record.lock
+            decision = replace(decision, source=record.source)
             last_heartbeat = record.at + record.lost_s
         copy = self._complete(vmid, needs).get(decision.target) if needs is not None else None
         assert needs is not None and copy is not None, "the decision was based on this restore point"
-        return _from_replica(file, decision, needs, copy, last_heartbeat, lock)
+        operations, record = _from_replica(file, decision, needs, copy, last_heartbeat, lock)
+        self._awaited[vmid] = record
+        return [*operations, failover.added(store, record)], record
+
+    def outcomes(self) -> list[Event]:
+        """Returns an event for each failover that was completed or refused since the last call."""
+        records, events = {record.vmid: record for record in failover.read_all(self._store)}, []
+        for vmid, begun in self._awaited.items():
+            record = records.get(vmid)
+            if record is not None and record.settled and record.source == begun.source:
+                events += [replica_used(record)] if record.at >= begun.at else []
+            elif reason := failover.refusals(self._store, vmid).get((begun.target, begun.job)):
+                is_over = record is None or record.settled or record.target != begun.target
+                facts = {"service": sid_of(vmid), "node": begun.source, "reason": reason}
+                events += [Event("failover_undone", facts)] if is_over else []
+        self._awaited = {vmid: record for vmid, record in records.items() if not record.settled}
+        return events
 
     def _complete(self, vmid: int, needs: Needs) -> dict[str, Copy]:
         newest = {
@@ -173,26 +190,11 @@ def _from_replica(
     )  # fmt: skip
     target = config_path(decision.target, vmid)
     locked = Document.parse(file.text).edit({"lock": failover.LOCK})
-    return [
-        Rename(file.path, target),
-        Write.of(target, locked.render()),
-        Write(failover.path(vmid), msgspec.json.encode(record)),
-    ], record
-
-
-def _undo_failover_operations(file: File, decision: Takeover, record: Failover) -> list[Operation]:
-    """Returns the operations that move a guest back to the node that has its original disks.
-
-    This undoes a failover in which the guest has not been switched to a replica's disks yet.
-    """
-    target = config_path(decision.target, record.vmid)
-    changes, delete = ({"lock": record.lock}, frozenset[str]()) if record.lock else ({}, frozenset({"lock"}))
-    text = Document.parse(file.text).edit(changes, delete).render()
-    return [Rename(file.path, target), Write.of(target, text), Delete(failover.path(record.vmid))]
+    return [Rename(file.path, target), Write.of(target, locked.render())], record
 
 
 def replica_used(record: Failover) -> Event:
-    """Returns the log event for a guest that continues from a replica."""
+    """Returns the log event for a guest that has been switched to a replica."""
     facts = {
         "service": sid_of(record.vmid),
         "node": record.target,

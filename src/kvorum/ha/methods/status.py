@@ -62,7 +62,7 @@ async def current(ctx: Context, p: StatusQuestion) -> list[Row]:
             _scheduler(store),
             frozenset(store.membership.online),
             ctx.service(Prospects).failover_shortages(),
-            {sid_of(entry.vmid): entry for entry in failover.read_all(store)},
+            {sid_of(entry.vmid): entry for entry in failover.completed(store)},
             late_resets.read(store, store.membership.nodes),
             quorum_reason=store.membership.reason,
             gaps=[gap for gap in Gaps(store, ctx.service(Prospects)).find() if gap.kind in _IN_STATUS],
