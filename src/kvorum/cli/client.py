@@ -43,6 +43,8 @@ class Client:
     def __init__(self, path: Path, timeout_s: float = ANSWER_TIMEOUT_S) -> None:
         self.path = path
         self._timeout_s = timeout_s
+        self.warnings: list[str] = []
+        """The warnings of all answers so far."""
 
     def call(self, verb: str, path: str, parameters: Mapping[str, Value] | None = None) -> object:
         """Send a request to the API, and return the ``data`` field of the answer.
@@ -64,7 +66,10 @@ class Client:
         if not in_url:
             head += ["Content-Type: application/x-www-form-urlencoded", f"Content-Length: {len(body)}"]
         answer = self._exchange("\r\n".join([*head, "", ""]).encode() + body)
-        return _data(*_split(answer, self.path))
+        content = _content(*_split(answer, self.path))
+        if isinstance(warnings := content.get("warnings"), list):
+            self.warnings += map(str, warnings)
+        return content.get("data")
 
     def _exchange(self, request: bytes) -> bytes:
         """Send a request and read until the connection is closed."""
@@ -137,8 +142,8 @@ def _unchunk(body: bytes) -> bytes:
         rest = rest[size + 2 :]
 
 
-def _data(code: int, reason: str, body: bytes) -> object:
-    """Returns the answer's ``data``, or raises ``CallRefused``.
+def _content(code: int, reason: str, body: bytes) -> dict[str, object]:
+    """Returns the body of a successful answer, or raises ``CallRefused``.
 
     If an error's body has no message, the HTTP reason phrase is used.
     """
@@ -149,7 +154,7 @@ def _data(code: int, reason: str, body: bytes) -> object:
     if not isinstance(content, dict):
         content = {}
     if 200 <= code < 300:
-        return content.get("data")
+        return content
     errors = content.get("errors")
     message = content.get("message")
     raise CallRefused(

@@ -242,6 +242,8 @@ class _Run:
             print(render(entry, answer, presentation._replace(box=encoding == "utf8")), end="", flush=True)
             for warning in result_warnings(entry, answer):
                 print(warning, file=sys.stderr)
+            for warning in client.warnings:
+                print(f"WARN: {warning}", file=sys.stderr)
         return 0
 
 

@@ -34,7 +34,7 @@ from kvorum.ha.changes import (
 from kvorum.ha.config import RESOURCES, HaFile
 from kvorum.ha.followers import Follower, Followers
 from kvorum.ha.model import ManagerStatus, Move, Request, Resource, State, Status, Stop, sid_of, vmid_of
-from kvorum.ha.moves import ask_to_move
+from kvorum.ha.moves import ask_to_move, refuse_in_error
 from kvorum.ha.orders import ResourceOrder, render_order
 from kvorum.ha.overview import shown_state
 from kvorum.ha.reports import TTL_S, crm_reports, daemons_run, lrm_reports
@@ -112,11 +112,8 @@ class ManagedGuests(Participant, Fencing):
         command, action = _REQUESTS[kind]
         if kind is not Kind.START:  # a start needs no check, because it is kept until HA is armed
             require_armed(self._store, f"{'shut down' if kind is Kind.SHUTDOWN else command} VM {vmid}")
-        if kind in (Kind.START, Kind.MIGRATE) and status is not None and status.state is State.ERROR:
-            raise KvorumError(
-                f"HA stopped trying to run {sid} after an error. Find out why it failed, then disable it "
-                f"(ha-manager set {sid} --state disabled) and start it again."
-            ).meaning(Failure.NEVER)
+        if kind in (Kind.START, Kind.MIGRATE):
+            refuse_in_error(sid, record)
 
         async def run(log: TaskLog) -> None:
             log.line(f"Requesting HA {command} for VM {vmid}")
@@ -203,6 +200,8 @@ class ManagedGuests(Participant, Fencing):
                 raise KvorumError(move.refusal)
             for partner in move.companions:
                 log.line(f"{partner} moves to {operation.target} too, because a rule keeps them together.")
+            if move.caution:
+                log.line(f"WARN: {move.caution}")
             return ResourceOrder(sid, order)
         timeout = SHUTDOWN_S if operation.timeout is None else int(operation.timeout)
         stop = ResourceOrder(sid, Stop(0 if operation.kind is Kind.STOP else timeout))

@@ -1,18 +1,90 @@
-"""Finds HA's entries for the list of problems: watchdogs and fence agents of this node."""
+"""Finds HA's entries for the list of problems: guests, and this node's watchdogs and fence agents."""
 
 from __future__ import annotations
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.problems import Object, Problem, Severity
-from kvorum.ha.changes import read_file
+from kvorum.ha.changes import read_file, read_status
 from kvorum.ha.config import FENCING, RESOURCES, fence_devices
 from kvorum.ha.daemons import fence_agents, late_resets
 from kvorum.ha.fence_devices import FenceDevice, is_secret
-from kvorum.ha.reports import lrm_reports
+from kvorum.ha.model import State, Status, vmid_of
+from kvorum.ha.protection import Gap, Gaps, Kind
+from kvorum.ha.reports import crm_reports, lrm_reports
 from kvorum.ha.timing import Timing
+from kvorum.ha.waits import Cause, Wait
 from kvorum.store import Store
 
 WATCHDOG_REMEDY = "Let the kernel load the module softdog ('modprobe softdog'), and leave its device to HA."
+
+
+async def guest_problems(store: Store, gaps: Gaps) -> list[Problem]:
+    """Returns the guests that HA can't run now, and the gaps in its protection.
+
+    A node reports its own guests. All nodes report the guests of offline nodes, and the gaps of nodes.
+    """
+    elsewhere = set(store.membership.online) - {store.node}
+    waits = {sid: wait for report in crm_reports(store).values() for sid, wait in report.waiting.items()}
+    problems = [
+        problem
+        for sid, status in read_status(store).resources.items()
+        if status.node not in elsewhere and (problem := _not_running(vmid_of(sid), status, waits.get(sid)))
+    ]
+    return problems + [
+        _of_gap(gap) for gap in gaps.find() if gap.is_started and (gap.node == store.node or not gap.vmid)
+    ]
+
+
+def _not_running(vmid: int, status: Status, wait: Wait | None) -> Problem | None:
+    if status.state is State.ERROR:
+        reason = status.error.rstrip(".") or "see the VM's tasks"
+        return Problem(
+            "ha-error",
+            Severity.ERROR,
+            Object.guest(vmid),
+            f"HA has given up on VM {vmid} after an error: {reason}.",
+            f"Mend the cause. Then run 'ha-manager set vm:{vmid} --state disabled', and start the VM again.",
+            {"vmid": vmid, "reason": reason},
+        )
+    needs_confirmation = wait is not None and wait.cause in (Cause.UNPROTECTED, Cause.FENCE_AGENT)
+    if status.state is not State.RECOVERY and not needs_confirmation:
+        return None
+    reason = wait.sentence if wait is not None else "See 'ha-manager status'."
+    return Problem(
+        "ha-waiting",
+        Severity.ERROR,
+        Object.guest(vmid),
+        f"VM {vmid} is unavailable, because HA can't recover it from node {status.node}.",
+        reason,
+        {"vmid": vmid, "node": status.node, "reason": reason},
+    )
+
+
+def _of_gap(gap: Gap) -> Problem:
+    vmid, node, guest = gap.vmid, gap.node, Object.guest(gap.vmid)
+    values: dict[str, str | int] = {"vmid": vmid, "node": node, "reason": gap.reason}
+    match gap.kind:
+        case Kind.MAJORITY:
+            message = f"If node {node} fails, the other nodes have no majority, and HA can't start guests."
+            remedy = f"{gap.reason} Bring back the missing nodes, HA services or QDevice, or add a QDevice."
+            values = {"node": node, "reason": gap.reason}
+            return Problem("ha-no-majority", Severity.WARNING, Object.cluster(), message, remedy, values)
+        case Kind.IMMOVABLE:
+            message = f"VM {vmid} can't migrate, so a maintenance does not move it off node {node}."
+            return Problem("ha-immovable", Severity.NOTICE, guest, message, gap.reason, values)
+        case Kind.NEGLECTED:
+            message = f"If node {node} fails, VM {vmid} starts from a replica that no job keeps fresh."
+            remedy = f"{gap.reason} Enable or create a replication job for the VM."
+            return Problem("ha-old-replica", Severity.WARNING, guest, message, remedy, values)
+        case Kind.NO_ROOM:
+            message = f"If node {node} fails, no other node has enough free memory for VM {vmid}."
+            remedy = "Free memory on another node, or relax the VM's rules."
+            return Problem(
+                "ha-no-room", Severity.WARNING, guest, message, remedy, {"vmid": vmid, "node": node}
+            )
+        case _:
+            message = f"If node {node} fails, HA can't start VM {vmid} on another node."
+            return Problem("ha-unprotected", Severity.WARNING, guest, message, gap.reason, values)
 
 
 async def watchdog_problems(store: Store) -> list[Problem]:

@@ -64,7 +64,7 @@ class Gaps:
 
     def find(self) -> list[Gap]:
         """Returns all gaps. There are none while HA is not used. Raises the errors of ``read_status``."""
-        if not self._is_used():
+        if not self.is_used():
             return []
         prospects = self._prospects
         gaps = [gap for outlook in prospects.outlooks() for gap in self._of_guests(outlook)]
@@ -75,7 +75,7 @@ class Gaps:
     def of_guest(self, vmid: int) -> list[Gap]:
         """Returns the gaps of one guest, including what a failover would leave behind."""
         sid, gaps = sid_of(vmid), list[Gap]()
-        for outlook in self._prospects.outlooks() if self._is_used() else ():
+        for outlook in self._prospects.outlooks() if self.is_used() else ():
             gaps += [gap for gap in self._of_guests(outlook) if gap.vmid == vmid]
             for reason in (
                 self._prospects.left_behind(sid, outlook.moves[sid]) if sid in outlook.moves else ()
@@ -85,7 +85,7 @@ class Gaps:
                 gaps.append(Gap(Kind.LEAVES_BEHIND, vmid, cause, outlook.node, reason))
         return gaps
 
-    def _is_used(self) -> bool:
+    def is_used(self) -> bool:
         """Returns whether HA could move a guest. On a single node, it only restarts guests."""
         store, file = self._store, self._store.read(RESOURCES)
         return bool(file and file.data and len(store.membership.nodes) > 1 and reports.lrm_reports(store))

@@ -1,4 +1,4 @@
-"""Runs the HA agent, which starts, stops and moves this node's guests on behalf of HA."""
+"""Runs HA's parts of pvedaemon: the agent that acts on this node's guests, and the watch for gaps."""
 
 from __future__ import annotations
 
@@ -7,10 +7,11 @@ from contextlib import asynccontextmanager
 
 from kvorum.core.background import cancelled_on_exit, keep_running
 from kvorum.ha.daemons.agent import GuestAgent
+from kvorum.ha.gap_watch import GapWatch
 
 
 @asynccontextmanager
-async def running(agent: GuestAgent) -> AsyncIterator[None]:
+async def running(agent: GuestAgent, gaps: GapWatch) -> AsyncIterator[None]:
     """Run HA's agent while the context is open. The agent is idle unless pve-ha-lrm is running."""
-    async with cancelled_on_exit(keep_running("HA", agent.run)):
+    async with cancelled_on_exit(keep_running("HA", agent.run), keep_running("HA's protection", gaps.run)):
         yield

@@ -6,12 +6,23 @@ Each package has its methods in ``methods.py`` or ``methods/``. ``tasks.runner``
 from __future__ import annotations
 
 import functools
-from collections.abc import Callable, Mapping
-from typing import Protocol
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
+from typing import NamedTuple, Protocol
 
 from kvorum.core import ids
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
-from kvorum.interface.declare import Authority, Context, ForRoot, Identity, Parameters, Services, Upload, Work
+from kvorum.interface.declare import (
+    Authority,
+    Context,
+    ForRoot,
+    Identity,
+    Parameters,
+    Services,
+    TaskLog,
+    Upload,
+    Work,
+)
 from kvorum.interface.decode import Pairs
 from kvorum.interface.permission import ROOT, authorise
 from kvorum.interface.requirements import Anyone, LoggedIn
@@ -20,6 +31,13 @@ from kvorum.store import Store
 
 NOBODY = Identity(user="nobody@none")
 """The identity of an anonymous caller, for methods that need no login. It has no privileges."""
+
+
+class Answer(NamedTuple):
+    """A method's result, and the warnings for its caller."""
+
+    result: object
+    warnings: Sequence[str] = ()
 
 
 class TaskStarter(Protocol):
@@ -105,15 +123,21 @@ class Caller:
     async def call(
         self, match: Match, identity: Identity | None, pairs: Pairs, upload: Upload | None = None
     ) -> object:
-        """Call the method and return its result. If the method starts a task, return the task's UPID.
+        """Call the method like ``answer``, and return only its result."""
+        return (await self.answer(match, identity, pairs, upload)).result
+
+    async def answer(
+        self, match: Match, identity: Identity | None, pairs: Pairs, upload: Upload | None = None
+    ) -> Answer:
+        """Call the method. If it starts a task, the result is the UPID, and the task's log has the warnings.
 
         ``authorise`` must have accepted the caller first. That check sees only the raw parameters, so a
-        client could evade a rule for VM ``100`` by writing ``0100``. ``call`` therefore decodes the
+        client could evade a rule for VM ``100`` by writing ``0100``. ``answer`` therefore decodes the
         parameters and checks the permission again. Raises ``ParameterError``, ``PermissionDenied`` and
         whatever the method raises.
         """
         try:
-            result = await self._call(match, identity, pairs, upload)
+            answer = await self._call(match, identity, pairs, upload)
         except ParameterError as error:
             invalid_names = ", ".join(error.errors)  # only the names: the messages may quote a password
             self._audit(match, identity, pairs, error.code, f"{error.args[0]} ({invalid_names})")
@@ -124,9 +148,10 @@ class Caller:
         except Exception as error:
             self._audit(match, identity, pairs, 500, type(error).__name__)
             raise
+        result = answer.result
         upid = result if isinstance(result, str) and result.startswith("UPID:") else ""
         self._audit(match, identity, pairs, 200, upid)
-        return result
+        return answer
 
     def _audit(
         self, match: Match, identity: Identity | None, pairs: Pairs, status: int, outcome: str
@@ -144,11 +169,11 @@ class Caller:
 
     async def _call(
         self, match: Match, identity: Identity | None, pairs: Pairs, upload: Upload | None
-    ) -> object:
+    ) -> Answer:
         target = match.target
         if isinstance(target, Listing):
             _check_names(match.values)
-            return target.rows()
+            return Answer(target.rows())
         method = target.method
         parameters = target.decoder.decode(match.values, pairs)
         if not isinstance(method.permission, Anyone | LoggedIn):
@@ -159,13 +184,37 @@ class Caller:
                 if getattr(parameters, name):
                     raise PermissionDenied(f"only root can use '{name}'")
         context = Context(self._store, self._services, caller, self._authority, upload)
+        is_change = method.verb != "GET" and identity is not None and identity.node is None
+        observers = self._services.observers if is_change else ()
+        comparisons = [observer.begin(context, _named_guests(parameters)) for observer in observers]
+
+        def warnings() -> list[str]:
+            return [*context.warnings, *(text for compare in comparisons for text in compare())]
+
         result = await method.handler(context, parameters)
         if isinstance(result, Work):
             assert method.task, (
                 f"{method.verb} {method.path} returned Work and is not declared with task=True"
             )
-            return self._tasks.start(result, caller.name)
-        return result
+            return Answer(self._tasks.start(_with_warnings(result, warnings), caller.name))
+        return Answer(result, warnings())
+
+
+def _named_guests(parameters: Parameters) -> list[int]:
+    return [value for name, value in parameters if name.endswith("vmid") and isinstance(value, int)]
+
+
+def _with_warnings(work: Work, warnings: Callable[[], Sequence[str]]) -> Work:
+    """Returns a task that ends its log with the warnings."""
+
+    async def run(log: TaskLog) -> None:
+        await work.run(log)
+        for (
+            text
+        ) in warnings():  # after ``log.warn``, clients that expect the status OK would report a failure
+            log.line(f"WARN: {text}")
+
+    return replace(work, run=run)
 
 
 @functools.cache

@@ -20,7 +20,7 @@ runs as a task, and the caller gets the task's id (UPID).
 from __future__ import annotations
 
 import enum
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Annotated, Any, Protocol, TypeVar
 
@@ -156,6 +156,17 @@ class Authority(Protocol):
         ...
 
 
+class Observer(Protocol):
+    """Warns callers about the side effects of their changes, whichever method has made them."""
+
+    def begin(self, context: Context, vmids: Sequence[int]) -> Callable[[], Sequence[str]]:
+        """Note the state before a user's call. Returns a function that returns the warnings afterwards.
+
+        ``vmids`` are the guests that the call names. Neither function may raise.
+        """
+        ...
+
+
 class Services:
     """The services that a daemon provides to its methods, by type: ``services.get(GuestManager)``."""
 
@@ -163,6 +174,8 @@ class Services:
         self._by_type: dict[type[object], object] = {}
         self.checks = Checks()
         """The checks that fill the list of problems (see ``core.problems``)."""
+        self.observers: list[Observer] = []
+        """They see each call of a user, except for GET requests."""
 
     def add(self, kind: type[S], service: S) -> S:
         """Register a service under its type, and return it. Each type can only be registered once."""
@@ -221,6 +234,8 @@ class Context:
     authority: Authority
     upload: Upload | None = None
     """The uploaded file, for a method declared with ``upload=True``."""
+    warnings: list[str] = field(default_factory=list)
+    """A method adds sentences here that its caller should read. They don't change the method's result."""
 
     def service(self, kind: type[S]) -> S:
         """Short for ``services.get``."""

@@ -184,7 +184,8 @@ class Api:
             return await serve_websocket(
                 request, handler, self._access_rechecker(creds, match, identity, parameters)
             )
-        return replies.result(await self._caller.call(match, identity, parameters), response_format)
+        answer = await self._caller.answer(match, identity, parameters)
+        return replies.result(answer.result, response_format, answer.warnings)
 
     async def _forward_token_request(
         self, request: web.BaseRequest, creds: Credentials, daemon: DaemonForwarder

@@ -99,8 +99,10 @@ from kvorum.ha.daemons.link import SOCKET as LRM_SOCKET
 from kvorum.ha.daemons.measurements import Measurements
 from kvorum.ha.daemons.node_guests import NodeGuests
 from kvorum.ha.followers import Followers
+from kvorum.ha.gap_watch import GapWatch
 from kvorum.ha.managed import ManagedGuests
 from kvorum.ha.prospects import Prospects
+from kvorum.ha.protection import Gaps
 from kvorum.interface import Authority, Caller, NoAudit, Peers, Router, Services
 from kvorum.node import network_probe, network_problems, realm_sync
 from kvorum.node import service as node_service
@@ -458,7 +460,10 @@ def _ha(
 ) -> Part:
     services, store = base.services, base.store
     services.add(Measurements, Measurements(base.paths.state))
-    services.add(Prospects, Prospects(store))
+    prospects = services.add(Prospects, Prospects(store))
+    gaps = GapWatch(store, prospects, base.warn)
+    services.observers.append(gaps)
+    services.checks.add("ha-guests", partial(ha_problems.guest_problems, store, Gaps(store, prospects)))
     services.checks.add("watchdog", partial(ha_problems.watchdog_problems, store))
     services.checks.add("fence-agents", partial(ha_problems.fence_problems, store), every_s=30)
     ha_notices.register(notifications.conditions, store)
@@ -470,7 +475,7 @@ def _ha(
         followers,
         cluster_log=lambda text, severity: base.cluster_log.note(ROOT, text, severity),
     )
-    return ha_service.running(agent)
+    return ha_service.running(agent, gaps)
 
 
 def _node(

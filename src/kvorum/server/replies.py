@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import logging
 import secrets
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -61,7 +61,7 @@ def reply(body: Mapping[str, object], status: int = 200, text: str = "") -> web.
     return web.Response(body=to_json(body), status=status, reason=phrase, headers=_HEADERS.copy())
 
 
-def result(value: object, response_format: str) -> web.StreamResponse:
+def result(value: object, response_format: str, warnings: Sequence[str] = ()) -> web.StreamResponse:
     """Returns the answer of a successful method. ``response_format`` is one of ``FORMATS``, or ``text``."""
     if isinstance(value, Download) and (value.data is None or response_format == PNG):
         return _file(value)
@@ -73,6 +73,8 @@ def result(value: object, response_format: str) -> web.StreamResponse:
         headers.update(content_type)
         return web.Response(text=str(value), headers=headers)
     body = success(value)
+    if warnings:
+        body["warnings"] = list(warnings)
     if response_format == "extjs":
         return reply({"success": 1, **body})
     return reply(body)

@@ -103,6 +103,17 @@ export const deProblems: Shape<typeof enProblems> = {
       "VM {vmid} hat trotz Sicherungsjob keine aktuelle Sicherung.|Sichern Sie die VM jetzt, und prüfen Sie, ob ihr Knoten zur Zeit des Jobs läuft.",
     "backup-package-missing":
       "Dem Sicherungsjob {job} fehlt das Paket lzop.|Führen Sie „apt install lzop“ aus, oder stellen Sie den Job auf zstd um.",
+    "ha-error":
+      "HA hat VM {vmid} nach einem Fehler aufgegeben: {reason}.|Beheben Sie die Ursache. Fordern Sie dann „disabled“ an, und danach „started“.",
+    "ha-waiting": "VM {vmid} ist nicht verfügbar: HA kann sie nicht von Knoten {node} übernehmen.|{reason}",
+    "ha-unprotected": "Fällt Knoten {node} aus, kann HA VM {vmid} auf keinem anderen Knoten starten.|{reason}",
+    "ha-no-room":
+      "Fällt Knoten {node} aus, hat kein anderer Knoten genug Arbeitsspeicher für VM {vmid}.|Schaffen Sie auf einem anderen Knoten Arbeitsspeicher, oder lockern Sie die Regeln der VM.",
+    "ha-old-replica":
+      "Fällt Knoten {node} aus, startet VM {vmid} aus einem Replikat, das kein Job aktuell hält.|Aktivieren Sie einen Replikationsjob für die VM, oder legen Sie einen an.",
+    "ha-immovable": "VM {vmid} kann nicht migrieren und bleibt bei einer Wartung auf Knoten {node}.|{reason}",
+    "ha-no-majority":
+      "Fällt Knoten {node} aus, fehlt den anderen die Mehrheit: HA startet nichts, und Knoten mit HA-VMs werden zurückgesetzt.|Starten Sie die fehlenden Knoten, HA-Dienste oder das QDevice, oder richten Sie ein QDevice ein.",
     "replication-failed":
       "Die Replikation von VM {vmid} nach {target} ist fehlgeschlagen: {reason}.|Beheben Sie die Ursache. Der Job versucht es dann von selbst erneut.",
     "notification-undelivered":

@@ -16,6 +16,7 @@ from kvorum.ha.methods.models import CHANGE, ResourcePath
 from kvorum.ha.model import Disarm, Move, State, Stop
 from kvorum.ha.moves import ask_to_move
 from kvorum.ha.orders import ArmOrder, MaintenanceOrder, ResourceOrder
+from kvorum.ha.prospects import Prospects
 from kvorum.ha.reports import require_daemons
 from kvorum.interface import Boolean, Command, Context, NodeName, NoParameters, Parameters, method
 
@@ -124,12 +125,14 @@ async def stop(ctx: Context, p: StopParameters) -> None:
 )  # fmt: skip
 async def maintenance(ctx: Context, p: Maintenance) -> None:
     """Enable or disable a node's maintenance mode. HA moves the node's started HA guests to other nodes for
-    the maintenance, and moves them back when the maintenance ends. Stopped guests stay on the node.
+    the maintenance, and moves them back when the maintenance ends. Stopped guests stay on the node, and
+    so do guests that can't migrate.
     """
     check_node(p.node, ctx.store.membership.nodes)
     require_daemons(ctx.store)
     if p.enable:
         require_armed(ctx.store, f"begin the maintenance of node '{p.node}'")
+        ctx.warnings.extend(_staying(ctx.service(Prospects), p.node))
     await queue_order(ctx.store, MaintenanceOrder(p.node, p.enable), who=ctx.identity.name)
 
 
@@ -160,6 +163,15 @@ async def arm(ctx: Context, p: NoParameters) -> None:
     await queue_order(ctx.store, ArmOrder(None), who=ctx.identity.name)
 
 
+def _staying(prospects: Prospects, node: str) -> list[str]:
+    """Returns a warning for each started guest that a maintenance won't move off the node."""
+    reasons: dict[str, str] = {}
+    for outlook in (each for each in prospects.outlooks() if each.node == node):
+        reasons = {sid: each.message for sid, each in outlook.shortages.items() if sid not in outlook.moves}
+        reasons |= outlook.immovable
+    return [f"{sid} stays on {node}. {reason}" for sid, reason in sorted(reasons.items())]
+
+
 async def _move(ctx: Context, p: Target, state: State) -> Moving:
     """Ask HA to move a resource to the node ``p.node``.
 
@@ -172,6 +184,8 @@ async def _move(ctx: Context, p: Target, state: State) -> Moving:
     require_daemons(ctx.store)
     require_armed(ctx.store, f"move {p.sid}")
     affected = await ask_to_move(ctx.store, p.sid, Move(state, p.node), who=ctx.identity.name)
+    if affected.caution:
+        ctx.warnings.append(affected.caution)
     answer = Moving({"sid": p.sid, "requested-node": p.node})
     if affected.blocking:
         answer["blocking-resources"] = [

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
+from collections.abc import Mapping
 from dataclasses import replace
 from typing import Literal, TypedDict
 
@@ -11,7 +14,7 @@ from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.features import HIGH_AVAILABILITY
 from kvorum.core.sections import Section
 from kvorum.guests import owners
-from kvorum.ha.changes import Draft, change, forget, read_file
+from kvorum.ha.changes import Draft, change, forget, read_file, read_status
 from kvorum.ha.config import RESOURCES
 from kvorum.ha.methods.checks import assess, check_rules
 from kvorum.ha.methods.models import (
@@ -30,10 +33,16 @@ from kvorum.ha.methods.models import (
     row,
     settings,
 )
+from kvorum.ha.model import State
+from kvorum.ha.moves import refuse_in_error
+from kvorum.ha.reports import daemons_run
 from kvorum.interface import Boolean, Command, Context, NoParameters, Parameters, method
+from kvorum.store import Store
 from kvorum.store.node_versions import need_feature
 
 _PATH = "/cluster/ha/resources/{sid}"
+_DISABLE_S = 10.0
+"""How long a start waits for the manager to take a disabled resource out of the state ``error``."""
 _SETTINGS = ("state", "group", "max_restart", "max_relocate", "failback", "comment")
 _STATES = (
     "The requested state. HA keeps the guest running (started, or its alias enabled), keeps it off but still "
@@ -153,6 +162,8 @@ async def create(ctx: Context, p: Create) -> Added | None:
 async def update(ctx: Context, p: Change) -> None:
     """Change a guest's HA settings, such as its requested state or its group."""
     options, delete = edits(p, *_SETTINGS)
+    if p.state in ("started", "enabled"):
+        await _check_can_start(ctx, p.sid, options, delete)
 
     def edit(files: Draft) -> None:
         _check_group(files, p.group)
@@ -169,6 +180,42 @@ async def update(ctx: Context, p: Change) -> None:
 async def delete(ctx: Context, p: Remove) -> None:
     """Take a guest out of HA. The guest itself is neither stopped nor deleted."""
     await change(ctx.store, lambda files: forget(files, p.sid, purge=p.purge), who=ctx.identity.name)
+
+
+async def _check_can_start(
+    ctx: Context, sid: str, options: Mapping[str, str], delete: frozenset[str]
+) -> None:
+    """Raise ``KvorumError`` if a request only starts a resource in the state ``error``. HA would ignore it.
+
+    A request that changes other settings only gets a warning, because clients such as Terraform send the
+    state with each change.
+    """
+    store = ctx.store
+    if not daemons_run(store):
+        return
+    old = read_file(store, RESOURCES).find(sid).options
+    # A script disables the resource and starts it at once. The manager must see the first change.
+    if old.get("state") == "disabled" and _is_in_error(store, sid):
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(_DISABLE_S):
+                async for _ in store.watch("ha"):
+                    if not _is_in_error(store, sid):
+                        break
+    try:
+        if _is_in_error(store, sid):
+            refuse_in_error(sid, read_status(store))
+    except KvorumError as error:
+        others = {key: value for key, value in options.items() if key != "state"}
+        if others.items() <= old.items() and delete.isdisjoint(old):
+            raise
+        ctx.warnings.append(str(error))
+
+
+def _is_in_error(store: Store, sid: str) -> bool:
+    with contextlib.suppress(KvorumError):  # the status reports a record that can't be read
+        status = read_status(store).resources.get(sid)
+        return status is not None and status.state is State.ERROR
+    return False
 
 
 def _check_group(files: Draft, group: str | None) -> None:

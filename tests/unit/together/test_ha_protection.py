@@ -1,0 +1,157 @@
+"""Tests on real daemons that HA says what it can't protect or move, and that this blocks nothing."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+from three_nodes import TaskFailed, ThreeNodes, until
+
+from kvorum.core.errors import KvorumError
+from kvorum.guests import config_path
+from kvorum.ha import gap_watch, reports
+from kvorum.ha.changes import read_status
+from kvorum.interface import Identity
+from kvorum.server.peers import form_fields
+from kvorum.store import ClusterLog
+
+SHARED = "shared:0.01"
+
+
+async def warnings_of(cluster: ThreeNodes, verb: str, path: str, **parameters: object) -> str:
+    """Calls a method on n1, and returns the warnings of its answer."""
+    daemon = cluster["n1"].daemon
+    answer = await daemon.caller.answer(
+        daemon.router.match(verb, path), Identity("root@pam"), form_fields(parameters)
+    )
+    return "\n".join(answer.warnings)
+
+
+async def status(cluster: ThreeNodes, id: str) -> dict[str, Any]:
+    return next(row for row in await cluster.call("GET", "/cluster/ha/status/current") if row["id"] == id)
+
+
+async def outlook(cluster: ThreeNodes, node: str) -> dict[str, Any]:
+    return next(row for row in await cluster.call("GET", "/kvorum/cluster/ha/outlook") if row["node"] == node)
+
+
+async def problems(cluster: ThreeNodes, node: str = "n1") -> dict[str, str]:
+    check = next(check for check in cluster[node].daemon.services.checks.all() if check.name == "ha-guests")
+    return {problem.code: f"{problem.message} {problem.remedy}" for problem in await check.find()}
+
+
+async def test_each_change_that_ends_the_protection_warns_and_the_outlook_follows(
+    monkeypatch: pytest.MonkeyPatch, three_nodes: ThreeNodes
+) -> None:
+    cluster, logged = three_nodes, list[str]()
+    monkeypatch.setattr(gap_watch, "LOOK_S", 0.2)
+    monkeypatch.setattr(ClusterLog, "note", lambda self, user, text, severity: logged.append(text))
+    await cluster.create(100, scsi0="local:0.01,format=qcow2")
+    await cluster.create(101)
+    await cluster.replicate(100, "n2")
+    await cluster.manage(100)
+    row = await outlook(cluster, "n1")
+    (fate,), (stopped,) = row["guests"], row["stopped"]
+    assert (fate["target"], fate["replica"]["job"], stopped["vmid"], row["resets"]) == (
+        "n2",
+        "100-0",
+        101,
+        [],
+    )
+    assert not await problems(cluster)
+    assert not await warnings_of(cluster, "PUT", "/nodes/n1/qemu/100/config", description="harmless")
+
+    assert "100-0 is disabled" in await warnings_of(cluster, "PUT", "/cluster/replication/100-0", disable=1)
+    assert (await outlook(cluster, "n1"))["guests"][0]["replica"]["neglect"] == "disabled"
+    assert "100-0 is disabled" in (await status(cluster, "service:vm:100"))["kvorum-trouble"]
+    assert (await problems(cluster)).keys() == {"ha-old-replica"}
+    assert not await warnings_of(cluster, "PUT", "/cluster/replication/100-0", disable=0)
+
+    pending = await warnings_of(cluster, "PUT", "/nodes/n1/qemu/100/config", ide1="local:0.01,replicate=0")
+    assert "removed from the pending changes" in pending
+    assert "'local' is not available on node 'n2'" in await warnings_of(
+        cluster, "PUT", "/storage/local", nodes="n1"
+    )
+    assert not await warnings_of(cluster, "PUT", "/storage/local", delete="nodes")
+    rule = {"rule": "home", "type": "node-affinity", "resources": "vm:100", "nodes": "n1", "strict": 1}
+    assert "If n1 fails, vm:100 can't start" in await warnings_of(
+        cluster, "POST", "/cluster/ha/rules", **rule
+    )
+    await cluster.call("DELETE", "/cluster/ha/rules/home")
+
+    file = cluster.store.read(config_path("n1", 100))
+    assert file is not None
+    await cluster.store.write(file.path, f"virtio1: local:100/vm-100-disk-9.raw,replicate=0\n{file.text}")
+    await until(lambda: any("remove replicate=0" in text for text in logged))
+    assert "remove replicate=0" in (await problems(cluster))["ha-unprotected"]
+    assert "target" not in (await outlook(cluster, "n1"))["guests"][0]
+
+    await cluster["n3"].kill()
+    assert (await outlook(cluster, "n2"))["resets"][0]["node"] == "n1"
+    assert not (await outlook(cluster, "n3"))["online"]
+    assert "n1 is reset" in (await status(cluster, "lrm:n2"))["kvorum-trouble"]
+    assert "ha-no-majority" in await problems(cluster)
+
+
+async def test_a_guest_with_a_snapshot_is_named_and_stays_while_its_node_is_emptied(
+    three_nodes: ThreeNodes,
+) -> None:
+    cluster = three_nodes
+    await cluster.create(100, scsi0="local:0.01,format=qcow2")
+    await cluster.create(101, scsi0=SHARED)
+    await cluster.replicate(100, "n2")
+    await cluster.manage(100)
+    await cluster.manage(101)
+    task = await cluster.run("POST", "/nodes/n1/qemu/100/snapshot", {"snapname": "before"})
+    assert task.status == "OK" and "WARN: vm:100 can't migrate" in task.log
+    assert "have snapshots" in (await outlook(cluster, "n1"))["guests"][0]["immovable"]
+    assert "have snapshots" in (await problems(cluster))["ha-immovable"]
+    with pytest.raises(KvorumError, match=r"can't move to n2\. Its local disks have snapshots"):
+        await cluster.call("POST", "/cluster/ha/resources/100/relocate", {"node": "n2"})
+    with pytest.raises(TaskFailed, match="have snapshots"):
+        await cluster.run("POST", "/nodes/n1/qemu/100/migrate", {"target": "n2", "online": 1})
+
+    said = await warnings_of(cluster, "POST", "/kvorum/cluster/ha/maintenance", node="n1", enable=1)
+    assert "vm:100 stays on n1. Its local disks have snapshots" in said and "vm:101" not in said
+    await until(lambda: read_status(cluster.store).resources["vm:101"].node != "n1")
+    assert (await status(cluster, "lrm:n1"))["kvorum-maintenance"] == {
+        "leaving": [],
+        "staying": ["vm:100"],
+        "done": 1,
+    }
+    assert len(await cluster.tasks("n1", "qmigrate")) == 1, "HA has not tried to move VM 100"
+    with pytest.raises(KvorumError, match="in maintenance"):
+        await cluster.call("POST", "/cluster/ha/resources/101/migrate", {"node": "n1"})
+    await cluster.run("DELETE", "/nodes/n1/qemu/100/snapshot/before")
+    await until(lambda: cluster.runs_on(100) == "n2")
+
+
+async def test_a_guest_in_error_keeps_its_reason_and_takes_no_orders(three_nodes: ThreeNodes) -> None:
+    cluster, path = three_nodes, "/cluster/ha/resources/100"
+    await cluster.create(100, scsi0=SHARED)
+    await cluster.manage(100, "stopped")
+    await cluster.call("PUT", "/storage/shared", {"disable": 1})
+    await cluster.call("PUT", path, {"state": "started", "max_restart": 5, "max_relocate": 0})
+    await until(lambda: cluster.ha_state(100) == "error")
+    assert len(await cluster.tasks("n1", "qmstart")) == 1, "a restart can't help"
+    await cluster["n1"].restart_daemon()
+    await until(lambda: not reports.lrm_reports(cluster["n2"].store)["n1"].failed)
+    assert "disabled" in (await status(cluster, "service:vm:100"))["kvorum-error"]
+    assert "'shared' is disabled" in (await problems(cluster))["ha-error"]
+    for verb, where, parameters in (
+        ("PUT", path, {"state": "started"}),
+        ("POST", f"{path}/migrate", {"node": "n2"}),
+    ):
+        with pytest.raises(KvorumError, match="HA stopped trying to run vm:100"):
+            await cluster.call(verb, where, parameters)
+    assert "HA stopped trying" in await warnings_of(
+        cluster, "PUT", path, state="started", comment="by a tool"
+    )
+
+    await cluster.call("PUT", "/storage/shared", {"disable": 0})
+    await cluster.call("PUT", path, {"state": "disabled"})
+    await cluster.call("PUT", path, {"state": "started"})
+    await until(lambda: cluster.runs_on(100) == "n1")
+    rule = {"rule": "home", "type": "node-affinity", "resources": "vm:100", "nodes": "n1"}
+    await cluster.call("POST", "/cluster/ha/rules", rule)
+    assert "from n2 back to n1" in await warnings_of(cluster, "POST", f"{path}/migrate", node="n2")
