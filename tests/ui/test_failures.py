@@ -83,6 +83,7 @@ def test_the_forecast_says_what_another_node_lacks(page: Page) -> None:
     fates = [
         {"vmid": 100, "cause": "fit", "reason": "pve2 has no bridge vmbr1."},
         {"vmid": 101, "target": "pve2", "remarks": ["Its CD is ejected."]},
+        {"vmid": 102, "target": "pve2", "replica": {"behind": 12, "complete": 0}, "immovable": "Snapshots."},
     ]
     common = {"quorate": 1, "shutdown": "recover", "reboot": "wait"}
     rows = [{"node": "pve", "guests": fates, **common}, {"node": "pve2", "guests": [], **common}]
@@ -91,6 +92,8 @@ def test_the_forecast_says_what_another_node_lacks(page: Page) -> None:
     forecast = page.get_by_role("region", name="If a node fails")
     expect(forecast).to_contain_text("lack something that it needspve2 has no bridge vmbr1.")
     expect(forecast).to_contain_text("starts on pve2Its CD is ejected.")
+    expect(forecast).to_contain_text("loses the last 12")
+    expect(forecast).to_contain_text("can't migrate before a maintenance")
 
 
 def test_a_vm_on_a_dead_node_is_not_shown_as_running(page: Page, server: Any) -> None:

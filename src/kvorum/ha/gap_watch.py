@@ -16,7 +16,7 @@ from kvorum.ha.config import RESOURCES
 from kvorum.ha.prospects import DEVICE_KEY, Prospects
 from kvorum.ha.protection import Gap, Gaps
 from kvorum.interface import Context
-from kvorum.store import Store
+from kvorum.store import File, Store
 
 log = logging.getLogger(__name__)
 
@@ -33,7 +33,7 @@ class GapWatch:
     def __init__(self, store: Store, prospects: Prospects, warn: Callable[[str], None]) -> None:
         """``warn`` writes a warning to the cluster's log."""
         self._store, self._gaps, self._warn = store, Gaps(store, prospects), warn
-        self._vmids = Memo(lambda file: _managed(store))
+        self._vmids: Memo[File | None, frozenset[int]] = Memo(lambda file: _managed(store))
         self._compared_at = -LOOK_S
 
     def begin(self, context: Context, vmids: Sequence[int]) -> Callable[[], Sequence[str]]:

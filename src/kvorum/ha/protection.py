@@ -21,8 +21,8 @@ from kvorum.ha.prospects import Prospects
 from kvorum.replication.freshness import Neglect
 from kvorum.store import Store
 
-_ABANDONED = frozenset({Neglect.NO_JOB, Neglect.REMOVING, Neglect.DISABLED, Neglect.NO_SCHEDULE})
-"""Replication itself reports the jobs that fail or are overdue."""
+_ABANDONED = frozenset({Neglect.NO_JOB, Neglect.REMOVING, Neglect.DISABLED})
+"""Replication itself reports the enabled jobs that make no restore points."""
 
 
 class Kind(StrEnum):

@@ -33,6 +33,13 @@ def test_json_on_request(api, capsys) -> None:
     assert capsys.readouterr().out == '[{"vmid":100}]\n'
 
 
+def test_the_warnings_of_an_answer_go_to_stderr(api, capsys) -> None:
+    body = b'{"data": [{"vmid": 100}], "warnings": ["Take care."]}'
+    api.answers[f"GET /nodes/{local_node()}/qemu"] = [("200 OK", body)]
+    assert main("qm", ["list", "--output-format", "json"]) == 0
+    assert capsys.readouterr() == ('[{"vmid":100}]\n', "WARN: Take care.\n")
+
+
 def test_a_task_is_followed(api, capsys) -> None:
     upid = "UPID:n1:00000001:00000002:00000003:qmstart:100:root@pam:"
     path = "/nodes/n1/tasks/" + upid.replace(":", "%3A").replace("@", "%40")

@@ -117,3 +117,9 @@ def test_resources_are_sorted_by_number() -> None:
 def test_a_resources_state_is_one_word(request_: Request | None, status: Status | None, word: str) -> None:
     resource = Resource("vm:100", request_) if request_ is not None else None
     assert shown_state(resource, status) == word
+
+
+def test_without_quorum_the_status_gives_the_reason_and_its_remedy() -> None:
+    reason = "waiting for n2; start them, or, if they are lost permanently, run: pvecm adopt"
+    quorum = overview(replace(FACTS, quorate=False, quorum_reason=reason))[0]
+    assert quorum["status"] == "No quorum!" and str(quorum["kvorum-trouble"]).endswith("pvecm adopt")

@@ -63,6 +63,8 @@ class Echo(OnlyNode):
 
 
 async def echo(ctx: Context, p: Echo) -> dict[str, object]:
+    if p.text == "warn":
+        ctx.warnings.append("Take care.")
     return {
         "here": ctx.store.node,
         "text": p.text,

@@ -135,6 +135,16 @@ async def test_a_wrong_password_is_refused_and_an_old_cookie_does_not_hinder_a_l
         assert answer.status == 200
 
 
+@pytest.mark.parametrize(("text", "beside_data"), [("warn", {"warnings": ["Take care."]}), ("a", {})])
+async def test_warnings_stand_beside_the_result_also_from_another_node(
+    cluster: "Cluster", text: str, beside_data: dict[str, object]
+) -> None:
+    url, headers = f"{cluster.n1.url}/api2/json/nodes/n2/echo", await cluster.login()
+    async with cluster.client.post(url, json={"text": text}, headers=headers) as answer:
+        body = await answer.json()
+    assert body.pop("data")["text"] == text and body == beside_data
+
+
 async def test_parameters_come_by_query_form_and_json(cluster: "Cluster") -> None:
     headers = await cluster.login()
     url = f"{cluster.n1.url}/api2/json/nodes/n1/echo"

@@ -11,6 +11,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.guests import config_path
 from kvorum.ha import gap_watch, reports
 from kvorum.ha.changes import read_status
+from kvorum.ha.prospects import Prospects
 from kvorum.interface import Identity
 from kvorum.server.peers import form_fields
 from kvorum.store import ClusterLog
@@ -35,6 +36,13 @@ async def outlook(cluster: ThreeNodes, node: str) -> dict[str, Any]:
     return next(row for row in await cluster.call("GET", "/kvorum/cluster/ha/outlook") if row["node"] == node)
 
 
+async def protect_by_replica(cluster: ThreeNodes) -> None:
+    """Replicates VM 100 to n2, puts it under HA, and waits until n2 has announced the replica."""
+    await cluster.replicate(100, "n2")
+    await cluster.manage(100)
+    await until(lambda: cluster["n1"].service(Prospects).replica_on(100, "n2"))
+
+
 async def problems(cluster: ThreeNodes, node: str = "n1") -> dict[str, str]:
     check = next(check for check in cluster[node].daemon.services.checks.all() if check.name == "ha-guests")
     return {problem.code: f"{problem.message} {problem.remedy}" for problem in await check.find()}
@@ -48,8 +56,7 @@ async def test_each_change_that_ends_the_protection_warns_and_the_outlook_follow
     monkeypatch.setattr(ClusterLog, "note", lambda self, user, text, severity: logged.append(text))
     await cluster.create(100, scsi0="local:0.01,format=qcow2")
     await cluster.create(101)
-    await cluster.replicate(100, "n2")
-    await cluster.manage(100)
+    await protect_by_replica(cluster)
     row = await outlook(cluster, "n1")
     (fate,), (stopped,) = row["guests"], row["stopped"]
     assert (fate["target"], fate["replica"]["job"], stopped["vmid"], row["resets"]) == (
@@ -99,8 +106,7 @@ async def test_a_guest_with_a_snapshot_is_named_and_stays_while_its_node_is_empt
     cluster = three_nodes
     await cluster.create(100, scsi0="local:0.01,format=qcow2")
     await cluster.create(101, scsi0=SHARED)
-    await cluster.replicate(100, "n2")
-    await cluster.manage(100)
+    await protect_by_replica(cluster)
     await cluster.manage(101)
     task = await cluster.run("POST", "/nodes/n1/qemu/100/snapshot", {"snapname": "before"})
     assert task.status == "OK" and "WARN: vm:100 can't migrate" in task.log

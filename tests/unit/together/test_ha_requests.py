@@ -16,7 +16,7 @@ from kvorum.guests import GuestManager
 from kvorum.guests.gate import Kind, Operation, Origin, gate
 from kvorum.guests.lifecycle import hooks
 from kvorum.guests.lifecycle import manager as manager_module
-from kvorum.ha import managed, reports
+from kvorum.ha import managed, moves, reports
 from kvorum.store.edits import edit_file
 
 VM = "/nodes/n1/qemu/100"
@@ -39,7 +39,10 @@ async def test_a_request_ends_when_ha_is_done_and_shows_its_log(three_nodes: Thr
     assert (three_nodes.runs_on(100), three_nodes.ha_state(100)) == ("", "stopped")
 
 
-async def test_a_failed_migration_fails_the_request_and_ha_learns_why(three_nodes: ThreeNodes) -> None:
+async def test_a_failed_migration_fails_the_request_and_ha_learns_why(
+    three_nodes: ThreeNodes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(moves, "_check_fit", lambda *_: None)  # as if the obstacle came after the order
     await three_nodes.create(100, scsi0="local:0.01,format=qcow2")
     await three_nodes.replicate(100, "n2")
     await three_nodes.manage(100)
@@ -51,10 +54,14 @@ async def test_a_failed_migration_fails_the_request_and_ha_learns_why(three_node
     assert (three_nodes.runs_on(100), three_nodes.ha_state(100)) == ("n1", "started")
 
 
-async def test_an_order_that_ha_drops_fails_the_request(three_nodes: ThreeNodes) -> None:
+async def test_an_order_that_ha_drops_fails_the_request(
+    three_nodes: ThreeNodes, monkeypatch: pytest.MonkeyPatch
+) -> None:
     await three_nodes.create(100)
     await three_nodes.manage(100, "stopped")
     await three_nodes["n3"].kill()
+    assert "because that node is offline" in (await post(three_nodes, "migrate", target="n3")).status
+    monkeypatch.setattr(moves, "_check_target", lambda *_: None)  # as if the node failed after the order
     assert "HA did not move vm:100 to n3" in (await post(three_nodes, "migrate", target="n3")).status
 
 

@@ -99,6 +99,10 @@ export interface GuestFate {
   reason?: string;
   /** What the guest would lose on its target, and what is not known about that node. */
   remarks?: string[];
+  /** The replica from which the guest would start. `behind` is the loss in seconds. */
+  replica?: { behind: number; complete: Flag | boolean };
+  /** Why the running guest would not migrate before a maintenance, as an English sentence. */
+  immovable?: string;
 }
 
 /** What happens to a node's HA guests when the node shuts down or reboots cleanly. */
@@ -112,6 +116,8 @@ export interface NodeOutlook {
   guests: GuestFate[];
   shutdown: ShutdownOutcome;
   reboot: ShutdownOutcome;
+  /** The other nodes that their watchdogs would reset. Kvorum 0.2 leaves the list out. */
+  resets?: { node: string; guests: number[] }[];
 }
 
 export const useOutlook = () =>

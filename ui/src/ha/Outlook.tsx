@@ -50,7 +50,7 @@ export function OutlookTable({ cluster }: { cluster: Cluster }) {
                       />
                     </td>
                     <td>
-                      {!row.quorate && <NoMajority node={row.node} armed={armed} />}
+                      <NoMajority row={row} armed={armed} />
                       <OutcomeList
                         outcomes={row.guests.filter(({ target }) => target === undefined)}
                         quiet={!row.quorate}
@@ -68,13 +68,15 @@ export function OutlookTable({ cluster }: { cluster: Cluster }) {
   );
 }
 
-/** Says what happens to the other nodes if they lose their majority with `node`. */
-export function NoMajority({ node, armed }: { node: string; armed: readonly Node[] }) {
+/** Says what happens to the other nodes if they lose their majority with the row's node. */
+function NoMajority({ row, armed }: { row: NodeOutlook; armed: readonly Node[] }) {
   const t = useText();
-  const others = armed.filter(({ name }) => name !== node);
+  if (row.quorate && !row.resets?.length) return null;
+  const others = armed.filter(({ name }) => name !== row.node);
   return (
     <p className="kv-bad">
-      {t.ha.outlook.noMajority} {others.length > 0 && withoutQuorumText(others, t)}
+      {row.quorate ? t.ha.outlook.fewAgents : t.ha.outlook.noMajority}{" "}
+      {others.length > 0 && withoutQuorumText(others, t)}
     </p>
   );
 }
@@ -131,7 +133,7 @@ export function NodeOutlookPanel({ node, cluster }: { node: string; cluster: Clu
   if (rows.length < 2 || row === undefined || isOffline(cluster, node)) return null;
   return (
     <Panel title={t.ha.outlook.of(node)}>
-      {!row.quorate && <NoMajority node={node} armed={armed} />}
+      <NoMajority row={row} armed={armed} />
       {row.guests.length === 0 ? (
         <p className="kv-quiet">{t.ha.outlook.empty}</p>
       ) : (

@@ -237,8 +237,14 @@ export const remarksOf = ({ cause, reason, remarks = [] }: GuestFate): string[] 
   cause === "fit" && reason ? [reason, ...remarks] : remarks;
 
 /** Returns a text that says what would happen to a guest if its node failed. */
-export function outcomeText({ target, cause = "" }: GuestFate, t: Dictionary): string {
-  const reason = causeText(cause, t);
+export function outcomeText({ target, cause = "", replica, immovable }: GuestFate, t: Dictionary): string {
+  const reason = [
+    causeText(cause, t),
+    replica && !replica.complete && t.ha.outlook.loses(duration(replica.behind)),
+    immovable && target !== undefined && t.ha.outlook.immovable,
+  ]
+    .filter(Boolean)
+    .join("; ");
   const placement = target === undefined ? t.ha.outlook.staysOff : t.ha.outlook.startsOn(target);
   return reason ? `${placement}: ${reason}` : placement;
 }

@@ -110,6 +110,9 @@ export const deHa: Shape<typeof enHa> = {
       failed: (vms) => `ist jetzt offline${vms && `. Nicht verfügbar: ${vms}`}`,
       startsOn: (node) => `startet auf ${node}`,
       staysOff: "bleibt aus",
+      fewAgents: "HA läuft auf zu wenigen der anderen Knoten und startet dort nichts.",
+      loses: (time) => `verliert die letzten ${time}`,
+      immovable: "kann vor einer Wartung nicht migrieren",
       causes: {
         alone: "HA läuft auf keinem anderen Knoten",
         rules: "ihre Regeln erlauben keinen anderen Knoten",
@@ -122,6 +125,8 @@ export const deHa: Shape<typeof enHa> = {
         error: "HA hat sie nach einem Fehler aufgegeben",
         quorum: "die anderen Knoten haben keine Mehrheit",
         daemons: "HA läuft nicht",
+        agents: "HA läuft auf zu wenigen der anderen Knoten",
+        unprotected: "HA schützt sie noch nicht",
         disarmed: "HA ist deaktiviert",
         frozen: "HA lässt sie zurzeit in Ruhe",
       },

@@ -106,7 +106,8 @@ export const deProblems: Shape<typeof enProblems> = {
     "ha-error":
       "HA hat VM {vmid} nach einem Fehler aufgegeben: {reason}.|Beheben Sie die Ursache. Fordern Sie dann „disabled“ an, und danach „started“.",
     "ha-waiting": "VM {vmid} ist nicht verfügbar: HA kann sie nicht von Knoten {node} übernehmen.|{reason}",
-    "ha-unprotected": "Fällt Knoten {node} aus, kann HA VM {vmid} auf keinem anderen Knoten starten.|{reason}",
+    "ha-unprotected":
+      "Fällt Knoten {node} aus, kann HA VM {vmid} auf keinem anderen Knoten starten.|{reason}",
     "ha-no-room":
       "Fällt Knoten {node} aus, hat kein anderer Knoten genug Arbeitsspeicher für VM {vmid}.|Schaffen Sie auf einem anderen Knoten Arbeitsspeicher, oder lockern Sie die Regeln der VM.",
     "ha-old-replica":

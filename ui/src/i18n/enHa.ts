@@ -106,6 +106,9 @@ export const enHa = {
       failed: (vms: string) => `is offline now${vms && `. Not available: ${vms}`}`,
       startsOn: (node: string) => `starts on ${node}`,
       staysOff: "stays off",
+      fewAgents: "Too few of the other nodes run HA: it starts nothing there.",
+      loses: (time: string) => `loses the last ${time}`,
+      immovable: "can't migrate before a maintenance",
       causes: {
         alone: "no other node runs HA",
         rules: "its rules allow no other node",
@@ -118,6 +121,8 @@ export const enHa = {
         error: "HA gave up after an error",
         quorum: "the other nodes have no majority",
         daemons: "HA does not run",
+        agents: "too few of the other nodes run HA",
+        unprotected: "HA does not protect it yet",
         disarmed: "HA is disarmed",
         frozen: "HA does not touch it at the moment",
       },

@@ -7,6 +7,8 @@ import type { Route } from "../shell/route";
 import { labelOf, type Cluster } from "../tree/model";
 
 const SEVERITIES: readonly Severity[] = ["error", "warning", "notice"];
+/** The server's entries about a guest that replace those from HA's status. Kvorum 0.2 reports none. */
+const HA_CODES = new Set(["ha-error", "ha-waiting", "ha-unprotected", "ha-no-room"]);
 
 /** Returns all problems in the user's language, the most urgent one first. */
 export function allProblems(
@@ -15,7 +17,9 @@ export function allProblems(
   cluster: Cluster,
   t: Dictionary,
 ): Problem[] {
-  const problems = [...rows.map((row) => translated(row, t)), ...(ha ? haProblems(ha, cluster, t) : [])];
+  const reported = new Set(rows.filter(({ code }) => HA_CODES.has(code)).map(({ object }) => object.id));
+  const derived = (ha ? haProblems(ha, cluster, t) : []).filter(({ object }) => !reported.has(object.id));
+  const problems = [...rows.map((row) => translated(row, t)), ...derived];
   return problems.sort((a, b) => SEVERITIES.indexOf(a.severity) - SEVERITIES.indexOf(b.severity));
 }
 
@@ -31,7 +35,7 @@ function translated(row: Problem, t: Dictionary): Problem {
   return { ...row, message, remedy };
 }
 
-/** Returns the problems in HA's status, which the server's list leaves to `ha-manager status`. */
+/** Returns the problems in HA's status. */
 function haProblems(ha: HaStatus, cluster: Cluster, t: Dictionary): Problem[] {
   const problems: Problem[] = [];
   const add = (
