@@ -1,0 +1,85 @@
+"""Tests the warnings about changes of the cluster's votes, and who gets to see a warning."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from types import SimpleNamespace
+from typing import Any
+
+from kvorum.corosync import ConfiguredNode, new_cluster
+from kvorum.guests import config_path
+from kvorum.ha.gap_watch import GapWatch
+from kvorum.ha.model import Mode
+from kvorum.ha.prospects import DEVICE_KEY, Prospects
+from kvorum.ha.protection import Gaps
+from kvorum.ha.reports import CRM, LRM, CrmReport, LrmReport, encode
+from kvorum.store import Member, Membership
+from kvorum.store.memory import MemoryStore
+
+DEVICE = "quorum {\n  device {\n    model: net\n    votes: 1\n    net {\n      host: 192.0.2.9\n    }\n  }\n"
+RESET = "If n2 fails, HA can't start guests, because the other nodes have no majority. n1 is reset"
+
+
+class Cluster(MemoryStore):
+    """VM 100 runs under HA on n1, whose watchdog is armed."""
+
+    def __init__(self, *names: str) -> None:
+        members = tuple(Member(name, id, f"192.0.2.{id}", True, 1) for id, name in enumerate(names, 1))
+        super().__init__("n1", Membership("home", members, True, 1))
+        self.values = {
+            LRM: {
+                name: encode(LrmReport("active" if name == "n1" else "idle", Mode.ACTIVE, 1))
+                for name in names
+            },
+            CRM: dict.fromkeys(names, encode(CrmReport(1))),
+        }
+
+    def published(self, key: str) -> Mapping[str, bytes]:
+        return self.values.get(key, {})
+
+    async def vote(self, count: int, *, device: bool = False) -> None:
+        first, *others = (ConfiguredNode(f"n{id}", id, 1, {0: f"192.0.2.{id}"}) for id in range(1, count + 1))
+        configuration = new_cluster("home", first)
+        for other in others:
+            configuration = configuration.with_node(other)
+        await self.write(
+            "corosync.conf", configuration.text.replace("quorum {\n", DEVICE if device else "quorum {\n")
+        )
+        await self.write(config_path("n1", 100), "memory: 32\n")
+        await self.write("ha/resources.cfg", "vm: 100\n")
+
+    def observe(self, *paths: str) -> Callable[[], Sequence[str]]:
+        """Begins a call of a user who may audit these paths."""
+        context: Any = SimpleNamespace(allowed=lambda path, privilege: path in paths)
+        return GapWatch(self, Prospects(self), print).begin(context, [])
+
+
+async def test_the_removal_of_a_third_node_names_the_node_that_would_be_reset() -> None:
+    cluster = Cluster("n1", "n2", "n3")
+    await cluster.vote(3)
+    warnings = cluster.observe("/")
+    await cluster.vote(2)
+    assert [text[:6] for text in warnings()] == ["If n1 ", "If n2 "] and warnings()[1].startswith(RESET)
+
+
+async def test_a_qdevice_that_is_off_or_removed_is_a_gap() -> None:
+    cluster = Cluster("n1", "n2")
+    await cluster.vote(2, device=True)
+    gaps = Gaps(cluster, Prospects(cluster))
+    assert not gaps.find()
+    warnings = cluster.observe("/")
+    cluster.values[DEVICE_KEY] = {"n1": b"0"}
+    assert gaps.find()[-1].sentence.startswith(RESET)
+    del cluster.values[DEVICE_KEY]
+    await cluster.vote(2)
+    assert warnings()[-1].startswith(RESET)
+
+
+async def test_a_user_is_warned_only_about_what_the_user_may_audit() -> None:
+    cluster = Cluster("n1", "n2", "n3")
+    await cluster.vote(3)
+    tenant, stranger = cluster.observe("/vms/100"), cluster.observe("/vms/200")
+    await cluster.vote(2)
+    await cluster.write(config_path("n1", 100), "usb0: host=1-2\n")
+    (warning,) = tenant()
+    assert warning.startswith("vm:100 can't migrate") and not stranger()
