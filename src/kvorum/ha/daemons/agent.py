@@ -30,6 +30,7 @@ from kvorum.ha.daemons.link import Grant, Link, LogText, Need, connected
 from kvorum.ha.followers import Followers, SharedLog
 from kvorum.ha.model import ManagerStatus, Mode, Request, Resource, State, Usage, sid_of, vmid_of
 from kvorum.ha.reports import FailedJob, LrmReport
+from kvorum.ha.start_queue import StartQueue, advance, started
 from kvorum.ha.status_file import FILE as MANAGER_STATUS
 from kvorum.interface import TaskLog, Work
 from kvorum.store import Expect, Severity, Store
@@ -43,6 +44,10 @@ PROTECTION_TIMEOUT_S = 15.0
 POLL_S = 0.1
 RETRY_S = 1.0
 """Seconds before a failed action, or a failed connection to pve-ha-lrm, is retried."""
+GRANT_S, GRANT_POLL_S = 3.0, 0.01
+"""How long a start that has just been planned waits for the renewal of the grant."""
+START_SLOTS = max(4, psutil.cpu_count() or 1)
+"""How many guests start at once. With more, each start would be slower, and some would time out."""
 
 
 class Guests(Protocol):
@@ -105,6 +110,7 @@ class GuestAgent:
         self._shutdowns: dict[str, asyncio.Event] = {}
         """Maps each guest that is shutting down to an event that cuts the shutdown short."""
         self._retry_at: dict[str, float] = {}
+        self._starts = StartQueue()
         self._changed = asyncio.Event()
         self._last_report: tuple[float, object] = (0.0, None)
 
@@ -133,7 +139,9 @@ class GuestAgent:
                 self._changed.clear()
                 await self._step(link)
                 with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(RETRY_S if self._retry_at else REPORT_S):
+                    async with asyncio.timeout(
+                        RETRY_S if self._retry_at or self._starts.holds_back else REPORT_S
+                    ):
                         await self._changed.wait()
         finally:
             listening.cancel()
@@ -162,7 +170,7 @@ class GuestAgent:
         except KvorumError as error:
             log.error("%s", error)
             return
-        resources = self._facts.resources()
+        resources = self._facts.resources(placed=False)
         running = {sid_of(vmid) for vmid in self._guests.running()}
         if self._agent.leaving is not None:
             running |= self._jobs.keys()  # a guest that has stopped may still be replicating
@@ -182,12 +190,21 @@ class GuestAgent:
         # A node that needs a lease must wait for its grant, because its copy of the store may be outdated.
         if not needed or self._has_grant():
             self._agent, jobs = decisions.plan(self._agent, status, resources, running)
+            jobs = self._in_start_order(jobs)
             for job in jobs + _stop_jobs_for_strays(self._store.node, status, resources, running):
                 self._start_job(job, resources)
         here = {sid for sid, entry in status.resources.items() if entry.node == self._store.node}
         self._failed = {sid: failed for sid, failed in self._failed.items() if sid in here}
         managed = {sid for sid, resource in resources.items() if resource.request is not Request.IGNORED}
         await self._report(needed, running - managed)
+
+    def _in_start_order(self, jobs: list[Job]) -> list[Job]:
+        """Returns ``jobs`` without the starts whose turn has not come yet."""
+        wanted = {job.sid for job in jobs if job.action is Action.START}
+        wanted |= self._starts.admitted.keys() & self._jobs.keys()  # QEMU runs before its start has ended
+        queue = advance(self._starts, self._facts.startups(wanted), time.monotonic(), START_SLOTS)
+        self._starts = queue
+        return [job for job in jobs if job.sid in queue.admitted or job.sid not in queue.waiting]
 
     def _is_final(self) -> bool:
         """Returns whether this node's copy of ha/manager_status is known to be final.
@@ -243,6 +260,8 @@ class GuestAgent:
         finally:
             del self._jobs[job.sid]
             self._failed.pop(job.sid, None)
+            if failed is None and job.action is Action.START:
+                self._starts = started(self._starts, job.sid, time.monotonic())
             if failed is None or not self._start_must_wait(job):
                 try_again = failed is not None and failed.failure == Failure.TRY_AGAIN
                 if resource := resources.get(job.sid):
@@ -280,7 +299,12 @@ class GuestAgent:
         guests = self._guests
 
         async def start(log: TaskLog) -> None:
-            if not self._has_grant():
+            # The start of another guest may have changed the store, which takes a moment to confirm.
+            for _ in range(round(GRANT_S / GRANT_POLL_S)):
+                if self._has_grant():
+                    break
+                await asyncio.sleep(GRANT_POLL_S)
+            else:
                 error = KvorumError(f"VM {vmid} can't be started yet: {self._grant.reason}")
                 raise error.meaning(Failure.TRY_AGAIN)
             await guests.start(vmid, log)

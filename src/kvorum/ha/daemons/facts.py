@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from dataclasses import replace
 
 from kvorum.core import property_string
 from kvorum.core.errors import KvorumError
-from kvorum.core.memo import MemoEach
+from kvorum.core.memo import Memo, MemoEach
 from kvorum.guests.config import GuestConfig
+from kvorum.guests.config.hardware import Startup
 from kvorum.guests.registry import config_path, lock_of, owners
 from kvorum.guests.status.statistics import read_records
 from kvorum.ha import config
@@ -32,19 +33,22 @@ class GuestFacts:
     def __init__(self, store: Store) -> None:
         self._store = store
         self._sizes: MemoEach[int, File, Usage] = MemoEach(_size)
+        self._startups: MemoEach[int, File, Startup] = MemoEach(_startup)
+        self._configured = Memo(self._read_configured)
         self.replicas = ReplicaFacts(store)
         self.fits = FitFacts(store, self.replicas)
 
-    def resources(self, *, measured: bool = False) -> dict[str, Resource]:
-        """Returns the resources of ha/resources.cfg by id. ``measured`` adds their CPU and memory usage."""
-        configured = config.resources(read_file(self._store, RESOURCES)).entries
-        groups = config.groups(read_file(self._store, GROUPS)).entries
-        resources = {sid: obey_group(resource, groups) for sid, resource in configured.items()}
-        cluster = self.fits.cluster()
+    def resources(self, *, measured: bool = False, placed: bool = True) -> dict[str, Resource]:
+        """Returns the resources of ha/resources.cfg by id. ``measured`` adds their CPU and memory usage.
+
+        Without ``placed``, ``copies`` and ``fit`` are left out. They cost most, and only choose nodes.
+        """
+        resources = dict(self._configured.of((self._store.read(RESOURCES), self._store.read(GROUPS))))
+        cluster = self.fits.cluster() if placed else None
         for sid, (node, file) in self.configs(resources).items():
             size = self._sizes.of(vmid_of(sid), file)
-            copies = self.replicas.copies(vmid_of(sid), file)
-            fit = self.fits.fit(vmid_of(sid), file, cluster)
+            copies = self.replicas.copies(vmid_of(sid), file) if placed else None
+            fit = self.fits.fit(vmid_of(sid), file, cluster) if cluster is not None else resources[sid].fit
             resources[sid] = replace(
                 resources[sid],
                 node=node,
@@ -60,6 +64,11 @@ class GuestFacts:
                     usage = Usage(record.cpu * record.cpus, float(record.mem))
                     resources[sid] = replace(resources[sid], usage=usage)
         return resources
+
+    def _read_configured(self, files: object) -> dict[str, Resource]:
+        configured = config.resources(read_file(self._store, RESOURCES)).entries
+        groups = config.groups(read_file(self._store, GROUPS)).entries
+        return {sid: obey_group(resource, groups) for sid, resource in configured.items()}
 
     def scheduler(self) -> Scheduler:
         """Returns the scheduler's options in datacenter.cfg."""
@@ -100,6 +109,11 @@ class GuestFacts:
             for _, file in self.configs([sid]).values()
         )
 
+    def startups(self, resources: Collection[str]) -> dict[str, Startup]:
+        """Returns the ``startup`` setting of each resource's guest. Missing guests are left out."""
+        configs = self.configs(resources) if resources else {}
+        return {sid: self._startups.of(vmid_of(sid), file) for sid, (_, file) in configs.items()}
+
     def total(self, resources: Iterable[str]) -> Usage:
         """Returns the sum of the guests' configured CPUs and memory."""
         sizes = [self._sizes.of(vmid_of(sid), file) for sid, (_, file) in self.configs(resources).items()]
@@ -111,3 +125,9 @@ def _size(vmid: int, file: File) -> Usage:
         guest = GuestConfig.parse(vmid, file.text, file.path)
         return Usage(float(guest.cpus), float(guest.memory_mib << 20))
     return NOTHING
+
+
+def _startup(vmid: int, file: File) -> Startup:
+    with contextlib.suppress(KvorumError):
+        return GuestConfig.parse(vmid, file.text, file.path).startup
+    return Startup(None, None, None)

@@ -77,6 +77,7 @@ class FitFacts:
         self._offers: MemoEach[str, bytes, Offer | None] = MemoEach(
             lambda node, data: offers.decode({node: data}).get(node)
         )
+        self._published: dict[str, bytes] = {}
         self._cluster = Memo(self._new_cluster)
         self._guest = Memo(_guest)  # only the last one, because parsed configurations are large
         self._demands: dict[int, tuple[File, Demands]] = {}
@@ -84,10 +85,18 @@ class FitFacts:
         self._fits: MemoEach[int, _Inputs, Fit] = MemoEach(self._new_fit)
 
     def cluster(self) -> Cluster:
-        """Returns the nodes, the storages and the nodes' offers."""
+        """Returns the nodes, the storages and the nodes' offers.
+
+        An offline node keeps its last offer. Otherwise, its failure would have all guests judged again, just
+        when the failover is waiting.
+        """
         store, file = self._store, self._store.read(STORAGES)
-        published = tuple(sorted(store.published(offers.KEY).items()))
-        return self._cluster.of((tuple(store.membership.online), file.text if file else "", published))
+        online = store.membership.online
+        offline = {*store.membership.nodes} - {*online}
+        kept = {node: data for node, data in self._published.items() if node in offline}
+        self._published = {**kept, **store.published(offers.KEY)}
+        nodes, published = sorted({*online, *self._published}), sorted(self._published.items())
+        return self._cluster.of((tuple(nodes), file.text if file else "", tuple(published)))
 
     def fit(self, vmid: int, file: File, cluster: Cluster) -> Fit:
         """Returns the value for ``Resource.fit``. ``file`` is the guest's configuration."""
