@@ -129,11 +129,12 @@ def test_a_migration_sends_only_changes_and_restore_points_are_cloned_and_rolled
     cluster.run_ok("n1", "qm", "stop", copy)
     cluster.run_ok("n1", "qm", "destroy", copy)
     cluster.run_ok("n2", "qm", "stop", str(vmid))
+    cluster.until("n2", f"pvesr status --verbose | grep {job} | grep -q 'OK.*has everything'")
     path = cluster.run_ok("n2", "qm", "config", str(vmid)).partition("scsi0: ")[2].partition(",")[0]
     path = cluster.run_ok("n2", "pvesm", "path", path).strip()
     cluster.run_ok("n2", "qemu-io", "-f", "qcow2", "-c", "write -P 9 8M 1M", path)
     cluster.run_ok("n2", "pvesr", "rollback", job, listed[0]["point"])
-    read = cluster.run_ok("n2", "qemu-io", "-f", "qcow2", "-c", "read -P 7 8M 32M", path)
+    read = cluster.run_ok("n2", "qemu-io", "-r", "-U", "-f", "qcow2", "-c", "read -P 7 8M 32M", path)
     assert "failed" not in read, read
     cluster.fails("n2", "qm", "destroy", str(vmid))
     cluster.run_ok("n2", "qm", "destroy", str(vmid), "--purge", "1")

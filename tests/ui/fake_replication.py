@@ -56,7 +56,8 @@ async def remove(request: web.Request) -> web.Response:
 async def run(request: web.Request) -> web.Response:
     for row in request.app[WORLD].replication:
         if row["id"] == request.match_info["id"]:
-            row["last_sync"] = int(time.time())
+            row |= {"last_sync": int(time.time()), "replica_state": "behind", "replica_behind": 0}
+            row.pop("replica_unusable", None)
     return data(request.match_info["id"])
 
 

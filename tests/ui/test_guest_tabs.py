@@ -357,6 +357,16 @@ class TestReplication:
         form = {"point": point, "newid": "103", "start": "1"}
         assert last_request(server) == ("POST", "/kvorum/nodes/pve2/replicas/100-0/clone", form)
 
+    def test_each_job_shows_the_state_of_its_replica(self, page: Page, server: Any) -> None:
+        lacking = {"replica_state": "unusable", "replica_unusable": "lacks-disk", "error": "no copy of scsi1"}
+        server.world.replication += [
+            {"id": "100-0", "target": "pve2", "last_sync": 1_000, "replica_state": "complete"},
+            {"id": "100-1", "target": "pve3", "last_sync": 1_000, **lacking},
+        ]
+        visit(page, "100/replication")
+        expect(row(page, "pve2")).to_contain_text("The replica has everything.")
+        expect(row(page, "pve3")).to_contain_text("The replica lacks a disk.")
+
     def test_a_restore_point_that_is_too_old_stands_out(self, page: Page, server: Any) -> None:
         old = {"id": "100-0", "target": "pve2", "last_sync": 1_000, "next_sync": 2_000}
         old |= {"boot_tested": 900, "boot_ok": 0, "boot_text": "it ended by itself"}

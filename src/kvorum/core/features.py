@@ -52,6 +52,7 @@ KEPT_CPU = Feature("kept-cpu", "A live migration that keeps the VM's CPU", "0.3"
 FILE_SERVER_LOCKS = Feature("file-server-locks", "Kvorum's own locks on file servers", "0.3")
 DISK_IDS = Feature("disk-ids", "Disks that keep their names", "0.3")
 FAILOVER_HANDOVER = Feature("failover-handover", "A failed node that ends its own failovers", "0.3")
+EXTRA_POINTS = Feature("extra-points", "A restore point outside the schedule", "0.3")
 FEATURES: tuple[Feature, ...] = (
     SIGNED_PARAMETERS,
     HIGH_AVAILABILITY,
@@ -66,6 +67,7 @@ FEATURES: tuple[Feature, ...] = (
     FILE_SERVER_LOCKS,
     DISK_IDS,
     FAILOVER_HANDOVER,
+    EXTRA_POINTS,
 )
 """The features that were added after 0.1.0. Only append to this list: older nodes rely on these names."""
 

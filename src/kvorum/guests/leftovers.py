@@ -46,6 +46,7 @@ class Leftover(msgspec.Struct, frozen=True, kw_only=True):
       is on another node
     - ``lock``: a guest's lock that no task holds
     - ``last-state``: a guest's old disk, kept after this node failed and the guest started from a replica
+    - ``replica``: a replica whose job was deleted or has another target
     """
     vmid: int = 0
     """The id of the guest that the leftover belongs to; 0 if there is none."""

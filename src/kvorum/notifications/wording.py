@@ -65,6 +65,18 @@ Last success: {{#if last-sync}}{{last-sync}}{{else}}none{{/if}}
 The node tries the job again. You get no further message until the job has succeeded.
 """,
     ),
+    "replica-outdated": (
+        "Replica outdated: {{#each jobs}}{{job}}{{#unless @last}}, {{/unless}}{{/each}}",
+        """\
+These replication jobs report no error, but have made no recent restore point:
+
+{{#each jobs}}
+VM {{vmid}} to node {{target}}: {{state}}
+{{/each}}
+
+Run "pvesr run JOB" on the VM's node, and read its log.
+""",
+    ),
     "replica-boot-test": (
         "The replica of VM {{vmid}} does not boot",
         """\

@@ -13,6 +13,7 @@ and the list of problems all get this fact from ``FreshnessReader``::
 from __future__ import annotations
 
 import functools
+import time
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
@@ -60,17 +61,23 @@ class Neglect(StrEnum):
     """The job reports no error, but makes no restore points."""
 
 
+NO_RUNS = (Neglect.OVERDUE, Neglect.NO_SCHEDULE)
+"""The reasons that apply to an enabled job that reports no error."""
+
+
 class Mark(msgspec.Struct, frozen=True, kw_only=True):
     """Says which restore points hold everything on a stopped guest's disks.
 
-    The guest's node writes the mark to the store, and deletes it before anything may change the disks. Other
-    versions of Kvorum read it, so fields may only be added.
+    The guest's node writes the mark to the store, and withdraws it before anything may change the disks.
+    Other versions of Kvorum read it, so fields may only be added.
     """
 
     node: str
     """The node that has the disks."""
     points: Mapping[str, float]
     """Maps each job's id to the time of its restore point, as in ``Copy.at``."""
+    until: float | None = None
+    """When the mark was withdrawn, in Unix seconds; ``None`` while it stands."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,12 +92,16 @@ class Freshness:
     """The time of the newest restore point, in Unix seconds; 0 if none is known."""
     has_everything: bool = False
     """Whether the guest's disks have not changed since that restore point."""
+    unchanged_until: float = 0.0
+    """The time up to which the disks are known to have stayed as in that restore point, or 0."""
     unusable: Unusable | None = None
     unusable_text: str = ""
     """The reason as a clause, such as ``node n2 is offline``."""
     neglect: Neglect | None = None
     neglect_text: str = ""
     """The reason as a clause, such as ``job 100-0 is disabled``."""
+    error: str = ""
+    """The last error of a failing job."""
     excluded: tuple[str, ...] = ()
     """The guest's local disks with ``replicate=0``. They don't count here, but HA needs every disk."""
 
@@ -109,7 +120,7 @@ class Freshness:
 
         ``until`` is the present, or the time at which the guest's node was lost.
         """
-        return 0.0 if self.has_everything else max(0.0, until - self.at)
+        return 0.0 if self.has_everything else max(0.0, until - max(self.at, self.unchanged_until))
 
     def limited(self, max_age_s: float | None, until: float) -> Freshness:
         """Returns this state, but unusable if the replica is more than ``max_age_s`` behind."""
@@ -121,8 +132,9 @@ class Freshness:
         )
         return replace(self, unusable=Unusable.TOO_OLD, unusable_text=text)
 
-    def text(self, until: float) -> str:
-        """Returns the whole state as a clause without a full stop."""
+    def text(self, until: float | None = None) -> str:
+        """Returns the whole state as a clause without a full stop. By default, ``until`` is the present."""
+        until = time.time() if until is None else until
         if not self.usable:
             text = f"the replica is unusable, because {self.unusable_text}"
         elif self.has_everything:
@@ -157,8 +169,8 @@ def judge(guest: Guest, now: float) -> tuple[Freshness, ...]:
     """Returns the state of each job's replica, followed by the replicas that have no job."""
     states = []
     for job in guest.jobs:
-        state = _replica(guest, job.id, job.target)
-        neglect, text = _neglect(job, state, guest.errors.get(job.id, ""), now)
+        state = replace(_replica(guest, job.id, job.target), error=guest.errors.get(job.id, ""))
+        neglect, text = _neglect(job, state, now)
         states.append(replace(state, neglect=neglect, neglect_text=text))
     targets = {job.id: job.target for job in guest.jobs}
     for node, copies in sorted(guest.copies.items()):
@@ -184,8 +196,9 @@ def _replica(guest: Guest, job: str, node: str) -> Freshness:
     if reason := _unusable(guest, job, node, copy):
         return replace(state, unusable=reason[0], unusable_text=reason[1])
     mark = guest.mark
-    marked = mark is not None and mark.node == guest.node and mark.points.get(job) == state.at
-    return replace(state, has_everything=marked)
+    if mark is None or mark.node != guest.node or mark.points.get(job) != state.at:
+        return state
+    return replace(state, has_everything=mark.until is None, unchanged_until=mark.until or 0.0)
 
 
 def _unusable(guest: Guest, job: str, node: str, copy: Copy | None) -> tuple[Unusable, str] | None:
@@ -215,16 +228,17 @@ def _unusable(guest: Guest, job: str, node: str, copy: Copy | None) -> tuple[Unu
     return Unusable.DISK_REPLACED, f"a disk was replaced or moved after the last restore point on node {node}"
 
 
-def _neglect(job: Job, state: Freshness, error: str, now: float) -> tuple[Neglect | None, str]:
+def _neglect(job: Job, state: Freshness, now: float) -> tuple[Neglect | None, str]:
     if job.removing:
         return Neglect.REMOVING, f"job {job.id} is being removed"
     if job.disabled:
         return Neglect.DISABLED, f"job {job.id} is disabled"
     if job.event is None:
         return Neglect.NO_SCHEDULE, f"job {job.id} has an invalid schedule"
-    if error:
-        return Neglect.FAILING, f"job {job.id} fails: {error.rstrip('.')}"
-    if state.at and not state.has_everything and now > _overdue_at(job.event, int(state.at)):
+    if state.error:
+        return Neglect.FAILING, f"job {job.id} fails: {state.error.rstrip('.')}"
+    since = int(max(state.at, state.unchanged_until))
+    if since and not state.has_everything and now > _overdue_at(job.event, since):
         return Neglect.OVERDUE, f"job {job.id} has missed its scheduled runs"
     return None, ""
 

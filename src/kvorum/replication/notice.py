@@ -18,11 +18,15 @@ The first three failures only cause retries, after 5, 10 and 20 seconds.
 """
 
 
-def failed(job: Job, state: schedule.Job, node: str) -> Event | None:
-    """Returns the event for a failed run, or ``None`` if no notification is due."""
+def failed(job: Job, state: schedule.Job, node: str, point: float) -> Event | None:
+    """Returns the event for a failed run, or ``None`` if no notification is due.
+
+    ``point`` is the time of the newest restore point that the target announces, or 0.
+    """
     if state.failures != NOTIFY_AT_FAILURES:
         return None
-    last = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(state.last_sync)) if state.last_sync else ""
+    synced = max(point, state.last_sync)
+    last = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(synced)) if synced else ""
     return Event(
         "replication",
         "error",

@@ -59,6 +59,8 @@ class Point(msgspec.Struct, frozen=True, kw_only=True):
     """The number of bytes that the source sent to bring the replica from the previous point to this one."""
     ids: Mapping[str, str] = {}
     """The id of each original disk (``guests.disk_ids``), by key. It is empty while a node knows no ids."""
+    extra: bool = False
+    """Whether a stop or a change of the guest caused this point. It lasts only until the next point."""
 
     @property
     def snapshot(self) -> str:
@@ -137,11 +139,12 @@ def grown(replica: Replica, sizes: Mapping[str, int]) -> set[str]:
 def completed(replica: Replica, point: Point, keep: int, held: Collection[str] = ()) -> Replica:
     """Returns the replica's record with ``point`` added, keeping only the newest ``keep`` restore points.
 
+    An extra point does not count, so a stop never displaces the point that the user wants to roll back to.
     Older points whose ids are in ``held`` are kept too, because they are being read.
     """
     disks = {key: volume for key, (volume, _) in replica.volumes.items()}
     points = (*replica.points, msgspec.structs.replace(point, disks=disks))
-    newest = points[-max(1, keep) :]
+    newest = [*[each for each in points if not each.extra][-max(1, keep) :], points[-1]]
     retained = tuple(candidate for candidate in points if candidate in newest or candidate.id in held)
     return msgspec.structs.replace(replica, points=retained)
 

@@ -17,9 +17,11 @@ from kvorum.guests import GuestLocked, config_path
 from kvorum.guests.point_in_time import PointsInTime
 from kvorum.replication import notice, schedule
 from kvorum.replication.failover import pending
+from kvorum.replication.following import Follower
+from kvorum.replication.freshness_reader import ERRORS_KEY, FreshnessReader, encode_errors
 from kvorum.replication.jobs import FILE, Job, changed, jobs, without
-from kvorum.replication.schedule import Configured, Ended, Event, Requested, State, TargetBack, Tick
-from kvorum.replication.source import Sender, Sent, bitmap_prefix
+from kvorum.replication.schedule import Changed, Configured, Ended, Event, Requested, State, TargetBack, Tick
+from kvorum.replication.source import Sent, bitmap_prefix
 from kvorum.replication.target import Receiver
 from kvorum.store import Edit, Store, edit_files
 
@@ -27,6 +29,7 @@ log = logging.getLogger(__name__)
 
 LONGEST_WAIT_S = 1.0
 MAX_LINES = 1000
+ERRORS_TTL_S = 30.0
 
 
 class JobLog:
@@ -72,7 +75,7 @@ class Runner:
     def __init__(
         self,
         store: Store,
-        sender: Sender,
+        follower: Follower,
         receiver: Receiver,
         points: PointsInTime,
         on_arrived: Callable[[Job], Awaitable[None]],
@@ -85,7 +88,8 @@ class Runner:
         self._on_arrived = on_arrived
         self._notify = notify
         self._store = store
-        self._sender = sender
+        self._follower = follower
+        self._reader = FreshnessReader(store)
         self._receiver = receiver
         self._points = points
         self._state = State()
@@ -98,6 +102,8 @@ class Runner:
         """The nodes that were reachable at the last call of ``_retry_returned_targets``."""
         self._bitmap_jobs = set[str]()
         """The jobs for which a guest on this node may have dirty bitmaps."""
+        self._published: tuple[dict[str, str], float] = ({}, 0.0)
+        """The errors that this node has last published, and the monotonic time of that."""
 
     def status(self, id: str) -> dict[str, object]:
         """Returns a job's status fields for the API; empty if the job doesn't run on this node."""
@@ -113,6 +119,11 @@ class Runner:
         due = job.last_try if job.running else job.due
         row |= {"next_sync": int(due)} if due is not None else {}
         return row | ({"pid": os.getpid()} if job.running else {})
+
+    def is_due(self, id: str) -> bool:
+        """Returns whether a job is running, waits for its turn, or is so new that it has no state yet."""
+        job = self._state.jobs.get(id)
+        return job is None or job.running or (job.due is not None and job.due <= time.time())
 
     def log(self, id: str) -> list[str]:
         """Returns the log lines of a job's last run."""
@@ -130,11 +141,12 @@ class Runner:
         if self._runs.get(id) is before:  # otherwise the job is new, and has just started
             self._handle_event(Requested(id))
 
-    async def run(self, id: str, on_line: Callable[[str], None]) -> None:
+    async def run(self, id: str, on_line: Callable[[str], None], *, announced: bool = False) -> None:
         """Make a restore point of the guest's disks as they are now, and pass the job's log to ``on_line``.
 
         If the job is already running, this call waits for the next run, because the current run copies an
-        older state. Raises ``KvorumError``.
+        older state. With ``announced``, it also waits until the cluster knows the new restore point. Raises
+        ``KvorumError``.
         """
         next_run = self._next_runs.setdefault(id, asyncio.get_running_loop().create_future())
         self.run_now(id)
@@ -144,8 +156,15 @@ class Runner:
         run = await asyncio.shield(next_run)
         if run is None:
             raise self._not_enabled(id)
-        if error := (await run.follow(on_line)).error:
-            raise KvorumError(error)
+        ended = await run.follow(on_line)
+        if ended.error:
+            raise KvorumError(ended.error)
+        job = jobs(self._store).get(id)
+        if announced and job is not None and not await self._follower.until_announced(job, ended.sync):
+            raise KvorumError(
+                f"the restore point is complete, but node '{job.target}' has not told the cluster about it, "
+                "so HA can't use it yet; check pvedaemon on that node"
+            )
 
     async def run_forever(self) -> None:
         """Start due jobs, and remove replicas that are no longer wanted."""
@@ -158,7 +177,9 @@ class Runner:
                         await self._reconcile()
                         self._configure()
                         self._retry_returned_targets()
+                        await self._follow_guests()
                         self._handle_event(Tick())
+                        await self._publish_errors()
                     else:
                         self._reachable = frozenset()
                 except KvorumError as error:
@@ -192,7 +213,20 @@ class Runner:
             if job.event and not (job.disabled or job.removing) and job.target != self._store.node
             and self._is_local(job)
         }  # fmt: skip
-        self._handle_event(Configured(schedules))
+        self._handle_event(Configured(schedules, {id: job.target for id, job in jobs(self._store).items()}))
+
+    async def _follow_guests(self) -> None:
+        local = {id: job for id, job in jobs(self._store).items() if id in self._state.jobs}
+        if ids := await self._follower.due(local, self._reachable):
+            self._handle_event(Changed(ids))
+
+    async def _publish_errors(self) -> None:
+        """Tell all nodes which jobs fail. Nothing is sent while all jobs work."""
+        errors = {id: job.error for id, job in self._state.jobs.items() if job.failures and job.error}
+        (before, at), now = self._published, time.monotonic()
+        if errors != before or (errors and now - at > ERRORS_TTL_S / 3):
+            await self._store.publish(ERRORS_KEY, encode_errors(errors), ERRORS_TTL_S)
+            self._published = errors, now
 
     def _retry_returned_targets(self) -> None:
         """Retry failed jobs at once if their target node has come back.
@@ -248,7 +282,7 @@ class Runner:
         return ended
 
     async def _send(self, job: Job, job_log: JobLog) -> Sent:
-        """Run a job, and cancel the run if its target goes offline.
+        """Run a job, and cancel the run if its target goes offline or the job gets another target.
 
         Without the cancellation, the run would hang for minutes until its connection fails.
         """
@@ -260,16 +294,29 @@ class Runner:
                     return
                 was_online = membership.is_online(job.target)
 
-        sending = asyncio.create_task(self._sender.run(job, job_log))
-        if sending not in await until_first(sending, asyncio.create_task(until_offline())):
-            raise Unreachable(f"node '{job.target}' went offline; the job runs again when the node is back")
-        return sending.result()
+        async def until_retargeted() -> None:
+            async for _ in self._store.watch(FILE):
+                if jobs(self._store).get(job.id, job).target != job.target:
+                    return
+
+        state = self._state.jobs[job.id]
+        run = self._follower.run(job, job_log, forced=state.on_request, extra=state.on_change)
+        sending, retargeted = asyncio.create_task(run), asyncio.create_task(until_retargeted())
+        ended = await until_first(sending, retargeted, asyncio.create_task(until_offline()))
+        if sending in ended:
+            return sending.result()
+        if retargeted in ended:
+            raise KvorumError(
+                f"the run to node '{job.target}' was cancelled, because the job has a new target"
+            )
+        raise Unreachable(f"node '{job.target}' went offline; the job runs again when the node is back")
 
     async def _notify_failure(self, id: str, ended: Ended) -> None:
         job, state = jobs(self._store).get(id), self._state.jobs.get(id)
         if job is None or state is None or not ended.error or ended.busy:
             return
-        if (event := notice.failed(job, state, self._store.node)) is not None:
+        replica = self._reader.of_job(job)
+        if (event := notice.failed(job, state, self._store.node, replica.at if replica else 0.0)) is not None:
             await self._notify(event)
 
     async def _reconcile(self) -> None:

@@ -3,7 +3,8 @@
 This module is pure: ``step(state, event, now)`` returns the next state and the jobs to start. A job never
 runs twice at the same time. If a job becomes due while it is still running, its next run waits until the
 current one has ended. At most ``MAX_AT_ONCE`` jobs run at once, and the job that has waited longest starts
-first. The jobs of one guest take turns, because only one run can read its disks.
+first. The jobs of one guest take turns, because only one run can read its disks. A job also runs when
+its guest has changed, and starts afresh when it gets another target.
 
 If another operation is using the guest, the job tries again after 5 s. A failed job is retried after 5 s, and
 the pause doubles after each failure, up to five minutes. When the job's target comes back online, a failed
@@ -42,6 +43,13 @@ class Job:
     """Whether a requested run is waiting to start."""
     on_request: bool = False
     """Whether the latest run was started by a request rather than by the schedule."""
+    changed: bool = False
+    """Whether the job is due only because its guest has changed."""
+    on_change: bool = False
+    """Whether the latest run was started only by a change of the guest."""
+    target: str = ""
+    retargeted: bool = False
+    """Whether the job got another target during its current run. The run's result then does not count."""
     removed: bool = False
     """Whether the job was removed or disabled during its current run."""
     last_try: float = 0.0
@@ -67,6 +75,7 @@ class Configured:
     """An event that lists the enabled jobs of this node's guests. ``jobs`` maps job ids to schedules."""
 
     jobs: Mapping[str, CalendarEvent]
+    targets: Mapping[str, str] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,6 +88,13 @@ class Requested:
     """A request to run a job at once. If the job is running, it runs again afterwards."""
 
     id: str
+
+
+@dataclass(frozen=True, slots=True)
+class Changed:
+    """The event for jobs whose guests have stopped or have other disks. The jobs run at once."""
+
+    ids: Collection[str]
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,22 +121,24 @@ class Ended:
     """
 
 
-Event = Configured | Tick | Requested | TargetBack | Ended
+Event = Configured | Tick | Requested | Changed | TargetBack | Ended
 
 
 def step(state: State, event: Event, now: float) -> tuple[State, tuple[str, ...]]:
     """Process an event. Returns the new state and the ids of the jobs to start."""
     jobs = dict(state.jobs)
     if isinstance(event, Configured):
-        jobs = _configured(jobs, event.jobs, now)
+        jobs = _configured(jobs, event, now)
     elif isinstance(event, Requested) and event.id in jobs:
         jobs[event.id] = replace(jobs[event.id], due=now, requested=True)
+    elif isinstance(event, Changed):
+        jobs |= {id: _changed(job, now) for id, job in jobs.items() if id in event.ids}
     elif isinstance(event, TargetBack):
         jobs |= {id: _target_back(job, now) for id, job in jobs.items() if id in event.ids}
     elif isinstance(event, Ended) and event.id in jobs:
         ended = jobs.pop(event.id)
         if not ended.removed:
-            jobs[event.id] = _ended(ended, event, now)
+            jobs[event.id] = _afresh(ended, now) if ended.retargeted else _ended(ended, event, now)
     # If the clock was set back, due times lie too far in the future. Move them to the next scheduled run.
     for id, job in jobs.items():
         if job.due is not None and not job.running and job.due > now:
@@ -130,8 +148,9 @@ def step(state: State, event: Event, now: float) -> tuple[State, tuple[str, ...]
     for id in started:
         job, due = jobs[id], _next_due(jobs[id].event, now)
         jobs[id] = replace(
-            job, running=True, requested=False, on_request=job.requested, last_try=now, due=due
-        )
+            job, running=True, requested=False, on_request=job.requested, last_try=now, due=due,
+            changed=False, on_change=job.changed and not job.requested,
+        )  # fmt: skip
     return State(MappingProxyType(jobs)), started
 
 
@@ -153,20 +172,36 @@ def _guest(id: str) -> str:
     return id.partition("-")[0]
 
 
-def _configured(
-    jobs: Mapping[str, Job], schedules: Mapping[str, CalendarEvent], now: float
-) -> dict[str, Job]:
+def _configured(jobs: Mapping[str, Job], configured: Configured, now: float) -> dict[str, Job]:
     """Returns the configured jobs. A removed job that is still running is kept until it ends."""
+    schedules = configured.jobs
     updated = {id: job for id, job in jobs.items() if id in schedules or job.running}
     for id, job in updated.items():
         if job.removed == (id in schedules):
             updated[id] = replace(job, removed=id not in schedules)
     for id, event in schedules.items():
+        target = configured.targets.get(id, "")
         if id not in updated:
-            updated[id] = Job(event, now)  # a new job is due at once, to get its first restore point
-        elif (job := updated[id]).event != event:
-            updated[id] = replace(job, event=event, due=job.due if job.requested else _next_due(event, now))
+            updated[id] = Job(event, now, target=target)  # due at once, to get its first restore point
+        elif (job := updated[id]).target != target:
+            job = replace(job, event=event, target=target)
+            updated[id] = replace(job, retargeted=True) if job.running else _afresh(job, now)
+        elif job.event != event:
+            is_due = job.requested or job.changed
+            updated[id] = replace(job, event=event, due=job.due if is_due else _next_due(event, now))
     return updated
+
+
+def _afresh(job: Job, now: float) -> Job:
+    """Returns a job without the results that it had with its former target."""
+    return Job(job.event, now, requested=job.requested, target=job.target)
+
+
+def _changed(job: Job, now: float) -> Job:
+    if job.due is not None and job.due <= now:
+        return job
+    is_retry = bool(job.error) and not job.running
+    return replace(job, due=now, changed=job.changed or not is_retry)
 
 
 def _target_back(job: Job, now: float) -> Job:
@@ -184,7 +219,7 @@ def _ended(job: Job, event: Ended, now: float) -> Job:
     if not event.busy:
         job = replace(job, failures=job.failures + 1, retries=job.retries + 1)
     pause = FIRST_RETRY_S if event.busy else _retry_delay(job)
-    return job if job.requested else replace(job, due=now + pause)
+    return job if job.requested or job.changed else replace(job, due=now + pause, changed=job.on_change)
 
 
 def _retry_delay(job: Job) -> float:

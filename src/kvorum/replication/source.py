@@ -13,6 +13,7 @@ from pathlib import Path
 
 import msgspec
 
+from kvorum.core.features import EXTRA_POINTS
 from kvorum.guests import GuestConfig, GuestManager, disk_ids
 from kvorum.guests.config import Disk as GuestDisk
 from kvorum.guests.config.drives import is_foreign
@@ -34,6 +35,7 @@ from kvorum.replication.replicas import Disk, ReplicationError
 from kvorum.replication.serving import Endpoint
 from kvorum.replication.target import BLOCK_BYTES, DIGEST_BYTES, Ready, Request, digests
 from kvorum.storage import Storages
+from kvorum.store.node_versions import node_versions
 
 COMPARED_BYTES = 256 << 20
 """The size of the disk range whose block digests are fetched from the target in one request."""
@@ -76,11 +78,11 @@ class Sender:
         """Close the connections to the targets."""
         await self._connections.close()
 
-    async def run(self, job: Job, log: TaskLog, *, keep_point: str = "") -> Sent:
+    async def run(self, job: Job, log: TaskLog, *, keep_point: str = "", extra: bool = False) -> Sent:
         """Copy the guest's disks to the job's target, and make a restore point there.
 
         A rollback passes ``keep_point``, the restore point that must survive this run. Any other run raises
-        ``GuestLocked`` while the guest is locked for a rollback.
+        ``GuestLocked`` while the guest is locked for a rollback. ``extra`` is as in ``Point``.
 
         Raises ``KvorumError`` if the run fails. A failure does not stop the guest.
         """
@@ -121,8 +123,9 @@ class Sender:
                     log.line(f"{key}: sending {size / MIB:.1f} of {sizes[key] / MIB:.1f} MiB ({mode.value})")
                 total = await self._send(job, point, extents)
                 text = point.config.document.render()
+                keep = self._keeping(job, base) if extra else {"beside": keep_point}
                 complete = self.call(
-                    job, "complete", point=point.id, at=point.at, config=text, sent=total, beside=keep_point
+                    job, "complete", point=point.id, at=point.at, config=text, sent=total, **keep
                 )
                 # The target completes the restore point while this node releases the guest's disks.
                 completing = asyncio.create_task(complete, name=f"restore point {point.id}")
@@ -131,6 +134,11 @@ class Sender:
         self._last_points[job.id, job.target] = point.id
         log.line(f"restore point of {time.strftime('%F %T', time.localtime(point.at))} is complete")
         return Sent(point.at, total, point.id)
+
+    def _keeping(self, job: Job, newest: str) -> Mapping[str, object]:
+        """Returns the parameters for an extra restore point. An older target keeps at least its newest."""
+        knows_extra = node_versions(self._manager.store).has(job.target, EXTRA_POINTS)
+        return {"extra": True} if knows_extra else {"beside": newest}
 
     async def newest(self, job: Job) -> str:
         """Returns the id of the target's newest restore point, or "" if there is none."""

@@ -209,13 +209,20 @@ class Receiver:
             return
 
     async def complete(
-        self, job: str, point: str, at: float, config: str, sent: int = 0, keep_point: str = ""
+        self,
+        job: str,
+        point: str,
+        at: float,
+        config: str,
+        sent: int = 0,
+        keep_point: str = "",
+        extra: bool = False,
     ) -> Replica:
         """Make a restore point from the received data. Raises ``KvorumError``.
 
         Expired restore points are then removed in the background. Other operations on the replica wait until
         the removal is done. ``keep_point`` is the id of a restore point that must be kept, even if it is due
-        to expire.
+        to expire. ``extra`` is as in ``Point``.
         """
         lock = self._lock(job)
         await lock.acquire()
@@ -233,7 +240,7 @@ class Receiver:
                     await self._open(job)
             await self._check_replica(job)
             configured = jobs(self._store).get(job)
-            new = Point(id=point, at=at, disks={}, config=config, sent_bytes=sent)
+            new = Point(id=point, at=at, disks={}, config=config, sent_bytes=sent, extra=extra)
             keep = configured.points if configured is not None else 1
             with self.replicas.holding(job, keep_point):
                 replica = await self.replicas.complete(job, new, keep, self._served.get(job))

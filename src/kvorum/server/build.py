@@ -75,7 +75,7 @@ from kvorum.guests.found_running import FoundRunning
 from kvorum.guests.gate import Participant
 from kvorum.guests.hibernate.hibernation import Hibernator
 from kvorum.guests.late_removals import LateRemovals
-from kvorum.guests.leftovers import Leftovers
+from kvorum.guests.leftovers import Keeper, Leftovers
 from kvorum.guests.lifecycle.host_boot import HostGuests
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.lifecycle.stray_qemus import StrayQemus
@@ -126,8 +126,12 @@ from kvorum.replication import service as replication_service
 from kvorum.replication.boot_tests import BootTests
 from kvorum.replication.copies import ReplicaCopies, clean_up_arrived
 from kvorum.replication.failover_disks import Failovers
+from kvorum.replication.following import Follower
+from kvorum.replication.freshness_reader import FreshnessReader
+from kvorum.replication.jobless import JoblessReplicas
 from kvorum.replication.last_state import FailoverClaims, LastStateClaims, LastStates
-from kvorum.replication.problems import failed_jobs
+from kvorum.replication.marks import Marks
+from kvorum.replication.problems import OutdatedReplicas, find_problems
 from kvorum.replication.replicas import Replicas
 from kvorum.replication.requirements import Requirements
 from kvorum.replication.rollback import Rollback
@@ -217,7 +221,7 @@ class _Replication:
     runner: Runner
     copies: Copies
     failovers: Failovers
-    last_states: LastStates
+    keepers: Sequence[Keeper]
     finishers: Sequence[Finisher]
     part: Part
 
@@ -247,9 +251,10 @@ def build(
     followers = Followers()
     ha = ManagedGuests(store, followers, lambda vmid: vmid in node_guests.running())
     services.add(Fencing, ha)
-    guests = _guests(base, machine, [ha, Requirements(store, storages)])
+    marks = Marks(store)
+    guests = _guests(base, machine, [ha, marks, Requirements(store, storages)])
     notifications = _notifications(base, machine)
-    replication = _replication(base, guests, notifications)
+    replication = _replication(base, guests, marks, notifications)
     backup = _backup(base, guests, notifications)
     device = services.add(LocalDevice, LocalDevice(paths))
 
@@ -259,7 +264,7 @@ def build(
     node = _node(base, machine, manager, router, job_caller)
     finishers = [*guests.finishers, *backup.finishers, *replication.finishers]
     recovery = services.add(Recovery, Recovery(store, [*finishers, *cluster.finishers, *node.finishers]))
-    services.add(Leftovers, Leftovers(manager, storages, recovery, [replication.last_states]))
+    services.add(Leftovers, Leftovers(manager, storages, recovery, replication.keepers))
     settle = partial(recovery.catch_up, Urgency.BEFORE_GUESTS)
     host = services.add(HostGuests, HostGuests(manager, tasks, paths.run / "guests-at-boot", settle))
     migrations = Migrations(
@@ -385,7 +390,7 @@ def _notifications(base: _Base, machine: Machine) -> _Notifications:
     return _Notifications(notifier, conditions, part)
 
 
-def _replication(base: _Base, guests: _Guests, notifications: _Notifications) -> _Replication:
+def _replication(base: _Base, guests: _Guests, marks: Marks, notifications: _Notifications) -> _Replication:
     add, store, storages, state = base.services.add, base.store, base.storages, base.paths.state
     manager, points, notify = guests.manager, guests.points, notifications.notifier.notify
     folder = base.paths.run / "replication"
@@ -404,15 +409,20 @@ def _replication(base: _Base, guests: _Guests, notifications: _Notifications) ->
     failovers = add(Failovers, Failovers(manager, storages, guests.unfinished, receiver, last_states))
     sender = add(Sender, Sender(manager, storages, points, base.peers, folder))
     arrived = partial(clean_up_arrived, manager, storages, receiver)
-    runner = add(Runner, Runner(store, sender, receiver, points, arrived, notify))
+    reader = add(FreshnessReader, FreshnessReader(store))
+    follower = Follower(manager, storages, sender, marks, reader)
+    runner = add(Runner, Runner(store, follower, receiver, points, arrived, notify))
     copies = add(Copies, ReplicaCopies(manager, storages, points, sender, receiver, runner.run))
     tests = BootTests(manager, storages, guests.unfinished, replicas, state / "boot-tests", notify)
     add(BootTests, tests)
     rollback = add(Rollback, Rollback(manager, storages, sender, state / "unsaved-rollbacks"))
-    base.services.checks.add("replication", lambda: failed_jobs(store, runner.status))
     part = replication_service.running(store, runner, failovers, tests, sender, receiver)
+    base.services.checks.add("replication", lambda: find_problems(store, reader, runner.is_due))
+    outdated = OutdatedReplicas(store, reader)
+    notifications.conditions.add("replica-outdated", outdated.find, outdated.event)
+    keepers = [last_states, add(JoblessReplicas, JoblessReplicas(store, receiver))]
     finishers = [failovers.finisher, rollback.finisher, tests.finisher]
-    return _Replication(runner, copies, failovers, last_states, finishers, part)
+    return _Replication(runner, copies, failovers, keepers, finishers, part)
 
 
 def _backup(base: _Base, guests: _Guests, notifications: _Notifications) -> _Package:

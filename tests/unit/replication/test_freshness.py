@@ -58,6 +58,13 @@ async def test_a_marked_replica_has_everything_also_after_the_guests_node_has_di
     assert state.limited(0, AT + 10**6).usable
 
 
+async def test_a_replica_falls_behind_only_from_the_withdrawal_of_its_mark() -> None:
+    started = AT + 10**6
+    withdrawn = msgspec.json.encode(Mark(node="n1", points={"100-0": AT}, until=started)).decode()
+    (state,) = await states(mark=withdrawn, after_s=10**6 + 20)
+    assert (state.state, state.behind_s(started + 20), state.neglect) == ("behind", 20, None)
+
+
 @pytest.mark.parametrize("mark", [MARK.replace("n1", "n3"), MARK.replace("100-0", "100-1"), "{", "[]"])
 async def test_a_mark_counts_only_for_its_node_and_its_job(mark: str) -> None:
     assert (await states(mark=mark))[0].state == "behind"

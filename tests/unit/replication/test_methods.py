@@ -123,7 +123,7 @@ async def test_replication_needs_the_right_for_the_guest(ctx: Context) -> None:
 
 
 class Sender:
-    """A fake sender that makes empty restore points."""
+    """Stands in for the ``Follower`` and its sender. It makes empty restore points."""
 
     def __init__(self) -> None:
         self.fails = ""
@@ -131,7 +131,10 @@ class Sender:
         self.may_end = asyncio.Event()
         self.may_end.set()
 
-    async def run(self, job: object, log: JobLog) -> Sent:
+    async def due(self, jobs: object, reachable: object) -> list[str]:
+        return []
+
+    async def run(self, job: object, log: JobLog, *, forced: bool, extra: bool) -> Sent:
         self.runs += 1
         log.line(f"sending {self.runs}")
         await self.may_end.wait()

@@ -8,6 +8,7 @@ from kvorum.core.calendar_event import CalendarEvent
 from kvorum.replication.schedule import (
     FIRST_RETRY_S,
     MAX_AT_ONCE,
+    Changed,
     Configured,
     Ended,
     Requested,
@@ -203,3 +204,27 @@ def test_a_failing_job_does_not_hold_up_the_other_job_of_its_guest() -> None:
     state, _ = step(state, Ended("100-1", sync=NOON + 1), NOON + 2)
     state, started = step(state, Tick(), NOON + 6)
     assert started == ("100-0",) and step(state, Tick(), NOON + 60)[1] == ("100-1",)
+
+
+@pytest.mark.parametrize("during_run", [False, True])
+def test_a_change_of_the_guest_starts_one_run_outside_the_schedule(during_run: bool) -> None:
+    change, end = Changed({"100-0"}), Ended("100-0", sync=NOON)
+    state, _ = step(initial_state(), change if during_run else end, NOON + 1)
+    state, started = step(state, end if during_run else change, NOON + 2)
+    assert started == ("100-0",) and state.jobs["100-0"].on_change
+    state, _ = step(state, Ended("100-0", error="busy", busy=True), NOON + 3)
+    state, started = step(state, Tick(), NOON + 3 + FIRST_RETRY_S)
+    assert started == ("100-0",) and state.jobs["100-0"].on_change, "its retry is no scheduled run either"
+    state, _ = step(state, end, NOON + 10)
+    assert step(state, Tick(), NOON + 59)[1] == ()
+    assert not step(state, Tick(), NOON + 60)[0].jobs["100-0"].on_change
+
+
+@pytest.mark.parametrize("end", ENDS)
+@pytest.mark.parametrize("during_run", [False, True])
+def test_a_job_with_another_target_forgets_its_results_and_runs_at_once(end: Ended, during_run: bool) -> None:
+    moved = Configured({"100-0": EVERY_MINUTE}, {"100-0": "n3"})
+    state, _ = step(initial_state(), moved if during_run else end, NOON + 1)
+    state, started = step(state, end if during_run else moved, NOON + 2)
+    job = state.jobs["100-0"]
+    assert started == ("100-0",) and (job.last_sync, job.failures, job.error) == (0, 0, "")

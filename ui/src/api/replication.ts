@@ -23,7 +23,17 @@ export interface ReplicationRow {
   next_sync?: number;
   /** In seconds. */
   duration?: number;
+  /** The last run's error, or else why the replica is unusable or overdue. */
   error?: string;
+  fail_count?: number;
+  /** Nodes with Kvorum 0.2 report no state of the replica. */
+  replica_state?: "complete" | "behind" | "unusable";
+  /** In seconds. */
+  replica_behind?: number;
+  /** Why the replica is unusable, as a code. */
+  replica_unusable?: string;
+  /** Why no job keeps the replica fresh, as a code. */
+  replica_neglect?: string;
   /** Only while the job is running. */
   pid?: number;
   /** When the last boot test of the replica ended. */

@@ -117,6 +117,8 @@ export const deProblems: Shape<typeof enProblems> = {
       "Fällt Knoten {node} aus, fehlt den anderen die Mehrheit: HA startet nichts, und Knoten mit HA-VMs werden zurückgesetzt.|Starten Sie die fehlenden Knoten, HA-Dienste oder das QDevice, oder richten Sie ein QDevice ein.",
     "replication-failed":
       "Die Replikation von VM {vmid} nach {target} ist fehlgeschlagen: {reason}.|Beheben Sie die Ursache. Der Job versucht es dann von selbst erneut.",
+    "replica-outdated":
+      "VM {vmid} hat auf {target} kein aktuelles Replikat.|Starten Sie den Job {job} jetzt, und lesen Sie sein Protokoll.",
     "notification-undelivered":
       "Benachrichtigungen an das Ziel {target} kommen nicht an.|Ein Test des Ziels zeigt die Ursache. Korrigieren oder deaktivieren Sie es.",
     "mail-package-missing":

@@ -92,7 +92,8 @@ export function remedyOf({ code, object, values }: Problem, cluster: Cluster): R
   if (code === "storage-unavailable" || code === "storage-package-missing")
     return { kind: "disable", storage: object.id };
   if (guest === undefined) return undefined;
-  if (code === "replication-failed") return { kind: "replicate", node: guest.node, job: String(values.job) };
+  if (code === "replication-failed" || code === "replica-outdated")
+    return { kind: "replicate", node: guest.node, job: String(values.job) };
   if (code === "guest-without-kvm") return { kind: "guest", vmid: guest.vmid, action: "reboot" };
   return code === "ha-error" ? { kind: "guest", vmid: guest.vmid, action: "ha" } : undefined;
 }

@@ -138,10 +138,29 @@ export default function ReplicationTab({ guest, cluster, refusal }: Props) {
   );
 }
 
+/** The state of the job, and below it the state of its replica. */
+function JobStateCell({ row, now }: { row: ReplicationRow; now: number }) {
+  const t = useText();
+  const state = stateOf(row, now);
+  const reasons: Readonly<Partial<Record<string, string>>> = t.replication.unusable;
+  return (
+    <td>
+      {state === "failed" ? <span className="kv-bad">{row.error}</span> : t.replication.states[state]}
+      {row.replica_state === "complete" && <div className="kv-quiet">{t.replication.complete}</div>}
+      {row.replica_state === "behind" && (
+        <div className="kv-quiet">{t.replication.behind(duration(row.replica_behind ?? 0))}</div>
+      )}
+      {row.replica_unusable && (
+        <div className="kv-bad">{reasons[row.replica_unusable] ?? row.replica_unusable}</div>
+      )}
+    </td>
+  );
+}
+
 /** The age of the newest restore point, highlighted if it is overdue. */
 export function NewestPointCell({ row, now }: { row: ReplicationRow; now: number }) {
   const t = useText();
-  const isLate = ["failed", "overdue"].includes(stateOf(row, now));
+  const isLate = ["failed", "unusable", "overdue"].includes(stateOf(row, now));
   if (!row.last_sync) return <td>{t.replication.never}</td>;
   const testAge = row.boot_tested !== undefined && t.replication.ago(duration(now - row.boot_tested));
   return (
@@ -158,16 +177,7 @@ export function NewestPointCell({ row, now }: { row: ReplicationRow; now: number
   );
 }
 
-export function JobStateCell({ row, now }: { row: ReplicationRow; now: number }) {
-  const t = useText();
-  return (
-    <td>
-      {row.error ? <span className="kv-bad">{row.error}</span> : t.replication.states[stateOf(row, now)]}
-    </td>
-  );
-}
-
-/** Adds a job, or changes `job`. */
+export /** Adds a job, or changes `job`. */
 function JobDialog({
   guest,
   cluster,

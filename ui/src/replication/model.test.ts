@@ -12,6 +12,13 @@ test("a job is overdue when its run does not begin", () => {
   expect(stateOf({ id: "100-0", target: "n2" }, 1100)).toBe("waiting");
 });
 
+test("a job is never OK without a usable replica", () => {
+  const unusable = { ...row, replica_state: "unusable", error: "the replica is unusable" } as const;
+  expect(stateOf(unusable, 1001)).toBe("unusable");
+  expect(stateOf({ ...unusable, fail_count: 1 }, 1001)).toBe("failed");
+  expect(stateOf({ ...row, replica_neglect: "overdue", error: "missed" }, 1001)).toBe("overdue");
+});
+
 test("a new job gets the first free number", () => {
   expect(nextId(100, [])).toBe("100-0");
   expect(nextId(100, [row, { ...row, id: "100-2" }])).toBe("100-1");

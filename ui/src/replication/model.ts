@@ -5,14 +5,19 @@ import type { ReplicationRow } from "../api/replication";
 /** How late a run may begin before it counts as overdue, in seconds. */
 const GRACE_S = 30;
 
-export type JobState = "removing" | "disabled" | "running" | "failed" | "overdue" | "ok" | "waiting";
+export type JobState =
+  "removing" | "disabled" | "running" | "failed" | "unusable" | "overdue" | "ok" | "waiting";
 
 /** Returns the state of a job. `now` is in Unix seconds. */
 export function stateOf(row: ReplicationRow, now: number): JobState {
   if (row.remove_job !== undefined) return "removing";
   if (row.disable) return "disabled";
-  if (row.error !== undefined) return "failed";
+  const isOverdue = row.replica_neglect === "overdue";
+  const isAboutReplica = !row.fail_count && (isOverdue || row.replica_state === "unusable");
+  if (row.error !== undefined && !isAboutReplica) return "failed";
   if (row.pid !== undefined) return "running";
+  if (row.replica_state === "unusable") return "unusable";
+  if (isOverdue) return "overdue";
   if (row.next_sync !== undefined && now > row.next_sync + GRACE_S) return "overdue";
   return row.last_sync ? "ok" : "waiting";
 }

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import datetime
+import sys
 import time
 
 from kvorum.cli.arguments import Presentation
@@ -31,11 +32,17 @@ def pretty(value: object, presentation: Presentation) -> str:
 
 
 def replication_status(value: object, presentation: Presentation) -> str:
-    """``pvesr status``: the last result of each job on this node."""
+    """``pvesr status``: the last result of each job on this node.
+
+    Scripts compare the last column with ``OK``. So only a terminal or ``--verbose`` shows more.
+    """
+    for_people = presentation.verbose or sys.stdout.isatty()
     head = ("JobID", "Enabled", "Target", "LastSync", "NextSync", "Duration", "FailCount", "State")
     text = _STATUS % head if presentation.header else ""
     for row in _by_guest(value):
         state = "SYNCING" if row.get("pid") else str(row.get("error") or "OK")
+        if for_people and (replica := str(row.get("replica_text", ""))) and "replica is" not in state:
+            state += f" ({replica})"
         text += _STATUS % (
             row.get("id"), "No" if row.get("disable") else "Yes", f"local/{row.get('target')}",
             _timestamp(row.get("last_sync")), _timestamp(row.get("next_sync"), "pending"),

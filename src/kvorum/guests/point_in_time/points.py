@@ -111,6 +111,7 @@ class _ActivePoint:
         self.cleanup = contextlib.AsyncExitStack()
         self.scratch: list[IO[bytes]] = []
         self.began = time.monotonic()
+        self.gave_way = False
         self._closing = asyncio.Lock()
 
     async def close(self, reason: str = "") -> None:
@@ -173,9 +174,9 @@ class PointsInTime(Participant):
         guest's writes from now on. To read only what has changed, pass the same name next time, with this
         point's ``id`` as ``base``.
 
-        Raises ``GuestLocked`` while another reader uses the disks or a backup has locked the guest. Raises
-        ``GuestError`` if the point can't be taken or becomes invalid. Other exceptions from the block pass
-        through.
+        Raises ``GuestLocked`` while another reader uses the disks or a backup has locked the guest, and when
+        the point has given way to another operation. Raises ``GuestError`` if the point can't be taken or
+        becomes invalid. Other exceptions from the block pass through.
         """
         # A backup reads under its own lock.
         operation = Operation(Kind.READ_DISKS, vmid, origin, purpose, skiplock=origin is Origin.BACKUP)
@@ -187,12 +188,13 @@ class PointsInTime(Participant):
         except NbdError as error:
             if not point.lost_reason and error.path != str(self._manager.starter.files.path(vmid, SOCKET)):
                 raise  # the error comes from another NBD server, such as the one that receives the copy
-            raise GuestError(f"VM {vmid}: {await self._failure_reason(active, error)}") from error
+            reason = await self._failure_reason(active, error)
+            raise (GuestLocked if active.gave_way else GuestError)(f"VM {vmid}: {reason}") from error
         finally:
             watcher.cancel()
             await asyncio.shield(self._close(active))
         if point.lost_reason:
-            raise GuestError(f"VM {vmid}: {point.lost_reason}")
+            raise (GuestLocked if active.gave_way else GuestError)(f"VM {vmid}: {point.lost_reason}")
 
     async def forget(self, vmid: int, tracker: str) -> None:
         """Remove the dirty bitmaps that ``take`` has started under the name ``tracker``.
@@ -226,7 +228,7 @@ class PointsInTime(Participant):
                 raise GuestLocked(f"VM {vmid} is being migrated to this node")
             point = PointInTime(vmid, purpose, secrets.token_hex(8), time.time(), config)
             active = self._active[vmid] = _ActivePoint(point, guest)
-            active.cleanup.enter_context(gate.job(operation, lambda reason: self._close(active, reason)))
+            active.cleanup.enter_context(gate.job(operation, lambda reason: self._give_way(active, reason)))
             try:
                 server = self._listen(active)
                 if guest is None:
@@ -297,6 +299,10 @@ class PointsInTime(Participant):
         path = self._manager.starter.files.path(point.vmid, SOCKET)
         by_blocks = running.mixes_blocks(guest)
         point.disks.update({key: PointDisk(key, path, base_bitmaps.get(key, ""), by_blocks) for key in disks})
+
+    async def _give_way(self, active: _ActivePoint, reason: str) -> None:
+        active.gave_way = True
+        await self._close(active, reason)
 
     async def _close(self, active: _ActivePoint, reason: str = "") -> None:
         try:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 from pydantic import Field
 
-from kvorum.interface import Context, NodeName, NodeOnly, Parameters, Where, method
+from kvorum.interface import Boolean, Context, NodeName, NodeOnly, Parameters, Where, method
 from kvorum.replication.methods.jobs import JobId
 from kvorum.replication.replica import Replica, space
 from kvorum.replication.replicas import ReplicationError
@@ -37,6 +37,7 @@ class CompleteParameters(ReplicaPath):
     beside: str = Field(
         "", max_length=16, description="The id of a restore point that must not expire in this run."
     )
+    extra: Boolean = Field(False, description="Keep the point only until the next, and let no other expire.")
 
 
 class PointParameters(ReplicaPath):
@@ -110,7 +111,7 @@ async def open_volumes(ctx: Context, p: ReplicaPath) -> dict[str, object]:
 @method("POST", f"{_PATH}/complete", permission=NodeOnly(), where=Where.NODE, protected=True)
 async def complete(ctx: Context, p: CompleteParameters) -> None:
     """Create a restore point from the data that the job's source has sent."""
-    await ctx.service(Receiver).complete(p.id, p.point, p.at, p.config, p.sent, p.beside)
+    await ctx.service(Receiver).complete(p.id, p.point, p.at, p.config, p.sent, p.beside, p.extra)
 
 
 @method("POST", f"{_PATH}/show", permission=NodeOnly(), where=Where.NODE, protected=True)

@@ -7,6 +7,7 @@ node keeps for other nodes.
 from __future__ import annotations
 
 import asyncio
+import time
 
 from pydantic import Field
 
@@ -27,6 +28,9 @@ from kvorum.interface import (
     method,
 )
 from kvorum.replication.boot_tests import BootTests, Result, read_results
+from kvorum.replication.freshness import NO_RUNS, Freshness
+from kvorum.replication.freshness_reader import FreshnessReader
+from kvorum.replication.jobless import JoblessReplicas
 from kvorum.replication.methods.jobs import JobId, Row, job_row, rows
 from kvorum.replication.replicas import ReplicationError
 from kvorum.replication.runner import Runner
@@ -59,6 +63,10 @@ class TakeOverParameters(NodeJob):
     )
 
 
+class RemoveParameters(NodeJob):
+    force: Boolean = Field(False, description="Remove the replica even if it may be the VM's last copy.")
+
+
 class LogParameters(NodeJob):
     start: int = Field(0, ge=0, description="How many lines to skip at the start of the log.")
     limit: int = Field(50, ge=0, description="How many lines to return at most. 0 returns all of them.")
@@ -73,16 +81,11 @@ class LogParameters(NodeJob):
     commands=(Command("pvesr status"),),
 )
 async def node_replication(ctx: Context, p: NodeReplication) -> list[Row]:
-    """List the replication jobs of a node's guests, with their last and next runs."""
-    owner_of, runner = owners(ctx.store.guests()), ctx.service(Runner)
+    """List the replication jobs of a node's guests, with their runs and the state of their replicas."""
+    owner_of = owners(ctx.store.guests())
     test_results = read_results(ctx.store)
     return [
-        {
-            **row,
-            "vmtype": "qemu",
-            **runner.status(str(row["id"])),
-            **_boot_test_fields(test_results.get(str(row["id"]))),
-        }
+        {**_status(ctx, row), **_boot_test_fields(test_results.get(str(row["id"])))}
         for row in rows(ctx.store)
         if owner_of.get(int(str(row["guest"]))) == p.node
         and p.guest in (None, row["guest"])
@@ -99,7 +102,7 @@ async def index(ctx: Context, p: NodeJob) -> list[Row]:
 @method("GET", f"{_PATH}/{{id}}/status", permission=LoggedIn(), where=Where.NODE, protected=True)
 async def job_status(ctx: Context, p: NodeJob) -> Row:
     """Get a replication job's settings, the result of its last run, and the time of its next run."""
-    return {**job_row(ctx, p.id), "vmtype": "qemu", **ctx.service(Runner).status(p.id)}
+    return _status(ctx, job_row(ctx, p.id))
 
 
 @method("GET", f"{_PATH}/{{id}}/log", permission=LoggedIn(), where=Where.NODE, protected=True)
@@ -137,12 +140,12 @@ async def schedule_now(ctx: Context, p: NodeJob) -> str:
     commands=(Command("pvesr run", "id"),),
 )
 async def run(ctx: Context, p: NodeJob) -> Work:
-    """Run a replication job now, and wait for its end."""
+    """Run a replication job now, and wait until the cluster knows the new restore point."""
     _check_right(ctx, job_row(ctx, p.id))
     runner = ctx.service(Runner)
 
     async def work(log: TaskLog) -> None:
-        await runner.run(p.id, log.line)
+        await runner.run(p.id, log.line, announced=True)
 
     return Work("replicate", p.id, work)
 
@@ -156,7 +159,8 @@ async def run(ctx: Context, p: NodeJob) -> Work:
     commands=(Command("pvesr replicas"),),
 )
 async def replicas(ctx: Context, p: NodePath) -> list[Row]:
-    """List the replicas on this node, each with the time of its newest restore point."""
+    """List the replicas on this node, each with its state and the time of its newest restore point."""
+    reader = ctx.service(FreshnessReader)
     records = await asyncio.to_thread(ctx.service(Receiver).replicas.all)
     return [
         {
@@ -165,10 +169,28 @@ async def replicas(ctx: Context, p: NodePath) -> list[Row]:
             "source": replica.source,
             "points": len(replica.points),
             "newest": int(replica.newest.at) if replica.newest else 0,
+            **_replica_fields(reader.on_node(replica.job, p.node)),
         }
         for replica in records
         if ctx.allowed(f"/vms/{replica.vmid}", "VM.Audit")
     ]
+
+
+@method(
+    "DELETE",
+    "/kvorum/nodes/{node}/replicas/{id}",
+    permission=LoggedIn(),
+    where=Where.NODE,
+    protected=True,
+    commands=(Command("pvesr remove-replica", "id"),),
+)
+async def remove_replica(ctx: Context, p: RemoveParameters) -> None:
+    """Remove a replica from this node, after its job was deleted or got another target."""
+    ctx.require(f"/vms/{p.id.partition('-')[0]}", "VM.Replicate")
+    if p.force:
+        ctx.require(f"/vms/{p.id.partition('-')[0]}", "VM.Allocate")  # as for destroying the VM
+    ctx.service(GuestManager).gate.check_quorum()
+    await ctx.service(JoblessReplicas).remove_replica(p.id, force=p.force)
 
 
 @method(
@@ -223,6 +245,27 @@ async def boot_test(ctx: Context, p: NodeJob) -> Work:
             raise ReplicationError(f"the replica did not boot: {result.text}")
 
     return Work("replicatest", p.id.partition("-")[0], work)
+
+
+def _status(ctx: Context, row: Row) -> Row:
+    """Returns a job's row with its runs and the state of its replica."""
+    id = str(row["id"])
+    state = ctx.service(FreshnessReader).on_node(id, str(row.get("target", "")))
+    runs = ctx.service(Runner).status(id)
+    # Clients take a job without an error for a good one.
+    if "pid" not in runs and state is not None and (not state.usable or state.neglect in NO_RUNS):
+        runs.setdefault("error", state.text())
+    return {**row, "vmtype": "qemu", **runs, **_replica_fields(state)}
+
+
+def _replica_fields(state: Freshness | None) -> Row:
+    if state is None:
+        return {}
+    now = time.time()
+    row: Row = {"replica_state": state.state, "replica_text": state.text(now)}
+    row |= {"replica_behind": round(state.behind_s(now))} if state.usable else {}
+    codes = {"replica_unusable": state.unusable, "replica_neglect": state.neglect}
+    return row | {name: str(code) for name, code in codes.items() if code}
 
 
 def _boot_test_fields(result: Result | None) -> Row:

@@ -1,0 +1,135 @@
+"""Tests that replication follows the VM, and that every reader gets the same state of a replica."""
+
+from __future__ import annotations
+
+import os
+import signal
+import subprocess
+from typing import Any
+
+import pytest
+from three_nodes import ThreeNodes, until
+
+from kvorum.core.errors import KvorumError
+from kvorum.guests import GuestManager
+from kvorum.replication.freshness import Freshness, Neglect, Unusable
+from kvorum.replication.freshness_reader import FreshnessReader, mark_path
+from kvorum.replication.runner import Runner
+from kvorum.replication.target import Receiver
+
+LOCAL = "local:0.01,format=qcow2"
+
+
+def state(cluster: ThreeNodes, node: str = "n2", vmid: int = 100) -> Freshness:
+    """Returns what n3 knows about the replica on ``node``."""
+    found = FreshnessReader(cluster["n3"].store).on_node(f"{vmid}-0", node)
+    assert found is not None
+    return found
+
+
+def point_ids(cluster: ThreeNodes) -> list[str]:
+    replica = cluster["n2"].service(Receiver).replicas.read("100-0")
+    return [point.id for point in replica.points] if replica else []
+
+
+async def status(cluster: ThreeNodes) -> Any:
+    return await cluster.call("GET", "/nodes/n1/replication/100-0/status")
+
+
+async def test_a_stop_a_crash_and_a_change_of_disks_each_start_a_run(three_nodes: ThreeNodes) -> None:
+    cluster, vm = three_nodes, "/nodes/n1/qemu/100"
+    await cluster.create(100, scsi0=LOCAL)
+    await cluster.run("POST", f"{vm}/status/start")
+    await cluster.write(100, 1)
+    await cluster.replicate(100, "n2")
+    assert state(cluster).state == "behind", "the cluster knows the point when the command ends"
+    assert cluster.store.read(mark_path(100)) is None, "a run of a running VM writes nothing to the store"
+    (scheduled,) = point_ids(cluster)
+
+    await cluster.call("PUT", f"{vm}/config", {"scsi1": LOCAL})
+    assert state(cluster).unusable is Unusable.LACKS_DISK
+    assert "no copy of scsi1" in (await status(cluster))["error"]
+    await until(lambda: state(cluster).usable)
+
+    await cluster.write(100, 2)
+    await cluster.run("POST", f"{vm}/status/stop")
+    await until(lambda: state(cluster).has_everything)
+    assert (await status(cluster))["replica_behind"] == 0
+    assert point_ids(cluster)[:-1] == [scheduled], "the stop displaces no point that the user may want back"
+
+    await cluster.run("POST", f"{vm}/status/start")
+    assert state(cluster).state == "behind"
+    await cluster.write(100, 3)
+    os.kill(cluster["n1"].service(GuestManager).require_running(100).process.pid, signal.SIGKILL)
+    await until(lambda: state(cluster).has_everything)
+
+    await cluster.run("POST", "/kvorum/nodes/n1/replication/100-0/rollback", {"point": scheduled})
+    assert cluster.read(100) == 1
+    await until(lambda: state(cluster).has_everything)
+    await cluster["n1"].kill()
+    assert state(cluster).has_everything
+
+
+async def test_a_stopped_vm_is_compared_again_only_after_a_change(three_nodes: ThreeNodes) -> None:
+    cluster, runner = three_nodes, three_nodes["n1"].service(Runner)
+    await cluster.create(100, scsi0=LOCAL)
+    await cluster.replicate(100, "n2")
+    points, mark = point_ids(cluster), cluster.store.read(mark_path(100))
+    await cluster.call("PUT", "/cluster/replication/100-0", {"schedule": "*:*:*"})
+    await until(lambda: any("has everything" in line for line in runner.log("100-0")))
+    assert (point_ids(cluster), cluster.store.read(mark_path(100))) == (points, mark)
+
+    (image,) = cluster["n1"].paths.state.glob("vz/images/100/*")
+    subprocess.run(["qemu-io", "-c", "write -P 7 64k 64k", image], check=True, capture_output=True)
+    await until(lambda: point_ids(cluster) != points and state(cluster).has_everything)
+
+    await cluster.call("PUT", "/cluster/replication/100-0", {"schedule": "2099-1-1"})
+    points = point_ids(cluster)
+    await cluster.run("PUT", "/nodes/n1/qemu/100/resize", {"disk": "scsi0", "size": "+1M"})
+    assert not state(cluster).has_everything
+    await until(lambda: point_ids(cluster) != points and state(cluster).has_everything)
+
+
+async def test_a_run_gives_way_to_a_start_without_a_failure(three_nodes: ThreeNodes) -> None:
+    cluster, runner = three_nodes, three_nodes["n1"].service(Runner)
+    await cluster.create(100, scsi0=LOCAL)
+    await cluster.run("POST", "/nodes/n1/qemu/100/status/start")
+    await cluster.replicate(100, "n2")
+    await cluster.call("PUT", "/cluster/replication/100-0", {"rate": 0.01})
+    await cluster.write(100, 1)
+    await cluster.run("POST", "/nodes/n1/qemu/100/status/stop")
+    await until(lambda: any("(differences)" in line for line in runner.log("100-0")))
+    await cluster.run("POST", "/nodes/n1/qemu/100/status/start")
+    await until(lambda: "pid" not in runner.status("100-0"))
+    assert runner.status("100-0")["fail_count"] == 0 and not state(cluster).has_everything
+
+
+async def test_a_new_target_gets_a_run_and_the_former_replica_can_be_removed(three_nodes: ThreeNodes) -> None:
+    cluster, replica = three_nodes, "/kvorum/nodes/n2/replicas/100-0"
+    await cluster.create(100, scsi0=LOCAL)
+    await cluster.replicate(100, "n2")
+    with pytest.raises(KvorumError, match="job '100-0' uses this replica"):
+        await cluster.call("DELETE", replica, {"force": 1})
+
+    await cluster.store.write(
+        "replication.cfg", "local: 100-0\n\ttarget n3\n\tsource n1\n\tschedule 2099-1-1\n"
+    )
+    assert state(cluster, "n3").unusable is Unusable.OTHER_TARGET
+    await until(lambda: state(cluster, "n3").has_everything)
+    (row,) = await cluster.call("GET", "/kvorum/nodes/n2/replicas")
+    assert row["replica_neglect"] == Neglect.NO_JOB and "now replicates to node n3" in row["replica_text"]
+    (leftover,) = await cluster.call("GET", "/kvorum/nodes/n2/leftovers")
+    assert leftover["why"].endswith("pvesr remove-replica 100-0")
+
+    await cluster["n3"].service(Receiver).remove("100-0")  # as when the job is deleted and created again
+    await until(lambda: not state(cluster, "n3").usable)
+    await until(lambda: state(cluster, "n3").has_everything)
+
+    await cluster["n1"].kill()
+    with pytest.raises(KvorumError, match="may be the last copy of VM 100, because its node 'n1' is offline"):
+        await cluster.call("DELETE", replica)
+    (leftover,) = await cluster.call("GET", "/kvorum/nodes/n2/leftovers")
+    assert "remove" not in leftover["why"]
+    await cluster["n1"].boot()
+    await cluster.call("DELETE", replica)
+    assert cluster["n2"].images() == []
