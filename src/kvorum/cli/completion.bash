@@ -301,7 +301,7 @@ declare -gA _kvorum_next=(
     ['vzdump']=''
 )
 declare -gA _kvorum_options=(
-    ['ha-manager add']='--comment --failback --group --max_relocate --max_restart --state --type --help --output-format'
+    ['ha-manager add']='--comment --failback --group --max_relocate --max_replica_age --max_restart --state --type --help --output-format'
     ['ha-manager config']='--type --help --output-format'
     ['ha-manager crm-command arm-ha']='--help --output-format'
     ['ha-manager crm-command disarm-ha']='--help --output-format'
@@ -328,7 +328,7 @@ declare -gA _kvorum_options=(
     ['ha-manager rules list']='--resource --type --help --output-format'
     ['ha-manager rules remove']='--help --output-format'
     ['ha-manager rules set']='--affinity --comment --delete --digest --disable --nodes --resources --strict --help --output-format'
-    ['ha-manager set']='--comment --delete --digest --failback --group --max_relocate --max_restart --state --help --output-format'
+    ['ha-manager set']='--comment --delete --digest --failback --group --max_relocate --max_replica_age --max_restart --state --help --output-format'
     ['ha-manager status']='--verbose --help --output-format'
     ['ha-manager watchdog-list']='--help --output-format'
     ['ha-manager watchdog-test']='--device --force --help --output-format'

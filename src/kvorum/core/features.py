@@ -53,6 +53,7 @@ FILE_SERVER_LOCKS = Feature("file-server-locks", "Kvorum's own locks on file ser
 DISK_IDS = Feature("disk-ids", "Disks that keep their names", "0.3")
 FAILOVER_HANDOVER = Feature("failover-handover", "A failed node that ends its own failovers", "0.3")
 EXTRA_POINTS = Feature("extra-points", "A restore point outside the schedule", "0.3")
+REPLICA_AGE = Feature("replica-age", "A limit on the age of replicas", "0.3")
 FEATURES: tuple[Feature, ...] = (
     SIGNED_PARAMETERS,
     HIGH_AVAILABILITY,
@@ -68,6 +69,7 @@ FEATURES: tuple[Feature, ...] = (
     DISK_IDS,
     FAILOVER_HANDOVER,
     EXTRA_POINTS,
+    REPLICA_AGE,
 )
 """The features that were added after 0.1.0. Only append to this list: older nodes rely on these names."""
 

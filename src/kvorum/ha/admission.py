@@ -34,6 +34,8 @@ class Cause(StrEnum):
     """The resource's node rule allows no other node."""
     REPLICA = "replica"
     """No other node has a complete replica of the resource's disks."""
+    TOO_OLD = "too-old"
+    """The resource's replicas lack more data than a failover may lose."""
     FIT = "fit"
     """The allowed nodes lack something that the resource needs to start, such as a bridge."""
     APART = "apart"
@@ -117,7 +119,11 @@ def _outlook(
         recovering = Status(State.RECOVERY, node, maintenance_node=status.maintenance_node)
         target = board.recover(sid, recovering)
         runs = resource.request is Request.STARTED
-        if runs and (target is None or not board.fits(sid, target)):
+        if runs and target is None and (too_old := board.too_old(sid)):
+            shortages[sid] = Shortage(Cause.TOO_OLD, too_old)
+        elif target is None and (too_old := board.too_old(sid)):
+            left_behind[sid] = Shortage(Cause.TOO_OLD, too_old)
+        elif runs and (target is None or not board.fits(sid, target)):
             shortages[sid] = _find_shortage(board, sid)
         elif target is None:
             left_behind[sid] = _find_shortage(board, sid)

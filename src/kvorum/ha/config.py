@@ -29,7 +29,8 @@ FENCING = "ha/fence.cfg"
 
 _KEYS: Mapping[str, Mapping[str, tuple[str, ...]]] = {
     RESOURCES: dict.fromkeys(
-        ("vm", "ct"), ("state", "group", "max_restart", "max_relocate", "failback", "comment")
+        ("vm", "ct"),
+        ("state", "group", "max_restart", "max_relocate", "failback", "max_replica_age", "comment"),
     ),
     RULES: {
         "node-affinity": ("resources", "nodes", "strict", "disable", "comment"),
@@ -296,6 +297,7 @@ def _resource(section: Section, values: _SectionReader) -> Resource | None:
         values.number("max_relocate", 1),
         values.flag("failback", True),
         section.options.get("group", ""),
+        max_replica_age=values.number("max_replica_age", 0) if "max_replica_age" in section.options else None,
     )
 
 

@@ -155,6 +155,10 @@ class Resource:
 
     Each node maps to the time of its newest restore point, in Unix seconds.
     """
+    max_replica_age: int | None = None
+    """How many seconds of writes a failover may lose, or ``None`` for no limit."""
+    lags: Mapping[str, float] = field(default_factory=dict)
+    """Maps each node whose replica does not have everything to the seconds of writes that it may lack."""
     fit: Fit = Fit()
     revision: int = field(default=1, compare=False)
     """The version of the guest's configuration in the store."""
@@ -162,6 +166,17 @@ class Resource:
     """Why the latest start, stop or move on the guest's node has failed, as that node reports it."""
     is_hopeless: bool = False
     """Whether that job would fail again with any node, until somebody changes the guest."""
+
+    @property
+    def too_old(self) -> frozenset[str]:
+        """The nodes whose replica HA must not use for a failover.
+
+        A guest that shall stay off gains nothing from an older state, so it accepts no loss at all.
+        """
+        if self.request is not Request.STARTED:
+            return frozenset(self.lags)
+        limit = self.max_replica_age
+        return frozenset(node for node, lag in self.lags.items() if limit is not None and lag >= limit)
 
     @property
     def can_migrate_live(self) -> bool:

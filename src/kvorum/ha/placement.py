@@ -21,6 +21,7 @@ from enum import Enum, auto
 from kvorum.core import property_string
 from kvorum.ha.model import MOVING, NOTHING, Fit, Node, Request, Resource, State, Status, Usage
 from kvorum.ha.rules import Constraints
+from kvorum.replication.freshness import span
 
 MEMORY_WEIGHT = 4
 """The weight of memory relative to CPUs in a node's load. Guests can share CPUs, but not memory."""
@@ -301,16 +302,35 @@ class Board:
         staying = [other for other in others if self._resources[other].request is Request.STARTED]
         return all(self._locations.get(other, ("",))[-1:] != (node,) for other in staying)
 
+    def too_old(self, sid: str) -> str:
+        """Returns why a failover can't use the replicas on the allowed nodes; empty unless one is too old."""
+        resource = self._resources[sid]
+        if not (nodes := resource.too_old & {node for rank in self.ranks(sid) for node in rank}):
+            return ""
+        lag, node = min((resource.lags[node], node) for node in nodes)
+        if resource.request is not Request.STARTED:
+            return (
+                f"It shall stay off, and its replica on {node} may lack data, so HA leaves it on "
+                f"{resource.node} until somebody starts it."
+            )
+        return (
+            f"Its replica on {node} is {span(lag)} behind, and max_replica_age allows "
+            f"{span(resource.max_replica_age or 0)}. It waits for {resource.node}, unless you accept the "
+            f"loss with 'pvesr take-over' on {node}."
+        )
+
     def recover(self, sid: str, status: Status) -> str | None:
         """Choose a node for a resource after a node failure. Returns ``None`` if no node may run it.
 
         For a resource with local disks, the node with the newest data is preferred. That is the original node
-        if it is back online. Otherwise, it is the node with the newest restore point.
+        if it is back online. Otherwise, it is the node with the newest restore point, unless that
+        point is too old.
         """
         resource = self._resources.get(sid)
         if resource is None or resource.copies is None:
             return self.choose(sid, status, Prefer.BEST)
-        copies = {resource.node: math.inf, **resource.copies}
+        too_old = resource.too_old
+        copies = {resource.node: math.inf, **{n: at for n, at in resource.copies.items() if n not in too_old}}
         for newest in sorted(set(copies.values()), reverse=True):
             disk_nodes = frozenset(node for node, at in copies.items() if at == newest)
             if (node := self.choose(sid, status, Prefer.BEST, among=disk_nodes)) is not None:

@@ -5,10 +5,10 @@ from __future__ import annotations
 from kvorum.core.errors import KvorumError
 from kvorum.core.problems import Object, Problem, Severity
 from kvorum.ha.changes import read_file, read_status
-from kvorum.ha.config import FENCING, RESOURCES, fence_devices
+from kvorum.ha.config import FENCING, RESOURCES, fence_devices, resources
 from kvorum.ha.daemons import fence_agents, late_resets
 from kvorum.ha.fence_devices import FenceDevice, is_secret
-from kvorum.ha.model import State, Status, vmid_of
+from kvorum.ha.model import Request, State, Status, vmid_of
 from kvorum.ha.protection import Gap, Gaps, Kind
 from kvorum.ha.reports import crm_reports, lrm_reports
 from kvorum.ha.timing import Timing
@@ -25,17 +25,23 @@ async def guest_problems(store: Store, gaps: Gaps) -> list[Problem]:
     """
     elsewhere = set(store.membership.online) - {store.node}
     waits = {sid: wait for report in crm_reports(store).values() for sid, wait in report.waiting.items()}
+    started = {
+        sid
+        for sid, each in resources(read_file(store, RESOURCES)).entries.items()
+        if each.request is Request.STARTED
+    }
     problems = [
         problem
         for sid, status in read_status(store).resources.items()
-        if status.node not in elsewhere and (problem := _not_running(vmid_of(sid), status, waits.get(sid)))
+        if status.node not in elsewhere
+        and (problem := _not_running(vmid_of(sid), status, waits.get(sid), shall_run=sid in started))
     ]
     return problems + [
         _of_gap(gap) for gap in gaps.find() if gap.is_started and (gap.node == store.node or not gap.vmid)
     ]
 
 
-def _not_running(vmid: int, status: Status, wait: Wait | None) -> Problem | None:
+def _not_running(vmid: int, status: Status, wait: Wait | None, *, shall_run: bool) -> Problem | None:
     if status.state is State.ERROR:
         reason = status.error.rstrip(".") or "see the VM's tasks"
         return Problem(
@@ -46,6 +52,8 @@ def _not_running(vmid: int, status: Status, wait: Wait | None) -> Problem | None
             f"Mend the cause. Then run 'ha-manager set vm:{vmid} --state disabled', and start the VM again.",
             {"vmid": vmid, "reason": reason},
         )
+    if wait is not None and wait.cause == Cause.TOO_OLD and not shall_run:
+        return None
     needs_confirmation = wait is not None and wait.cause in (Cause.UNPROTECTED, Cause.FENCE_AGENT)
     if status.state is not State.RECOVERY and not needs_confirmation:
         return None

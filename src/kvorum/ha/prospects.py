@@ -9,6 +9,7 @@ The predictions are cached until the store, the nodes, the replicas or the nodes
 
 from __future__ import annotations
 
+import time
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
@@ -33,7 +34,9 @@ from kvorum.store import Store
 
 DEVICE_KEY = "ha-qdevice"
 """The key under which a node publishes whether it has the QDevice's vote, as ``1`` or ``0``."""
-_OUTCOME_TEXTS = dict.fromkeys(Cause, "can't start elsewhere") | {Cause.REPLICA: "stays off"}
+_OUTCOME_TEXTS = dict.fromkeys(Cause, "can't start elsewhere") | dict.fromkeys(
+    (Cause.REPLICA, Cause.TOO_OLD), "stays off"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,6 +49,8 @@ class _CacheKey:
     cluster: Cluster
     points: dict[str, bytes]
     """The announced restore points. A guest fails over to the node with the newest one."""
+    second: int
+    """The present time if a resource limits its replica's age, because a replica ages without any event."""
 
 
 class Prospects:
@@ -70,6 +75,7 @@ class Prospects:
             self._guests.replicas.coverage(),
             self._guests.fits.cluster(),
             dict(self._store.published(failover.KEY)),
+            int(time.time()) if any(r.lags and r.max_replica_age for r in self._resources.values()) else 0,
         )
         if self._cache is None or self._cache[0] != key:
             constraints = changes.read(self._store).constraints(tuple(nodes))

@@ -310,7 +310,9 @@ def _recovery(round: Round, sid: str, status: Status) -> None:
     if target is None:
         disk_nodes = round.board.with_disks(sid)
         obstacle = round.board.obstacle(sid)
-        if disk_nodes is not None and not disk_nodes & round.board.nodes.keys():
+        if too_old := round.board.too_old(sid):
+            round.wait(sid, Cause.TOO_OLD, too_old)
+        elif disk_nodes is not None and not disk_nodes & round.board.nodes.keys():
             round.wait(sid, Cause.REPLICA, f"{NO_REPLICA} {obstacle}".rstrip())
         elif obstacle and not round.board.ranks(sid):
             round.wait(sid, Cause.FIT, f"{NO_FIT} {obstacle}")

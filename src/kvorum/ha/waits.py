@@ -26,6 +26,8 @@ class Cause(StrEnum):
     """The resource's rules allow only nodes that are offline."""
     REPLICA = "replica"
     """No online node has a complete replica of the guest's disks."""
+    TOO_OLD = "too-old"
+    """The guest's replicas lack more data than a failover may lose."""
     FIT = "fit"
     """The allowed nodes lack something that the guest needs to start, such as a bridge."""
     MAINTENANCE = "maintenance"

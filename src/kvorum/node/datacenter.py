@@ -35,7 +35,14 @@ _FORMATS: Mapping[str, tuple[str | None, Mapping[str, str]]] = {
             "ha-auto-rebalance-threshold": _LIMIT,
         },
     ),
-    "ha": (None, {"shutdown_policy": "freeze|failover|conditional|migrate", "timing": "usual|fast"}),
+    "ha": (
+        None,
+        {
+            "shutdown_policy": "freeze|failover|conditional|migrate",
+            "timing": "usual|fast",
+            "max_replica_age": "seconds",
+        },
+    ),
     "migration": ("type", _TRANSPORT),
     "replication": ("type", _TRANSPORT),
     "next-id": (None, {"lower": "number", "upper": "number"}),
@@ -84,6 +91,7 @@ _TYPE_PATTERNS = {
     "": "[^,=]+",
     "boolean": "[01]",
     "number": r"[0-9]+(?:\.[0-9]+)?",
+    "seconds": "[0-9]+",
     "CIDR": f"(?:{IP_ADDRESS})/(?:[12]?[0-9]|3[0-2])",
 }
 _MAC_PREFIX = re.compile(r"[0-9A-Fa-f][02468ACEace](?::[0-9A-Fa-f]{2}){0,4}:?")
@@ -204,6 +212,9 @@ def _check_value(label: str, text: str, allowed: str) -> None:
     elif allowed == "number":
         if not re.fullmatch(r"\d+(\.\d+)?", text):
             raise ValueError(f"{label}: '{text}' is not a number")
+    elif allowed == "seconds":
+        if not re.fullmatch("[0-9]+", text):
+            raise ValueError(f"{label}: '{text}' is not a whole number of seconds")
     elif allowed == "CIDR":
         try:
             ipaddress.ip_network(text, strict=False)

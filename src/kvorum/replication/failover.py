@@ -82,7 +82,9 @@ class Failover(msgspec.Struct, frozen=True, kw_only=True):
     at: float
     """The time of the restore point, in Unix seconds."""
     lost_s: float
-    """The seconds between the restore point and the lost node's last heartbeat."""
+    """The seconds of writes that the restore point may lack, up to the lost node's last heartbeat."""
+    lost_at: float = 0.0
+    """The time of that heartbeat in Unix seconds, or 0 if it is not known."""
     settled: bool = False
     """Whether the guest has been switched to the replica's disks."""
     lock: str = ""

@@ -378,4 +378,6 @@ def _snapshot(record: Failover) -> str:
     The name contains a time in UTC, as in ``last-state-20300131-235959``. An automatic failover uses the time
     of the failed node's last heartbeat. A manual takeover uses the time of the restore point.
     """
-    return LAST_STATE + time.strftime("%Y%m%d-%H%M%S", time.gmtime(record.at + record.lost_s))
+    return LAST_STATE + time.strftime(
+        "%Y%m%d-%H%M%S", time.gmtime(record.lost_at or record.at + record.lost_s)
+    )

@@ -93,6 +93,7 @@ from kvorum.guests.snapshots.snapshots import Snapshots
 from kvorum.guests.volumes.unfinished import ReassignmentClaims, Unfinished
 from kvorum.ha import notices as ha_notices
 from kvorum.ha import problems as ha_problems
+from kvorum.ha import replica_age
 from kvorum.ha import service as ha_service
 from kvorum.ha.daemons.agent import GuestAgent
 from kvorum.ha.daemons.link import SOCKET as LRM_SOCKET
@@ -474,6 +475,7 @@ def _ha(
     gaps = GapWatch(store, prospects, base.warn)
     services.observers.append(gaps)
     services.checks.add("ha-guests", partial(ha_problems.guest_problems, store, Gaps(store, prospects)))
+    services.checks.add("ha-replica-age", partial(replica_age.find_problems, store))
     services.checks.add("watchdog", partial(ha_problems.watchdog_problems, store))
     services.checks.add("fence-agents", partial(ha_problems.fence_problems, store), every_s=30)
     ha_notices.register(notifications.conditions, store)

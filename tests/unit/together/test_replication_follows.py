@@ -12,6 +12,10 @@ from three_nodes import ThreeNodes, until
 
 from kvorum.core.errors import KvorumError
 from kvorum.guests import GuestManager
+from kvorum.ha.reports import crm_reports
+from kvorum.ha.waits import Cause
+from kvorum.interface import Identity
+from kvorum.replication import failover
 from kvorum.replication.freshness import Freshness, Neglect, Unusable
 from kvorum.replication.freshness_reader import FreshnessReader, mark_path
 from kvorum.replication.runner import Runner
@@ -133,3 +137,38 @@ async def test_a_new_target_gets_a_run_and_the_former_replica_can_be_removed(thr
     await cluster["n1"].boot()
     await cluster.call("DELETE", replica)
     assert cluster["n2"].images() == []
+
+
+async def test_ha_loses_no_more_data_than_allowed(three_nodes: ThreeNodes) -> None:
+    """VM 100 is off and complete, 101 is off but behind, and 102 runs with a replica that is too old."""
+    cluster, resources = three_nodes, "/cluster/ha/resources"
+    for vmid in (100, 101, 102):
+        await cluster.create(vmid, scsi0=LOCAL)
+        await cluster.replicate(vmid, "n2")
+    assert await cluster.call("POST", resources, {"sid": "vm:100", "state": "stopped"}) is None
+    await cluster.manage(101, "stopped")
+    await cluster.call("PUT", "/cluster/replication/101-0", {"disable": 1})
+    await cluster.call("PUT", "/nodes/n1/qemu/101/config", {"name": "changed"})
+    await cluster.manage(102)
+    await cluster.call("PUT", "/cluster/options", {"ha": "max_replica_age=0"})
+    await cluster.call("PUT", f"{resources}/vm:101", {"max_replica_age": 9000})
+
+    await cluster["n1"].kill()
+
+    def waits() -> dict[str, str]:
+        store = cluster["n2"].store
+        found = (each for report in crm_reports(store).values() for each in report.waiting.items())
+        return {sid: wait.sentence for sid, wait in found if wait.cause == Cause.TOO_OLD}
+
+    await until(lambda: waits().keys() == {"vm:101", "vm:102"} and cluster.node_of(100) == "n2")
+    assert (cluster.node_of(101), cluster.node_of(102)) == ("n1", "n1")
+    assert "until somebody starts it" in waits()["vm:101"] and "'pvesr take-over' on n2" in waits()["vm:102"]
+    record = failover.read(cluster.store, 100)
+    assert record is not None and record.lost_s == 0
+
+    await cluster.call("PUT", f"{resources}/vm:101", {"state": "started"})
+    daemon = cluster["n2"].daemon
+    match = daemon.router.match("PUT", f"{resources}/vm:102")
+    answer = await daemon.caller.answer(match, Identity("root@pam"), [("max_replica_age", "9000")])
+    assert any("job 102-0 has no further runs" in warning for warning in answer.warnings)
+    await until(lambda: cluster.runs_on(101) == cluster.runs_on(102) == "n2")

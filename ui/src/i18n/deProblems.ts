@@ -108,6 +108,8 @@ export const deProblems: Shape<typeof enProblems> = {
     "ha-waiting": "VM {vmid} ist nicht verfügbar: HA kann sie nicht von Knoten {node} übernehmen.|{reason}",
     "ha-unprotected":
       "Fällt Knoten {node} aus, kann HA VM {vmid} auf keinem anderen Knoten starten.|{reason}",
+    "ha-replica-age":
+      "VM {vmid} wird zu selten repliziert, um die Altersgrenze von HA einzuhalten.|Verkürzen Sie den Zeitplan des Jobs, oder erhöhen Sie max_replica_age.",
     "ha-no-room":
       "Fällt Knoten {node} aus, hat kein anderer Knoten genug Arbeitsspeicher für VM {vmid}.|Schaffen Sie auf einem anderen Knoten Arbeitsspeicher, oder lockern Sie die Regeln der VM.",
     "ha-old-replica":

@@ -61,6 +61,7 @@ export const enHa = {
       causes: {
         returning: "a node that is starting and may have newer data",
         rules: "a node that its rules allow",
+        "too-old": "its node, because its replica is too old",
         replica: "a node with a complete replica of its disks",
         fit: "a node that has everything that it needs to start",
         maintenance: "a node that may run it during the maintenance",
@@ -115,6 +116,7 @@ export const enHa = {
         apart: "a rule keeps it apart from VMs on the other nodes",
         memory: "no other node has enough free memory",
         replica: "no other node has a complete replica",
+        "too-old": "its replica is too old",
         fit: "the other nodes lack something that it needs",
         unmanaged: "not under HA",
         ignored: "HA ignores it",

@@ -182,6 +182,9 @@ class Crm:
             return frozenset()
         return nodes_requiring_agent(changes.read_file(self._store, FENCING)).intersection(lost)
 
+    def _silent_s(self, node: str) -> float:
+        return self._judge.age(node, self._clock())
+
     def _members(self) -> frozenset[str]:
         return frozenset(member.name for member in self._store.membership.members if member.online)
 
@@ -225,7 +228,7 @@ class Crm:
         orders = [order for order in map(_order, _lines(orders_file)) if order is not None]
         constraints = changes.read(store).constraints(tuple(self._ballots.newest.votes))
         scheduler = self._facts.scheduler()
-        resources = dict(self._facts.resources(measured=scheduler.measured))
+        resources = dict(self._facts.resources(measured=scheduler.measured, silent_s=self._silent_s))
         for node, report in reports.lrm_reports(store).items():
             for sid in report.failed.keys() & resources.keys():
                 if resources[sid].node == node:
@@ -351,7 +354,7 @@ class Crm:
                 replica_operations, _ = self._facts.replicas.takeover(
                     configs[decision.sid][1],
                     decision,
-                    time.time() - self._judge.age(decision.source, self._clock()),
+                    self._facts.lost_at(decision.source, self._silent_s(decision.source)),
                 )
                 operations += replica_operations
                 expected.add(failover.path(vmid_of(decision.sid)))

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Collection, Iterable
+import functools
+import time
+from collections.abc import Callable, Collection, Iterable
 from dataclasses import replace
 
 from kvorum.core import property_string
@@ -13,16 +15,18 @@ from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.hardware import Startup
 from kvorum.guests.registry import config_path, lock_of, owners
 from kvorum.guests.status.statistics import read_records
-from kvorum.ha import config
+from kvorum.ha import config, replica_age
 from kvorum.ha.agent import Policy
 from kvorum.ha.changes import read_file
 from kvorum.ha.config import GROUPS, RESOURCES
+from kvorum.ha.daemons import records
 from kvorum.ha.daemons.fit import FitFacts
 from kvorum.ha.daemons.replicas import ReplicaFacts
-from kvorum.ha.model import NOTHING, Resource, Usage, sid_of, vmid_of
+from kvorum.ha.model import NOTHING, Request, Resource, Usage, sid_of, vmid_of
 from kvorum.ha.placement import Scheduler
 from kvorum.ha.rules import obey_group
 from kvorum.ha.status_file import FILE as MANAGER_STATUS
+from kvorum.ha.timing import Timing
 from kvorum.store import File, Store
 from kvorum.store.options import cluster_option
 
@@ -38,28 +42,41 @@ class GuestFacts:
         self.replicas = ReplicaFacts(store)
         self.fits = FitFacts(store, self.replicas)
 
-    def resources(self, *, measured: bool = False, placed: bool = True) -> dict[str, Resource]:
+    def resources(
+        self,
+        *,
+        measured: bool = False,
+        placed: bool = True,
+        silent_s: Callable[[str], float] = lambda node: 0.0,
+    ) -> dict[str, Resource]:
         """Returns the resources of ha/resources.cfg by id. ``measured`` adds their CPU and memory usage.
 
         Without ``placed``, ``copies`` and ``fit`` are left out. They cost most, and only choose nodes.
+        ``silent_s`` returns the seconds since a node's last heartbeat.
         """
         resources = dict(self._configured.of((self._store.read(RESOURCES), self._store.read(GROUPS))))
         cluster = self.fits.cluster() if placed else None
+        default_age = replica_age.cluster_limit(self._store)
+        lost_at = functools.cache(lambda node: self.lost_at(node, silent_s(node)))
         for sid, (node, file) in self.configs(resources).items():
             size = self._sizes.of(vmid_of(sid), file)
             copies = self.replicas.copies(vmid_of(sid), file) if placed else None
             fit = self.fits.fit(vmid_of(sid), file, cluster) if cluster is not None else resources[sid].fit
+            own_age, stays_off = resources[sid].max_replica_age, resources[sid].request is not Request.STARTED
+            minds_age = stays_off or own_age is not None or default_age is not None
             resources[sid] = replace(
                 resources[sid],
                 node=node,
                 lock=lock_of(file.text),
                 size=size,
                 copies=copies,
+                max_replica_age=default_age if own_age is None else own_age,
+                lags=self.replicas.lags(vmid_of(sid), node, lost_at) if copies and minds_age else {},
                 fit=fit,
                 revision=file.version,
             )
-        for records in read_records(self._store).values() if measured else ():
-            for record in records:
+        for guests in read_records(self._store).values() if measured else ():
+            for record in guests:
                 if record.status == "running" and (sid := sid_of(record.vmid)) in resources:
                     usage = Usage(record.cpu * record.cpus, float(record.mem))
                     resources[sid] = replace(resources[sid], usage=usage)
@@ -69,6 +86,14 @@ class GuestFacts:
         configured = config.resources(read_file(self._store, RESOURCES)).entries
         groups = config.groups(read_file(self._store, GROUPS)).entries
         return {sid: obey_group(resource, groups) for sid, resource in configured.items()}
+
+    def lost_at(self, node: str, silent_s: float) -> float:
+        """Returns the time up to which a node has run guests: the present, unless the node is lost.
+
+        A restart of the other nodes' LRMs resets ``silent_s``, but the node's fencing record stays.
+        """
+        record, last_heartbeat = self._store.read(records.path(node)), time.time() - silent_s
+        return last_heartbeat if record is None else min(last_heartbeat, record.mtime + Timing().fenced)
 
     def scheduler(self) -> Scheduler:
         """Returns the scheduler's options in datacenter.cfg."""

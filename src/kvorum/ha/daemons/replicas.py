@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import replace
 from typing import NamedTuple
 
@@ -23,6 +23,7 @@ from kvorum.ha.model import Event, sid_of, vmid_of
 from kvorum.ha.round import Lock, Takeover
 from kvorum.replication import failover
 from kvorum.replication.failover import Copy, Failover, Needs
+from kvorum.replication.freshness_reader import FreshnessReader
 from kvorum.replication.replica import same_guest
 from kvorum.store import File, Operation, Rename, Store, Write
 
@@ -48,6 +49,7 @@ class ReplicaFacts:
 
     def __init__(self, store: Store) -> None:
         self._store = store
+        self._freshness = FreshnessReader(store)
         self._shared = Memo(failover.shared_storages)
         self._published_copies: Memo[tuple[tuple[str, bytes], ...], dict[int, dict[str, list[Copy]]]] = Memo(
             lambda published: _by_guest(failover.decode(dict(published)))
@@ -74,6 +76,18 @@ class ReplicaFacts:
         else:
             times.pop(file.path.split("/")[1], None)  # the guest's own node has the disks, not a replica
         return times
+
+    def lags(self, vmid: int, node: str, lost_at: Callable[[str], float]) -> dict[str, float]:
+        """Returns the value for ``Resource.lags`` of a guest on ``node``.
+
+        ``lost_at`` returns the time up to which a node may have run guests, in Unix seconds.
+        """
+        record = failover.unfinished(self._store, vmid)
+        until = lost_at(node) if record is None else record.lost_at or record.at + record.lost_s
+        states = [state for state in self._freshness.of(vmid) if state.usable and state.node != node]
+        complete = {state.node for state in states if state.has_everything}
+        oldest_first = sorted(states, key=lambda state: state.at)
+        return {state.node: state.behind_s(until) for state in oldest_first if state.node not in complete}
 
     def disks(self, vmid: int, file: File) -> dict[str, dict[str, ReplicaDisk]]:
         """Returns, for each node with a replica of the guest, which of the guest's local disks it has.
@@ -126,10 +140,12 @@ class ReplicaFacts:
                 return failover.undone(store, record, file, record.source), None
             # The failover's target was lost before it ran the guest. The disks remain on ``record.source``.
             decision = replace(decision, source=record.source)
-            last_heartbeat = record.at + record.lost_s
+            last_heartbeat = record.lost_at or record.at + record.lost_s
         copy = self._complete(vmid, needs).get(decision.target) if needs is not None else None
         assert needs is not None and copy is not None, "the decision was based on this restore point"
-        operations, record = _from_replica(file, decision, needs, copy, last_heartbeat, lock)
+        state = self._freshness.on_node(copy.job, decision.target)
+        lost_s = state.behind_s(last_heartbeat) if state is not None else max(0.0, last_heartbeat - copy.at)
+        operations, record = _from_replica(file, decision, needs, copy, (last_heartbeat, lost_s), lock)
         self._awaited[vmid] = record
         return [*operations, failover.added(store, record)], record
 
@@ -174,18 +190,18 @@ def _needs(vmid: int, inputs: _NeedsInputs) -> Needs | None:
 
 
 def _from_replica(
-    file: File, decision: Takeover, needs: Needs, copy: Copy, last_heartbeat: float, lock: str
+    file: File, decision: Takeover, needs: Needs, copy: Copy, loss: tuple[float, float], lock: str
 ) -> tuple[list[Operation], Failover]:
     """Returns the store operations that move a guest to a node with a replica, and a ``Failover``.
 
     The ``Failover`` says which replica the guest will use. The guest's configuration stays locked until the
     new node has switched the guest to that replica's disks. ``lock`` is the guest's previous lock, which is
-    restored if the failover is undone.
+    restored if the failover is undone. ``loss`` has the values for ``lost_at`` and ``lost_s``.
     """
     vmid = vmid_of(decision.sid)
     record = Failover(
         vmid=vmid, job=copy.job, source=decision.source, target=decision.target, at=copy.at,
-        lost_s=max(0.0, round(last_heartbeat - copy.at, 1)), lock=lock,
+        lost_at=loss[0], lost_s=round(loss[1], 1), lock=lock,
         guest=needs.guest, volumes=needs.disks, uuid=needs.uuid,
     )  # fmt: skip
     target = config_path(decision.target, vmid)

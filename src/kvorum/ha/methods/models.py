@@ -21,7 +21,7 @@ AUDIT = Privilege("/", "Sys.Audit")
 CHANGE = Privilege("/", "Sys.Console")
 
 SID = "The guest's HA resource id, such as vm:100, or just its VMID."
-_NUMBERS = frozenset({"max_restart", "max_relocate", "timeout"})
+_NUMBERS = frozenset({"max_restart", "max_relocate", "max_replica_age", "timeout"})
 _FLAGS = frozenset({"failback", "restricted", "nofailback", "strict", "disable", "required"})
 
 

@@ -11,9 +11,10 @@ from typing import Literal, TypedDict
 from pydantic import Field
 
 from kvorum.core.errors import KvorumError, ParameterError
-from kvorum.core.features import HIGH_AVAILABILITY
+from kvorum.core.features import HIGH_AVAILABILITY, REPLICA_AGE
 from kvorum.core.sections import Section
 from kvorum.guests import owners
+from kvorum.ha import config
 from kvorum.ha.changes import Draft, change, forget, read_file, read_status
 from kvorum.ha.config import RESOURCES
 from kvorum.ha.methods.checks import assess, check_rules
@@ -35,6 +36,7 @@ from kvorum.ha.methods.models import (
 )
 from kvorum.ha.model import State
 from kvorum.ha.moves import refuse_in_error
+from kvorum.ha.replica_age import schedule_warning
 from kvorum.ha.reports import daemons_run
 from kvorum.interface import Boolean, Command, Context, NoParameters, Parameters, method
 from kvorum.store import Store
@@ -43,11 +45,15 @@ from kvorum.store.node_versions import need_feature
 _PATH = "/cluster/ha/resources/{sid}"
 _DISABLE_S = 10.0
 """How long a start waits for the manager to take a disabled resource out of the state ``error``."""
-_SETTINGS = ("state", "group", "max_restart", "max_relocate", "failback", "comment")
+_SETTINGS = ("state", "group", "max_restart", "max_relocate", "failback", "max_replica_age", "comment")
 _STATES = (
     "The requested state. HA keeps the guest running (started, or its alias enabled), keeps it off but still "
     "moves it away from a failed node (stopped), keeps it off on its current node (disabled), or does not "
     "manage it (ignored)."
+)
+_AGE = (
+    "How many seconds of writes a failover to a replica may lose. With only older replicas, the guest waits "
+    "for its node. The default is in the cluster's option 'ha'; without it, there is no limit."
 )
 _State = Literal["started", "stopped", "enabled", "disabled", "ignored"]
 
@@ -84,6 +90,7 @@ class Create(Comment):
     failback: Boolean = Field(
         True, description="Move the guest back when a node that the rules prefer is online again."
     )
+    max_replica_age: int | None = Field(None, ge=0, description=_AGE)
 
 
 class Change(Update, ResourcePath):
@@ -101,6 +108,7 @@ class Change(Update, ResourcePath):
     failback: Boolean | None = Field(
         None, description="Move the guest back when a node that the rules prefer is online again."
     )
+    max_replica_age: int | None = Field(None, ge=0, description=_AGE)
 
 
 class Remove(ResourcePath):
@@ -139,7 +147,7 @@ async def create(ctx: Context, p: Create) -> Added | None:
     store, (type, _, id) = ctx.store, p.sid.partition(":")
     if p.type not in (None, type):
         raise ParameterError({"type": f"'{p.sid}' is not a resource of type '{p.type}'"})
-    await need_feature(store, HIGH_AVAILABILITY)
+    await need_feature(store, HIGH_AVAILABILITY if p.max_replica_age is None else REPLICA_AGE)
     check_guests(store, [p.sid], "sid")
     options = {"state": p.state, **settings(p, *_SETTINGS)}
     owner = owners(store.guests())[int(id)]
@@ -150,7 +158,7 @@ async def create(ctx: Context, p: Create) -> Added | None:
         refusals, warnings = assess(store, files, p.sid, owner)
         if refusals:
             raise KvorumError(f"HA can't manage {p.sid}: {' '.join(refusals)}")
-        return warnings
+        return warnings + _age_warnings(ctx, files, p.sid)
 
     messages = await change(store, edit, who=ctx.identity.name)
     return Added(warnings=messages) if messages else None
@@ -164,14 +172,17 @@ async def update(ctx: Context, p: Change) -> None:
     options, delete = edits(p, *_SETTINGS)
     if p.state in ("started", "enabled"):
         await _check_can_start(ctx, p.sid, options, delete)
+    if p.max_replica_age is not None:
+        await need_feature(ctx.store, REPLICA_AGE)
 
-    def edit(files: Draft) -> None:
+    def edit(files: Draft) -> list[str]:
         _check_group(files, p.group)
         before = replace(files)
         files.resources = files.resources.changed(p.sid, options, delete)
         check_rules(ctx.store, before, files)
+        return _age_warnings(ctx, files, p.sid) if p.max_replica_age is not None else []
 
-    await change(ctx.store, edit, who=ctx.identity.name, path=RESOURCES, digest=p.digest)
+    ctx.warnings.extend(await change(ctx.store, edit, who=ctx.identity.name, path=RESOURCES, digest=p.digest))
 
 
 @method(
@@ -216,6 +227,11 @@ def _is_in_error(store: Store, sid: str) -> bool:
         status = read_status(store).resources.get(sid)
         return status is not None and status.state is State.ERROR
     return False
+
+
+def _age_warnings(ctx: Context, files: Draft, sid: str) -> list[str]:
+    found = config.resources(files.resources).entries.get(sid)
+    return [warning] if found and (warning := schedule_warning(ctx.store, found)) else []
 
 
 def _check_group(files: Draft, group: str | None) -> None:

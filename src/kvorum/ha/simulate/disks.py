@@ -8,9 +8,11 @@ from __future__ import annotations
 
 import math
 from collections.abc import Collection, Iterable
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from kvorum.ha.crm import Owner, Transaction
+from kvorum.ha.model import Resource
 from kvorum.ha.round import Takeover
 from kvorum.replication import failover
 from kvorum.replication.failover import Copy, Needs
@@ -21,6 +23,8 @@ if TYPE_CHECKING:
 
 RUN_SECONDS = 5.0
 """Seconds between two runs of a replication job."""
+MAX_AGE_SECONDS = 4
+"""The first guest's ``max_replica_age``. A replica exceeds it if it has missed one run."""
 
 
 class Disks:
@@ -38,6 +42,9 @@ class Disks:
         The key is the guest's resource id. The value is the lost node that holds the guest's original disks.
         """
         self._copies: dict[tuple[str, str], Copy] = {}
+        self._limited = min(self.volumes, default="")
+        self._written_at = 0.0
+        """When the guest with the limit last wrote to its disk. It writes just before each run."""
         names = list(world.hosts)
         replicas = min(1 + (len(names) > 3), len(names) - 1)
         self._targets = {
@@ -50,6 +57,8 @@ class Disks:
         self._world.at(RUN_SECONDS, self.replicate)
         for host in self._world.hosts.values():
             for sid in sorted(host.running):
+                if sid == self._limited:
+                    self._written_at = self._world.now
                 for name in sorted(self._targets[sid]):
                     target = self._world.hosts[name]
                     works = host.power and target.power and not (host.frozen or target.frozen)
@@ -75,14 +84,26 @@ class Disks:
             times.pop(self.volume_nodes[self.volumes[sid]], None)
         return times
 
+    def described(self, resource: Resource) -> Resource:
+        """Returns a resource with the facts about its replicas."""
+        copies = self.copies(resource.sid)
+        if resource.sid != self._limited:
+            return replace(resource, copies=copies)
+        lags = {node: self._written_at - at for node, at in copies.items() if at < self._written_at}
+        lags.pop(resource.node, None)
+        return replace(resource, copies=copies, max_replica_age=MAX_AGE_SECONDS, lags=lags)
+
+    def _is_too_old(self, sid: str, at: float) -> bool:
+        return sid == self._limited and self._written_at - at >= MAX_AGE_SECONDS
+
     def coverage(self) -> frozenset[tuple[str, str]]:
         """Returns a (resource id, node) pair for each complete replica."""
         return frozenset((sid, node) for sid in self.volumes for node in self.copies(sid))
 
     def has_data_on(self, sid: str, members: Collection[str]) -> bool:
-        """Returns whether any node in ``members`` has the guest's disks or a complete replica."""
+        """Returns whether any node in ``members`` has the guest's disks or a replica that HA may use."""
         return self.volume_nodes[self.volumes[sid]] in members or any(
-            node in members for node in self.copies(sid)
+            node in members and not self._is_too_old(sid, at) for node, at in self.copies(sid).items()
         )
 
     def check_choices(
@@ -91,7 +112,7 @@ class Disks:
         """Raise ``Violation`` if HA restarts a guest from a replica although another node has newer data.
 
         Only the nodes in the quorate partition that can run the guest count. A node in maintenance counts
-        only if the guest and its disks are currently on that node.
+        only if the guest and its disks are currently on that node. A replica must also not be too old.
         """
         for takeover in takeovers:
             disk_node = self.volume_nodes[self.volumes[takeover.sid]]
@@ -101,6 +122,8 @@ class Disks:
             )
             allowed -= self._world.obstacles.nodes(takeover.sid, takeover.source)
             newest = max((at for node, at in times.items() if node in allowed), default=0.0)
+            if takeover.point is not None and self._is_too_old(takeover.sid, takeover.point):
+                self._world.fail(f"{takeover.sid} goes on from {takeover.point}, which is too old")
             if takeover.point is not None and takeover.point != newest:
                 self._world.fail(
                     f"{takeover.sid} goes on from {takeover.point} on {takeover.target}, not from {newest}"

@@ -224,7 +224,7 @@ class World:
             }
         resources = self._located
         if self.disks is not None:
-            resources = {sid: replace(r, copies=self.disks.copies(sid)) for sid, r in resources.items()}
+            resources = {sid: self.disks.described(resource) for sid, resource in resources.items()}
         if self.obstacles.pairs:
             resources = {sid: replace(r, fit=self.obstacles.fit(sid, r.node)) for sid, r in resources.items()}
         return resources

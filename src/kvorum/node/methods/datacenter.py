@@ -9,12 +9,14 @@ from pydantic import Field, GetCoreSchemaHandler, GetJsonSchemaHandler
 from pydantic.json_schema import JsonSchemaValue
 from pydantic_core import CoreSchema, core_schema
 
+from kvorum.core.features import REPLICA_AGE
 from kvorum.core.options_file import OptionsFile
 from kvorum.interface import Context, LoggedIn, NoParameters, Parameters, SchemaPattern, TextList, method
 from kvorum.node import datacenter
 from kvorum.node.methods.models import CLUSTER_MODIFY, Row
 from kvorum.node.methods.option_edits import option_edit
 from kvorum.store import edit_file
+from kvorum.store.node_versions import need_feature
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,7 +70,8 @@ class Options(Parameters):
         None,
         description=(
             "What HA does with the guests of a node that shuts down ('shutdown_policy', by default "
-            "'conditional'), and whether its 'timing' is 'usual' or 'fast'."
+            "'conditional'), whether its 'timing' is 'usual' or 'fast', and how many seconds of writes a "
+            "failover to a replica may lose ('max_replica_age')."
         ),
     )
     http_proxy: str | None = Field(
@@ -153,6 +156,8 @@ async def read_options(ctx: Context, p: NoParameters) -> Row:
 @method("PUT", "/cluster/options", permission=CLUSTER_MODIFY, protected=True)
 async def set_options(ctx: Context, p: Options) -> None:
     """Change or remove options that apply to the whole cluster. The others keep their values."""
+    if "max_replica_age" in (p.ha or ""):
+        await need_feature(ctx.store, REPLICA_AGE)
     changes = p.model_dump(by_alias=True, exclude_none=True, exclude={"delete", "description"})
     change = option_edit(changes, p.delete, p.description)
     await edit_file(ctx.store, datacenter.FILE, change, who=ctx.identity.name)

@@ -1,0 +1,74 @@
+"""Tests the limit on the age of a replica that HA may start."""
+
+from __future__ import annotations
+
+import time
+
+import pytest
+
+from kvorum.core.calendar_event import CalendarEvent
+from kvorum.ha import config, replica_age
+from kvorum.ha.config import RESOURCES, HaFile
+from kvorum.ha.daemons import records
+from kvorum.ha.daemons.facts import GuestFacts
+from kvorum.ha.model import Request, Resource
+from kvorum.ha.timing import Timing
+from kvorum.node import datacenter
+from kvorum.store import Touch
+from kvorum.store.memory import MemoryStore
+
+
+@pytest.mark.parametrize(
+    ("request_", "limit", "too_old"),
+    [
+        (Request.STARTED, None, set()),
+        (Request.STARTED, 60, {"n3"}),
+        (Request.STARTED, 0, {"n2", "n3"}),
+        (Request.STOPPED, None, {"n2", "n3"}),
+        (Request.DISABLED, 9000, {"n2", "n3"}),
+    ],
+)
+def test_a_replica_that_has_everything_is_never_too_old(
+    request_: Request, limit: int | None, too_old: set[str]
+) -> None:
+    copies = dict.fromkeys(("n2", "n3", "n4"), 1.0)
+    resource = Resource("vm:100", request_, copies=copies, max_replica_age=limit, lags={"n2": 0, "n3": 61})
+    assert resource.too_old == too_old
+
+
+async def test_the_age_stops_growing_when_the_node_is_lost() -> None:
+    store, lost = MemoryStore("n2"), time.time() - 9000
+    await store.write(records.path("n1"), "{}")
+    await store.transact([Touch(records.path("n1"), lost)])
+    assert GuestFacts(store).lost_at("n1", silent_s=3) == lost + Timing().fenced
+    assert GuestFacts(store).lost_at("n1", silent_s=10_000) < lost
+
+
+async def test_an_invalid_limit_allows_no_loss() -> None:
+    store = MemoryStore("n1")
+    assert replica_age.cluster_limit(store) is None
+    await store.write("datacenter.cfg", "ha: max_replica_age=5min\n")
+    found = config.resources(HaFile.parse(RESOURCES, "vm: 100\n\tmax_replica_age 5min\n"))
+    assert (replica_age.cluster_limit(store), found.entries["vm:100"].max_replica_age) == (0, 0)
+    assert "'5min' is not a whole number" in str(found.problems[0])
+    with pytest.raises(ValueError, match="is not a whole number of seconds"):
+        datacenter.check("ha", "max_replica_age=1.5")
+
+
+@pytest.mark.parametrize(
+    ("schedule", "hours"), [("*:*:*", 1 / 3600), ("*:0,5", 55 / 60), ("daily", 24), ("mon..fri *:*", 48)]
+)
+def test_the_longest_pause_of_a_schedule_is_found(schedule: str, hours: float) -> None:
+    pause = replica_age.longest_pause_s(CalendarEvent.parse(schedule), 1_800_057_600 - 86400)
+    assert pause == pytest.approx(hours * 3600, rel=0.05)
+
+
+async def test_a_schedule_that_cannot_meet_the_limit_is_a_problem() -> None:
+    store = MemoryStore("n1")
+    await store.write("datacenter.cfg", "ha: max_replica_age=600\n")
+    await store.write(RESOURCES, "vm: 100\n\nvm: 101\n\tmax_replica_age 9000\n")
+    await store.write("replication.cfg", "local: 100-0\n\ttarget n2\n\nlocal: 101-0\n\ttarget n2\n")
+    for vmid in (100, 101):
+        await store.write(f"nodes/n1/qemu-server/{vmid}.conf", "memory: 32\n")
+    (problem,) = await replica_age.find_problems(store)
+    assert "at most 10 min behind, but job 100-0 pauses for up to" in problem.remedy
