@@ -11,15 +11,15 @@ from collections.abc import Awaitable, Callable
 import msgspec
 
 from kvorum.core.errors import KvorumError
-from kvorum.guests import GuestConfig, GuestManager
+from kvorum.guests import GuestManager
 from kvorum.guests.config.devices import STATE_DISKS
 from kvorum.guests.gate import Kind, Operation, Origin
-from kvorum.guests.migration.copies import Copies, Copy
+from kvorum.guests.migration.copies import Copies, Copy, Departure
 from kvorum.guests.point_in_time import PointsInTime
 from kvorum.guests.snapshots.disks import Disks
 from kvorum.interface import TaskLog
-from kvorum.replication.failover import identity, uuid_of
 from kvorum.replication.jobs import Job, jobs
+from kvorum.replication.old_disks import keep_as_replica
 from kvorum.replication.replica import Replica
 from kvorum.replication.source import MIB, Sender, bitmap_prefix
 from kvorum.replication.target import Receiver
@@ -87,7 +87,7 @@ class ReplicaCopies(Copies):
             if point is None:
                 return None
             volumes = {key: volume for key, volume in point.disks.items() if key not in STATE_DISKS}
-            copy = Copy(job.id, volumes, f"{bitmap_prefix(job.id)}.{point.id}", uses)
+            copy = Copy(job.id, volumes, f"{bitmap_prefix(job.id)}.{point.id}", uses, point.ids)
             if guest is None:
                 return copy
             dirty = await self._points.dirty_bytes(job.vmid, copy.record, volumes)
@@ -122,15 +122,8 @@ class ReplicaCopies(Copies):
             return False
         return True
 
-    async def keep(self, config: GuestConfig, copy: Copy) -> None:
-        volumes = {}
-        for key in copy.volumes:
-            volume = config.disks[key].volume
-            assert volume is not None
-            kind = self._storages.of(volume)
-            if kind.format(volume) in kind.capabilities.snapshots:
-                volumes[key] = (str(volume), await kind.size(volume))
-        await self._receiver.adopt(copy.job, config.vmid, identity(config), uuid_of(config), volumes)
+    async def keep(self, copy: Copy, left: Departure) -> set[str]:
+        return await keep_as_replica(self._receiver, self._storages, copy, left)
 
 
 async def clean_up_arrived(manager: GuestManager, storages: Storages, receiver: Receiver, job: Job) -> None:

@@ -254,12 +254,17 @@ class Receiver:
         self._cleanup_tasks[job] = asyncio.create_task(self._clean_up(job, lock), name=f"replica {job}")
         return replica
 
-    async def adopt(
+    @contextlib.asynccontextmanager
+    async def adopting(
         self, job: str, vmid: int, guest: str, uuid: str, volumes: Mapping[str, tuple[str, int]]
-    ) -> None:
-        """After a guest has migrated away, turn its old disks into its replica. Raises ``KvorumError``."""
+    ) -> AsyncIterator[None]:
+        """After a guest has migrated away, turn its old disks into its replica. Raises ``KvorumError``.
+
+        No run can change the replica while the context is open.
+        """
         async with self.exclusive(job):
             await self.replicas.adopt(job, vmid, guest, uuid, volumes, self._on_renamed)
+            yield
 
     async def remove(self, job: str) -> None:
         """Remove a job's replica. Raises ``KvorumError``."""

@@ -3,8 +3,8 @@
 Three rules hold for every finding:
 
 - Only a known fact is an obstacle. A fact that the caller does not know goes to ``Verdict.unknown``.
-- A migration loses nothing. It is refused for what it can't carry, and warns about what only a later start
-  needs.
+- A migration loses nothing but the restore points from before a failover. It is refused for whatever else
+  it can't carry, and warns about what only a later start needs.
 - A failover leaves behind what the guest can boot without, such as a CD, a pending disk or a snapshot.
   Everything else that the boot needs is an obstacle.
 """
@@ -52,7 +52,9 @@ def judge(guest: Guest, node: Node, way: Way) -> Verdict:
     def others(findings: list[Finding]) -> tuple[Finding, ...]:
         return tuple(f for f in dict.fromkeys(findings) if (f.code, f.key, f.value) not in settled)
 
-    return Verdict(config, obstacles, tuple(case.lost), others(case.warnings), others(case.unknown))
+    return Verdict(
+        config, obstacles, tuple(dict.fromkeys(case.lost)), others(case.warnings), others(case.unknown)
+    )
 
 
 class _Case:
@@ -94,6 +96,10 @@ class _Case:
         if ref.is_foreign:
             message = foreign_message(ref)
             self.obstacles.append(Finding(Code.FOREIGN, message, f"{ref.remedy} first", ref.key, str(volume)))
+        elif tree.is_restore_point(ref.snapshot):
+            message = f"snapshot '{ref.snapshot}' is a restore point from before a failover, and stays behind"
+            remedy = "it becomes a restore point again if the migration uses the replica, or else is removed"
+            self.lost.append(Finding(Code.SNAPSHOT, message, remedy, value=ref.snapshot))
         elif ref.snapshot and ref.is_owned and all(f.code is not Code.SNAPSHOT for f in self.obstacles):
             message = f"its local disks have snapshots ('{volume}'), which a migration can't copy"
             remedy = "delete the snapshots, or move the disks to a shared storage first"

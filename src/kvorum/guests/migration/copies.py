@@ -30,6 +30,21 @@ class Copy:
     Before a stopped guest migrates, ``Copies.is_current`` compares this number with the current count. The
     migration itself is one more use. Any further use may have changed the disks.
     """
+    ids: Mapping[str, str]
+    """The id of each replicated disk (``disk_ids``), by key."""
+
+
+@dataclass(frozen=True, slots=True)
+class Departure:
+    """Describes a guest that has migrated away from this node."""
+
+    config: GuestConfig
+    """The configuration that the guest had here."""
+    moved_text: str
+    """The text of its configuration on the target."""
+    target: str
+    at: float
+    """When the guest left its disks here, in Unix seconds."""
 
 
 class Copies(ABC):
@@ -54,8 +69,9 @@ class Copies(ABC):
         """
 
     @abstractmethod
-    async def keep(self, config: GuestConfig, copy: Copy) -> None:
+    async def keep(self, copy: Copy, left: Departure) -> set[str]:
         """After a guest has migrated away, keep its old disks on this node as the guest's new replica.
 
+        Returns the names of the guest's snapshots that are now restore points of that replica.
         Raises ``KvorumError`` if the disks can't be kept. The caller may then remove them.
         """

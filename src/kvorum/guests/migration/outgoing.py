@@ -24,6 +24,7 @@ from kvorum.guests.qemu import block_nodes, locks
 from kvorum.guests.qemu.firmware import guest_visible_bytes
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.qemu.peripherals import TPM_BYTES
+from kvorum.guests.snapshots import tree
 from kvorum.interface import TaskLog
 from kvorum.storage import Storages
 from kvorum.storage.names import owner
@@ -135,7 +136,7 @@ class Outgoing:
                 f"can't migrate VM {options.vmid}: its drive {unreadable[0].key} can't be read "
                 f"({unreadable[0]}); correct it first"
             )
-        target_config = with_pending_volumes(config)
+        target_config = with_pending_volumes(self._without_restore_points(config))
         if guest is not None and not options.online:
             raise GuestError(f"can't migrate running VM {options.vmid} without --online")
         if guest is not None and not guest.responsive.is_set():
@@ -162,6 +163,13 @@ class Outgoing:
             network=options.network,
             channels=min(4, config.cpus + 1) if is_large else 0,
         )
+
+    def _without_restore_points(self, config: GuestConfig) -> GuestConfig:
+        """Returns the configuration without the restore points that are in disks which must be copied."""
+        for name, point in sorted(tree.restore_points(config).items()):
+            if any(disk.volume and self._needs_copy(disk.volume, disk) for disk in point.disks.values()):
+                config = tree.deleted(config, name)
+        return config
 
     def _disks(self, config: GuestConfig) -> list[DiskRequest]:
         disks = []

@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+import functools
 from collections.abc import Collection, Mapping
 from dataclasses import replace
 
@@ -16,6 +17,7 @@ from kvorum.guests.config.references import renamed, volume_references
 from kvorum.guests.fit import Guest, Node, Run, Way, judge
 from kvorum.guests.migration import network
 from kvorum.guests.qemu.processor import Processor
+from kvorum.guests.snapshots import tree
 from kvorum.storage import StorageEntry
 
 
@@ -87,9 +89,13 @@ def moved_text(request: Request, text: str, new_volumes: Mapping[str, str]) -> s
     """Returns a migrating guest's configuration ``text``, rewritten for the target node.
 
     ``new_volumes`` maps the key of each copied disk to its volume id on the target. These ids replace the old
-    ones. The setting ``lock`` is removed.
+    ones. The setting ``lock`` is removed, and so are the restore points that the request leaves out.
     """
-    config = renamed(GuestConfig.parse(request.vmid, text), new_names(request, new_volumes))
+    config = GuestConfig.parse(request.vmid, text)
+    if points := tree.restore_points(config):
+        sent = tree.snapshots(GuestConfig.parse(request.vmid, request.config))
+        config = functools.reduce(tree.deleted, sorted(points.keys() - sent.keys()), config)
+    config = renamed(config, new_names(request, new_volumes))
     return config.edit({}, frozenset({"lock"})).document.render()
 
 

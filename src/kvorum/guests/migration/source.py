@@ -28,7 +28,7 @@ from kvorum.guests.config.references import renamed
 from kvorum.guests.errors import GuestError, MigrationFailed
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.migration import secret
-from kvorum.guests.migration.copies import Copies, Copy
+from kvorum.guests.migration.copies import Copies, Copy, Departure
 from kvorum.guests.migration.departure import end_soon
 from kvorum.guests.migration.handover import TargetNode, move_configuration, settle
 from kvorum.guests.migration.offline import copy_disks
@@ -56,6 +56,7 @@ from kvorum.guests.migration.transfer import (
 )
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.registry import config_path
+from kvorum.guests.snapshots import tree
 from kvorum.guests.snapshots.quiesce import resume_or_retry, thaw
 from kvorum.guests.volumes.unfinished import Unfinished, VolumeOperation
 from kvorum.interface import Peers, TaskLog
@@ -105,6 +106,8 @@ class Migration:
         self._failure: Failure | None = None
         """The kind of failure of the first step that has failed."""
         self._started_at = time.monotonic()
+        self._left_at = 0.0
+        """When the commit began, in Unix seconds."""
         self._request = self._outgoing.request(self._guest, self._token)
 
     async def run(self) -> None:
@@ -353,6 +356,7 @@ class Migration:
             await send_changes(guest.monitor, self._request.copies, self._replica.record)
 
     async def _commit(self) -> None:
+        self._left_at = time.time()
         store, options, write = self._manager.store, self._options, self._target_write()
         before = GuestConfig.parse(options.vmid, self._config_text)
         moved = new_names(self._request, self._answer.volumes if self._answer else {})
@@ -363,8 +367,10 @@ class Migration:
 
     def _target_write(self) -> Write:
         """Returns the store operation that writes the guest's configuration on the target."""
-        text = moved_text(self._request, self._config_text, self._answer.volumes if self._answer else {})
-        return Write.of(config_path(self._options.target, self._options.vmid), text)
+        return Write.of(config_path(self._options.target, self._options.vmid), self._moved_text())
+
+    def _moved_text(self) -> str:
+        return moved_text(self._request, self._config_text, self._answer.volumes if self._answer else {})
 
     async def _settle(self) -> None:
         """Find out whether the commit has succeeded."""
@@ -378,12 +384,21 @@ class Migration:
     async def _free_disks(self) -> None:
         if self._guest is not None and not self._guest.process.ended.is_set():
             raise GuestError("its QEMU is still running; its disks are removed when QEMU has ended")
+        config, moved = GuestConfig.parse(self._options.vmid, self._config_text), self._moved_text()
+        dropped = tree.snapshots(config).keys() - tree.snapshots(GuestConfig.parse(config.vmid, moved)).keys()
         if self._replica is not None:
-            config = GuestConfig.parse(self._options.vmid, self._config_text)
+            left = Departure(config, moved, self._options.target, self._left_at)
             try:
-                await self._services.copies.keep(config, self._replica)
+                kept = await self._services.copies.keep(self._replica, left)
             except KvorumError as error:
                 self._log.warn(f"no copy of the disks is kept on this node: {error}")
+            else:
+                self._log.line("the disks on this node are now the VM's replica")
+                for name in sorted(kept):
+                    self._log.line(f"snapshot '{name}' is now a restore point of job {self._replica.job}")
+                dropped -= kept
+        for name in sorted(dropped):
+            self._log.warn(f"snapshot '{name}', a restore point from before a failover, is removed")
         assert self._operation is not None
         for volume in self._outgoing.volumes_to_remove(self._request):
             with contextlib.suppress(VolumeNeeded):  # the operation's clean-up reports who needs the volume

@@ -127,6 +127,19 @@ def snapshots(config: GuestConfig) -> dict[str, Snapshot]:
     return by_name
 
 
+def restore_points(config: GuestConfig) -> dict[str, Snapshot]:
+    """Returns the snapshots that a failover has made from a replica's earlier restore points.
+
+    Unlike a user's snapshots, they never keep the guest from migrating.
+    """
+    return {name: each for name, each in snapshots(config).items() if is_restore_point(name)}
+
+
+def is_restore_point(name: str) -> bool:
+    """Returns whether a snapshot has the name of a replica's restore point."""
+    return re.fullmatch("replica-[0-9a-f]{16}", name) is not None
+
+
 def unsettled(config: GuestConfig) -> bool:
     """Returns whether an operation on one of the guest's snapshots is under way or was interrupted.
 

@@ -1,0 +1,88 @@
+"""Turns the disks that a guest leaves behind in a migration into its new replica.
+
+The old disks hold the guest's exact state at the moment of the move. So they get a restore point at once, and
+the guest can fail back before the job has run in its new direction.
+"""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Mapping
+
+import msgspec
+
+from kvorum.core import durable
+from kvorum.core.ids import VolumeId
+from kvorum.guests import GuestConfig
+from kvorum.guests.migration.copies import Copy, Departure
+from kvorum.guests.snapshots import tree
+from kvorum.replication.failover import identity, uuid_of
+from kvorum.replication.replica import PREFIX, Point, Replica
+from kvorum.replication.replicas import Disk, Replicas
+from kvorum.replication.source import replicated
+from kvorum.replication.target import Receiver
+from kvorum.storage import Storages, convert
+
+
+async def keep_as_replica(receiver: Receiver, storages: Storages, copy: Copy, left: Departure) -> set[str]:
+    """Make the replica, and return the guest's snapshots that have become its earlier restore points.
+
+    A disk that can have snapshots is renamed, and any other disk is copied. Raises ``KvorumError``.
+    """
+    config, replicas, job = left.config, receiver.replicas, copy.job
+    old = {key: disk.volume for key, disk in replicated(config, storages).items() if disk.volume is not None}
+    sizes = {key: await storages.of(volume).size(volume) for key, volume in old.items()}
+    reused = {
+        key: (str(volume), sizes[key]) for key, volume in old.items() if _has_snapshots(storages, volume)
+    }
+    blank = Replica(
+        job=job, vmid=config.vmid, guest=identity(config), uuid=uuid_of(config), source=left.target
+    )
+    disks = {
+        key: Disk(key=key, size=sizes[key], storage=volume.storage, id=copy.ids.get(key, ""))
+        for key, volume in old.items()
+    }
+    async with receiver.adopting(job, blank.vmid, blank.guest, blank.uuid, reused):
+        earlier = await _add_earlier_points(replicas, job, config)
+        replica, fresh = await replicas.begin(blank, disks)
+        for key in sorted(fresh):
+            async with (
+                storages.volumes.open(old[key], "a replication") as source,
+                storages.volumes.writing(VolumeId.parse(replica.volumes[key][0]), "a replication") as target,
+            ):
+                await convert(source.path, source.format, target.as_target())
+        point = Point(id=secrets.token_hex(8), at=left.at, disks={}, config=left.moved_text)
+        await replicas.complete(job, point, keep=len(earlier) + 1)
+        await replicas.clean_up(job)
+    return {point.snapshot for point in earlier}
+
+
+def _has_snapshots(storages: Storages, volume: VolumeId) -> bool:
+    kind = storages.of(volume)
+    return kind.format(volume) in kind.capabilities.snapshots
+
+
+async def _add_earlier_points(replicas: Replicas, job: str, config: GuestConfig) -> tuple[Point, ...]:
+    """Record the restore points that the guest has had as snapshots since a failover, and return them."""
+    replica = await replicas.current(job)
+    assert replica is not None
+    renamed = {config.disks[key].file: volume for key, (volume, _) in replica.volumes.items()}
+    snapshots = sorted(tree.restore_points(config).values(), key=lambda snapshot: snapshot.taken_at)
+    points = tuple(
+        _point(snapshot, renamed)
+        for snapshot in snapshots
+        if snapshot.disks and all(disk.file in renamed for disk in snapshot.disks.values())
+    )
+    if points:
+        await durable.in_thread(replicas.register, msgspec.structs.replace(replica, points=points))
+    return points
+
+
+def _point(snapshot: tree.Snapshot, renamed: Mapping[str, str]) -> Point:
+    settings = {key: value for key, value in snapshot.settings.items() if key not in ("parent", "snaptime")}
+    return Point(
+        id=snapshot.name.removeprefix(PREFIX),
+        at=snapshot.taken_at,
+        disks={key: renamed[disk.file] for key, disk in snapshot.disks.items()},
+        config="".join(f"{key}: {value}\n" for key, value in settings.items()),
+    )
