@@ -14,6 +14,10 @@ The figures show where the time goes. All count from the power cut:
 
 Under the key ``manager``, the output repeats these figures for only those rounds in which the HA manager's
 own node lost power.
+
+``--case many`` instead cuts the power of a node with 50 replicated guests, and ``--case empty`` puts a node
+with 10 of them into maintenance. ``--guests`` changes the number. Both cases run once, print their checks,
+and fail if a check fails.
 """
 
 from __future__ import annotations
@@ -28,6 +32,7 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
+import ha_replicas
 from figures import median, show
 
 from kvorum.core.errors import KvorumError
@@ -44,6 +49,8 @@ DEADLINE_S = 120
 STEPS = {"lost": "fence_begin", "switched_off": "fence_agent_off", "certain": "fence_ack"}
 """Maps each phase to the event that the HA manager logs when the phase ends."""
 MEASURED_S = 900
+CASES = {"many": (ha_replicas.power_cut, 50), "empty": (ha_replicas.emptying, 10)}
+"""The cases with replicated guests, each with its usual number of guests."""
 _STARTED = """
 import os, pathlib, sys, time
 while True:
@@ -171,13 +178,30 @@ def fence_agents(cluster: DemoCluster, *, on: bool) -> None:
             cluster.run(cluster.nodes[0], "ha-manager", "fence-remove", f"{node}-power")
 
 
+def replicated_case(lab: Lab, case: str, guests: int | None) -> int:
+    """Run one of the ``CASES``, and print its checks and figures. Returns the exit status."""
+    cluster, (measure, usual) = DemoCluster(lab), CASES[case]
+    cluster.form_cluster()
+    for node in cluster.nodes:
+        cluster.run(node, "systemctl", "enable", "-q", "--now", *DAEMONS)
+    figures = measure(cluster, guests or usual)
+    for check, passed in figures["checks"].items():
+        print(f"{'ok' if passed else 'FAILED'}: {check}", file=sys.stderr)
+    show("ha", case=case, guests=guests or usual, **figures)
+    return 0 if all(figures["checks"].values()) else 1
+
+
 def main() -> None:
     """Run the rounds and print the figures."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--shape", choices=("three", "fast", "qdevice", "fence"), default="three")
     parser.add_argument("--dir", type=Path, help="the lab's directory, as for 'kvorum lab --dir'")
+    parser.add_argument("--case", choices=("one", *CASES), default="one")
+    parser.add_argument("--guests", type=int, help="the number of guests in the cases 'many' and 'empty'")
     options = parser.parse_args()
+    if options.case != "one":
+        sys.exit(replicated_case(Lab(options.dir), options.case, options.guests))
     rounds, shape = options.rounds, options.shape
     cluster, guest = prepare(Lab(options.dir), sys.stderr)
     if shape == "qdevice":
