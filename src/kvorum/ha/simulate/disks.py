@@ -23,6 +23,8 @@ if TYPE_CHECKING:
 
 RUN_SECONDS = 5.0
 """Seconds between two runs of a replication job."""
+UNUSABLE_EVERY = 4
+"""About one failover in this many meets a replica that can't be used."""
 MAX_AGE_SECONDS = 4
 """The first guest's ``max_replica_age``. A replica exceeds it if it has missed one run."""
 
@@ -133,15 +135,22 @@ class Disks:
         """Update the disks' state after the store has committed a takeover or a migration."""
         for sid, target in change.move.items():
             volume = self.volumes[sid]
-            if change.status is None:  # a migration moves the disks too
+            if self.volume_nodes[volume] == target:
+                self.waiting.pop(sid, None)
+            elif change.status is None:  # a migration moves the disks too
                 self._reverse_job(sid, self.volume_nodes[volume], target)
                 self.volume_nodes[volume] = target
-            elif self.volume_nodes[volume] == target:
-                self.waiting.pop(sid, None)
             elif self._has_copy(sid, target):
                 self.waiting.setdefault(sid, self.volume_nodes[volume])
             else:
                 self._world.fail(f"{sid} is given to {target}, which has neither its disks nor a replica")
+
+    def refuse(self, host: Host, sid: str) -> str:
+        """Withdraw a node's replica of a waiting guest. Returns the node that has the guest's disks."""
+        self._copies.pop((host.name, sid), None)
+        self._world.counts["refused"] += 1
+        self._world.changed_at = self._world.now
+        return self.waiting[sid]
 
     def switch_to_replica(self, host: Host, sid: str) -> None:
         """Switch a guest to the disks of its replica on its new node."""

@@ -18,7 +18,7 @@ from kvorum.ha.manager import decide
 from kvorum.ha.model import ManagerStatus, Mode, Node, NodeState, Resource, Result
 from kvorum.ha.power import Power
 from kvorum.ha.round import Facts
-from kvorum.ha.simulate.disks import Disks
+from kvorum.ha.simulate.disks import UNUSABLE_EVERY, Disks
 from kvorum.ha.simulate.store import Answer, View
 from kvorum.ha.simulate.watchdog import MIXED, Equipment
 from kvorum.ha.timing import FAST, announced_timing
@@ -350,9 +350,14 @@ class Host:
     def _use_replica(self, disks: Disks, sid: str) -> None:
         """Switch a guest to its replica's disks on this node.
 
-        First, the store must confirm that the guest's configuration has not changed.
+        First, the store must confirm that the guest's configuration has not changed. Some replicas turn out
+        to be unusable. The node then hands the guest back to the node with its disks.
         """
         incarnation, version = self.incarnation, self.files().owners[sid].version
+        if version % UNUSABLE_EVERY == 0:
+            undo = Transaction(move={sid: disks.refuse(self, sid)}, owner_versions={sid: version})
+            self._send(undo, lambda committed: None)
+            return
 
         def written(committed: bool) -> None:
             if committed and self.incarnation == incarnation:
