@@ -130,6 +130,8 @@ class Failovers:
                 if data != published or is_due:
                     await self._store.publish(failover.KEY, data, failover.TTL_S)
                     self._last_published = (now, data)
+                if data != published and self._store.names(failover.FOLDER):
+                    self.finisher.needs_recovery.set()  # a new replica may end a failover from this node
 
     async def _check_refused(self) -> None:
         """End the refusal of each replica whose pause is over, if its restore point can be read again."""

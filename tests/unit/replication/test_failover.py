@@ -7,7 +7,7 @@ import subprocess
 import time
 from collections.abc import AsyncIterator, Mapping
 from pathlib import Path
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import guests_world
 import pytest
@@ -278,6 +278,33 @@ async def test_a_guest_that_has_not_started_from_its_replica_returns_to_its_own_
     after = lost.node.store.read(config_path("n1", 100))
     assert before is not None and after is not None and after.text == before.text
     assert not failover.pending(lost.node.store, 100)
+
+
+@pytest.mark.parametrize("lock", ["", "lock: suspended\n"])
+@pytest.mark.parametrize("fault", ["storage.cfg", "record", "disk full"])
+async def test_a_node_that_cannot_use_its_replica_hands_the_guest_back_as_it_was(
+    lost: LostNode, monkeypatch: pytest.MonkeyPatch, fault: str, lock: str
+) -> None:
+    store, path = lost.node.store, config_path("n1", 100)
+    monkeypatch.setattr("kvorum.replication.failover_disks.PAUSE_S", 0.0)
+    await lost.replication.run()
+    await lost.replication.settled()
+    await store.write(path, lost.replication.source.manager.registry.file(100).text + lock)
+    before = lost.replication.source.manager.registry.config(100).settings
+    await lost.copies()
+    await lost.take_over()
+    if fault == "storage.cfg":
+        await store.write("storage.cfg", "")
+    elif fault == "record":
+        await lost.replication.replicas.remove("100-0")
+    else:
+        full = StorageError("qemu-img: No space left on device")
+        monkeypatch.setattr(StorageVolumes, "roll_back", AsyncMock(side_effect=full))
+    with pytest.raises(KvorumError, match="handed back to node 'n1'"):
+        await lost.settle()
+    assert lost.replication.source.manager.registry.config(100).settings == before
+    assert not store.names(failover.FOLDER) and await lost.copies() == {}
+    assert [*failover.refusals(store, 100)] == [("n2", "100-0")]
 
 
 class ReverseJob:
