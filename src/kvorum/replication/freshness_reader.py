@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import time
 import zlib
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 import msgspec
@@ -57,7 +57,7 @@ class FreshnessReader:
         """Returns the state of each job's replica, followed by the guest's replicas without a job."""
         store = self._store
         guest_jobs = self._jobs.of(jobs(store)).get(vmid, [])
-        copies = self._copies.of(self._published(failover.KEY)).get(vmid, {})
+        copies = self.copies().get(vmid, {})
         if not guest_jobs and not copies:
             return ()
         path = self._paths.of(store.version).get(str(vmid))
@@ -73,6 +73,10 @@ class FreshnessReader:
             store.membership.online, failover.refusals(store, vmid),
         )  # fmt: skip
         return judge(guest, time.time() if now is None else now)
+
+    def copies(self) -> Mapping[int, Mapping[str, Sequence[Copy]]]:
+        """Returns the restore points that the nodes announce, by guest and node."""
+        return self._copies.of(self._published(failover.KEY))
 
     def of_job(self, job: Job, now: float | None = None) -> Freshness | None:
         """Returns the state of the replica on a job's target, or ``None`` if the job no longer exists."""

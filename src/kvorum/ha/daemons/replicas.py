@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from dataclasses import replace
 from typing import NamedTuple
 
@@ -51,9 +51,6 @@ class ReplicaFacts:
         self._store = store
         self._freshness = FreshnessReader(store)
         self._shared = Memo(failover.shared_storages)
-        self._published_copies: Memo[tuple[tuple[str, bytes], ...], dict[int, dict[str, list[Copy]]]] = Memo(
-            lambda published: _by_guest(failover.decode(dict(published)))
-        )
         self._needs: MemoEach[int, _NeedsInputs, Needs | None] = MemoEach(_needs)
         self._awaited: dict[int, Failover] = {}
         """The failovers whose outcome has not been reported yet."""
@@ -84,10 +81,10 @@ class ReplicaFacts:
         """
         record = failover.unfinished(self._store, vmid)
         until = lost_at(node) if record is None else record.lost_at or record.at + record.lost_s
-        states = [state for state in self._freshness.of(vmid) if state.usable and state.node != node]
+        states = [state for state in self._freshness.of(vmid) if state.at and state.node != node]
         complete = {state.node for state in states if state.has_everything}
-        oldest_first = sorted(states, key=lambda state: state.at)
-        return {state.node: state.behind_s(until) for state in oldest_first if state.node not in complete}
+        best_last = sorted(states, key=lambda state: (state.usable, state.at))
+        return {state.node: state.behind_s(until) for state in best_last if state.node not in complete}
 
     def disks(self, vmid: int, file: File) -> dict[str, dict[str, ReplicaDisk]]:
         """Returns, for each node with a replica of the guest, which of the guest's local disks it has.
@@ -97,7 +94,7 @@ class ReplicaFacts:
         if (needs := self.needs(vmid, file)) is None:
             return {}
         by_node = {}
-        for node, copies in self._read().get(vmid, {}).items():
+        for node, copies in self._freshness.copies().get(vmid, {}).items():
             contents = (
                 {key: ReplicaDisk(volume) for key, volume in failover.held(needs, copy).items()}
                 for copy in copies
@@ -116,7 +113,7 @@ class ReplicaFacts:
         """Returns which replicas exist on which nodes. The times of their restore points are left out."""
         return frozenset(
             (node, copy.job, copy.guest, (*copy.disks.values(), *copy.ids.values()))
-            for copies in self._read().values()
+            for copies in self._freshness.copies().values()
             for node, node_copies in copies.items()
             for copy in node_copies
         )
@@ -165,20 +162,10 @@ class ReplicaFacts:
 
     def _complete(self, vmid: int, needs: Needs) -> dict[str, Copy]:
         newest = {
-            node: failover.newest(needs, vmid, copies) for node, copies in self._read().get(vmid, {}).items()
+            node: failover.newest(needs, vmid, copies)
+            for node, copies in self._freshness.copies().get(vmid, {}).items()
         }
         return {node: copy for node, copy in newest.items() if copy is not None}
-
-    def _read(self) -> dict[int, dict[str, list[Copy]]]:
-        return self._published_copies.of(tuple(sorted(self._store.published(failover.KEY).items())))
-
-
-def _by_guest(published: Mapping[str, tuple[Copy, ...]]) -> dict[int, dict[str, list[Copy]]]:
-    by_guest: dict[int, dict[str, list[Copy]]] = {}
-    for node, copies in published.items():
-        for copy in copies:
-            by_guest.setdefault(copy.vmid, {}).setdefault(node, []).append(copy)
-    return by_guest
 
 
 def _needs(vmid: int, inputs: _NeedsInputs) -> Needs | None:
