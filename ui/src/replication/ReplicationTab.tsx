@@ -139,7 +139,7 @@ export default function ReplicationTab({ guest, cluster, refusal }: Props) {
 }
 
 /** The state of the job, and below it the state of its replica. */
-function JobStateCell({ row, now }: { row: ReplicationRow; now: number }) {
+export function JobStateCell({ row, now }: { row: ReplicationRow; now: number }) {
   const t = useText();
   const state = stateOf(row, now);
   const reasons: Readonly<Partial<Record<string, string>>> = t.replication.unusable;
@@ -177,7 +177,7 @@ export function NewestPointCell({ row, now }: { row: ReplicationRow; now: number
   );
 }
 
-export /** Adds a job, or changes `job`. */
+/** Adds a job, or changes `job`. */
 function JobDialog({
   guest,
   cluster,
