@@ -64,6 +64,13 @@ class Outlook:
     immovable: Mapping[str, str] = field(default_factory=dict)
     """The node's started resources that can't migrate away, each with the reason."""
 
+    def stays(self, sid: str) -> str:
+        """Returns why a maintenance would not move a started resource off the node, or ""."""
+        shortage = self.shortages.get(sid) if sid not in self.moves else None
+        # A migration brings the replica up to date, so its age is no obstacle.
+        has_no_target = shortage is not None and shortage.cause is not Cause.TOO_OLD
+        return self.immovable.get(sid) or (shortage.message if shortage and has_no_target else "")
+
 
 def admission(status: ManagerStatus, facts: Facts) -> tuple[Outlook, ...]:
     """Returns an ``Outlook`` for each node whose failure would cause a shortage.

@@ -192,7 +192,7 @@ def _fate(sid: str, outlook: Outlook, situation: Situation, others: Survivors) -
         cause = "unprotected"
     elif not cause and not target and shortage is None:
         cause = "frozen"
-    immovable = outlook.immovable.get(sid) or (shortage.message if shortage and not target else "")
+    immovable = outlook.stays(sid)
     if cause:
         return Consequence(vmid_of(sid), "", cause, _STAYS_OFF[cause].format(node=outlook.node), immovable)
     cause, message = shortage or ("", "")

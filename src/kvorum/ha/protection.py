@@ -93,6 +93,8 @@ class Gaps:
     def _of_guests(self, outlook: Outlook) -> Iterator[Gap]:
         node = outlook.node
         for sid, (cause, message) in (*outlook.shortages.items(), *outlook.left_behind.items()):
+            if cause is Cause.TOO_OLD and sid in outlook.left_behind:
+                continue  # after each stop, this lasts until the replication run that follows
             kind = Kind.NO_ROOM if cause is Cause.MEMORY else Kind.STAYS_OFF
             yield Gap(kind, vmid_of(sid), cause, node, message, is_started=sid in outlook.shortages)
         for sid, reason in outlook.immovable.items():

@@ -112,3 +112,10 @@ def test_a_node_that_loses_its_lease_with_the_failed_one_is_named_with_all_its_g
     others = survivors("n1", shape, now)
     assert others == (quorate, can_recover, (Reset("n2", (300, 301)),) if is_reset else ())
     assert node_loss("n1", OUTLOOK, [], now, others).guests[0].target == ("n2" if can_recover else "")
+
+
+@pytest.mark.parametrize(("cause", "immovable"), [(Cause.RULES, "Why."), (Cause.TOO_OLD, "")])
+def test_a_guest_whose_replica_is_too_old_can_still_migrate(cause: Cause, immovable: str) -> None:
+    outlook = Outlook("n1", {}, {"vm:100": Shortage(cause, "Why.")})
+    fate = node_loss("n1", outlook, [], NOW, Survivors(True, True, ())).guests[0]
+    assert fate == Consequence(100, "", cause, "Why.", immovable)

@@ -165,11 +165,13 @@ async def arm(ctx: Context, p: NoParameters) -> None:
 
 def _staying(prospects: Prospects, node: str) -> list[str]:
     """Returns a warning for each started guest that a maintenance won't move off the node."""
-    reasons: dict[str, str] = {}
-    for outlook in (each for each in prospects.outlooks() if each.node == node):
-        reasons = {sid: each.message for sid, each in outlook.shortages.items() if sid not in outlook.moves}
-        reasons |= outlook.immovable
-    return [f"{sid} stays on {node}. {reason}" for sid, reason in sorted(reasons.items())]
+    return [
+        f"{sid} stays on {node}. {reason}"
+        for outlook in prospects.outlooks()
+        if outlook.node == node
+        for sid in sorted({*outlook.shortages, *outlook.immovable})
+        if (reason := outlook.stays(sid))
+    ]
 
 
 async def _move(ctx: Context, p: Target, state: State) -> Moving:
