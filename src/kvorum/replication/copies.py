@@ -6,12 +6,13 @@ After the migration, the guest's disks on its old node become the new replica.
 from __future__ import annotations
 
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Collection
 
 import msgspec
 
+from kvorum.core import plain_text
 from kvorum.core.errors import KvorumError
-from kvorum.guests import GuestManager
+from kvorum.guests import GuestConfig, GuestManager
 from kvorum.guests.config.devices import STATE_DISKS
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.migration.copies import Copies, Copy, Departure
@@ -22,7 +23,7 @@ from kvorum.replication.jobs import Job, jobs
 from kvorum.replication.old_disks import keep_as_replica
 from kvorum.replication.replica import Replica
 from kvorum.replication.source import MIB, Sender, bitmap_prefix
-from kvorum.replication.target import Receiver
+from kvorum.replication.target import Lent, Receiver
 from kvorum.storage import Storages
 
 RUNS = 3
@@ -121,6 +122,19 @@ class ReplicaCopies(Copies):
         except KvorumError:
             return False
         return True
+
+    async def name(
+        self, config: GuestConfig, copy: Copy, keys: Collection[str], log: TaskLog
+    ) -> dict[str, str]:
+        if (job := jobs(self._manager.store).get(copy.job)) is None:
+            raise KvorumError(f"replication job '{copy.job}' was removed during the migration; try again")
+        text = plain_text.readable(config.document.render())
+        lent = msgspec.convert(await self._sender.call(job, "lend", config=text, keys=" ".join(keys)), Lent)
+        for warning in lent.warnings:
+            log.warn(warning)
+        if missing := sorted({*keys} - lent.volumes.keys()):
+            raise KvorumError(f"node '{job.target}' no longer has a replica of {missing[0]}; try again")
+        return {key: lent.volumes[key] for key in keys}
 
     async def keep(self, copy: Copy, left: Departure) -> set[str]:
         return await keep_as_replica(self._receiver, self._storages, copy, left)

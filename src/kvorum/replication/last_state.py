@@ -269,10 +269,15 @@ class LastStates(Keeper):
 
         This call blocks.
         """
+        ids = VolumeId.parse(old), VolumeId.parse(new)
         for state in self._read():
-            if old in state.volumes.values():
-                volumes = {key: new if name == old else name for key, name in state.volumes.items()}
-                self._intent(state).write(msgspec.structs.replace(state, volumes=volumes))
+            volumes, unchanged = (
+                {key: names.after_rename(name, *ids) for key, name in each.items()}
+                for each in (state.volumes, state.unchanged_volumes)
+            )
+            after = msgspec.structs.replace(state, volumes=volumes, unchanged_volumes=unchanged)
+            if after != state:
+                self._intent(state).write(after)
 
     # For administrators
 

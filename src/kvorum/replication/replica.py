@@ -13,11 +13,13 @@ This module does no I/O.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from enum import Enum
 from typing import Protocol
 
 import msgspec
+
+from kvorum.storage.model import Stamp
 
 PREFIX = "replica-"
 
@@ -61,6 +63,8 @@ class Point(msgspec.Struct, frozen=True, kw_only=True):
     """The id of each original disk (``guests.disk_ids``), by key. It is empty while a node knows no ids."""
     extra: bool = False
     """Whether a stop or a change of the guest caused this point. It lasts only until the next point."""
+    stamps: Mapping[str, Stamp] = {}
+    """The stamp of each original disk that has one, by key."""
 
     @property
     def snapshot(self) -> str:
@@ -90,6 +94,8 @@ class Replica(msgspec.Struct, frozen=True, kw_only=True):
     """
     points: tuple[Point, ...] = ()
     """The restore points, the oldest first."""
+    lent: bool = False
+    """Whether volumes may have the names of the guest's disks (see ``disk_names``)."""
 
     @property
     def newest(self) -> Point | None:
@@ -157,6 +163,20 @@ def without_volumes(replica: Replica, gone: Collection[str]) -> Replica:
     )
     volumes = {key: entry for key, entry in replica.volumes.items() if entry[0] not in gone}
     return msgspec.structs.replace(replica, volumes=volumes, points=tuple(p for p in points if p.disks))
+
+
+def renamed(replica: Replica, name: Callable[[str], str]) -> Replica:
+    """Returns the record in which ``name`` has replaced the id of each volume."""
+    points = (
+        msgspec.structs.replace(point, disks={key: name(volume) for key, volume in point.disks.items()})
+        for point in replica.points
+    )
+    return msgspec.structs.replace(
+        replica,
+        volumes={key: (name(volume), size) for key, (volume, size) in replica.volumes.items()},
+        all_volumes=tuple(map(name, replica.all_volumes)),
+        points=tuple(points),
+    )
 
 
 def find_point(replica: Replica, id: str) -> Point | None:

@@ -18,9 +18,12 @@ import msgspec
 
 from kvorum.core import durable
 from kvorum.core.errors import KvorumError
+from kvorum.core.ids import VolumeId
 from kvorum.core.intents import SUFFIX, Intent, Unreadable, read_all
 from kvorum.replication import replica as core
 from kvorum.replication.replica import Point, Replica
+from kvorum.storage import names
+from kvorum.storage.model import Stamp
 
 
 class ReplicationError(KvorumError):
@@ -102,6 +105,7 @@ class Disk(msgspec.Struct, frozen=True, kw_only=True):
     """The disk's storage on the source."""
     id: str = ""
     """The disk's id (``guests.disk_ids``). It is empty while a node knows no ids."""
+    stamp: Stamp | None = None
 
 
 class Replicas:
@@ -164,6 +168,8 @@ class Replicas:
         replica = await self.current(job)
         volumes = {volume for volume, _ in replica.volumes.values()} if replica is not None else set()
         gone = {volume for volume in volumes if not await self._volumes.exists(volume)}
+        if await self.current(job) != replica:
+            return set()  # a volume may have been renamed meanwhile
         if gone != self._vanished.get(job, set()):
             self._vanished[job] = gone
             self.changed.set()
@@ -223,7 +229,7 @@ class Replicas:
 
             volumes[key] = (
                 await self._volumes.make(
-                    blank.vmid, disks[key].storage, _name_suffix(job, key), sizes[key], reserve
+                    blank.vmid, disks[key].storage, name_suffix(job, key), sizes[key], reserve
                 ),
                 sizes[key],
             )
@@ -273,7 +279,8 @@ class Replicas:
             raise ReplicationError(f"replication job {job}: no transfer is in progress")
         held = [id for (job_id, id), readers in self._readers.items() if job_id == job and readers]
         ids = {key: disk.id for key, disk in self._receiving[job].items() if disk.id}
-        after = core.completed(replica, msgspec.structs.replace(point, ids=ids), keep, held)
+        stamps = {key: disk.stamp for key, disk in self._receiving[job].items() if disk.stamp is not None}
+        after = core.completed(replica, msgspec.structs.replace(point, ids=ids, stamps=stamps), keep, held)
         assert after.newest is not None
         name = after.newest.snapshot
         volumes = after.newest.disks
@@ -339,10 +346,29 @@ class Replicas:
 
         adopted = {}
         for key, (volume, size) in volumes.items():
-            adopted[key] = (await self._volumes.rename(volume, vmid, _name_suffix(job, key), reserve), size)
+            adopted[key] = (await self._volumes.rename(volume, vmid, name_suffix(job, key), reserve), size)
             await asyncio.to_thread(on_renamed, volume, adopted[key][0])
         self._tidied.discard(job)
         await self._write(msgspec.structs.replace(replica, volumes=adopted))
+
+    async def set_lent(self, job: str, lent: bool) -> None:
+        """Record whether a replica's volumes may have the names of the guest's disks."""
+        if (replica := await self.current(job)) is not None and replica.lent != lent:
+            await self._write(msgspec.structs.replace(replica, lent=lent))
+
+    async def record_rename(self, old: VolumeId, new: VolumeId) -> None:
+        """Update the record that lists a renamed volume. Raises ``KvorumError``."""
+        paths = await asyncio.to_thread(lambda: list(self._folder.glob(f"{names.owner(old)}-*{SUFFIX}")))
+        for job in (path.name.removesuffix(SUFFIX) for path in paths):
+            with contextlib.suppress(Unreadable):  # a damaged record claims whatever its text names
+                if (
+                    replica := self._cache.get(job) or await asyncio.to_thread(self._record(job).read)
+                ) is None:
+                    continue
+                if (
+                    after := core.renamed(replica, lambda name: names.after_rename(name, old, new))
+                ) != replica:
+                    await self._write(after)
 
     async def roll_back_volume(self, replica: Replica, volume: str, point: core.Point) -> None:
         """Roll a volume back to a restore point. Raises ``KvorumError``."""
@@ -422,7 +448,7 @@ def _is_same_guest(stored: Replica, blank: Replica) -> bool:
     return stored.vmid == blank.vmid and core.same_guest(stored, blank)
 
 
-def _name_suffix(job: str, key: str) -> str:
+def name_suffix(job: str, key: str) -> str:
     """Returns the name suffix for a disk's new volume, such as ``replica-0-scsi0-1f2e3d``."""
     return f"{core.PREFIX}{job.partition('-')[2]}-{key}-{secrets.token_hex(3)}"
 

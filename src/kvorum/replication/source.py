@@ -35,6 +35,7 @@ from kvorum.replication.replicas import Disk, ReplicationError
 from kvorum.replication.serving import Endpoint
 from kvorum.replication.target import BLOCK_BYTES, DIGEST_BYTES, Ready, Request, digests
 from kvorum.storage import Storages
+from kvorum.storage.renames import stamp_of
 from kvorum.store.node_versions import node_versions
 
 COMPARED_BYTES = 256 << 20
@@ -152,7 +153,8 @@ class Sender:
             volume = config.disks[key].volume
             assert volume is not None
             id = "" if ids is None else disk_ids.of(ids, str(volume)).id or secrets.token_hex(12)
-            requested.append(Disk(key=key, size=size, storage=volume.storage, id=id))
+            stamp = await stamp_of(self._storages.of(volume), volume)
+            requested.append(Disk(key=key, size=size, storage=volume.storage, id=id, stamp=stamp))
         node = self._manager.store.node
         request = Request(
             job=job.id,

@@ -19,15 +19,17 @@ import msgspec
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
-from kvorum.guests import config_path
+from kvorum.guests import GuestConfig, config_path
 from kvorum.guests.migration import network
 from kvorum.guests.migration.transport import cluster_transport
 from kvorum.guests.point_in_time import NbdClient, storage_daemon
+from kvorum.replication.disk_names import DiskNames
 from kvorum.replication.jobs import jobs
 from kvorum.replication.replica import Point, Replica
 from kvorum.replication.replicas import Disk, Replicas, ReplicationError
 from kvorum.replication.serving import Endpoint, Served, serve, serve_for_writing, serve_locally
 from kvorum.storage import Source, Storages
+from kvorum.storage.renames import Renames
 from kvorum.store import Store
 
 log = logging.getLogger(__name__)
@@ -67,6 +69,15 @@ class Ready(msgspec.Struct, frozen=True, kw_only=True):
     """The keys of the disks whose volumes on the target are new and empty."""
 
 
+class Lent(msgspec.Struct, frozen=True, kw_only=True):
+    """The target node's answer to the source of a migration that uses the replica."""
+
+    volumes: Mapping[str, str]
+    """The volume of each disk, by key."""
+    warnings: tuple[str, ...] = ()
+    """A sentence for each disk that can't keep its name."""
+
+
 class Receiver:
     """Receives the disks that other nodes replicate to this node. Each job has only one run at a time."""
 
@@ -75,6 +86,7 @@ class Receiver:
         store: Store,
         storages: Storages,
         replicas: Replicas,
+        renames: Renames,
         folder: Path,
         *,
         is_busy: Callable[[int], bool],
@@ -82,6 +94,7 @@ class Receiver:
         on_renamed: Callable[[str, str], None],
     ) -> None:
         self.replicas = replicas
+        self.names = DiskNames(store, storages, replicas, renames)
         self._store = store
         self._storages = storages
         self._folder = folder
@@ -122,7 +135,9 @@ class Receiver:
                 break
             await asyncio.sleep(0.1)
         async with self.exclusive(request.job, while_served=True):
-            await self._check_replica(request.job)
+            if (replica := await self._check_replica(request.job)) is not None and replica.lent:
+                await self._stop_serving(request.job)
+                await self.names.take_back(request.job)
             await self._before_run(request)
             disks = {disk.key: disk for disk in request.disks}
             blank = Replica(
@@ -266,20 +281,45 @@ class Receiver:
             await self.replicas.adopt(job, vmid, guest, uuid, volumes, self._on_renamed)
             yield
 
+    async def lend(self, job: str, config: str, keys: str) -> Lent:
+        """Give a replica's volumes the names of the disks ``keys`` of a guest that is migrating to them.
+
+        ``config`` is the guest's configuration, and spaces separate the ``keys``. Raises ``KvorumError``.
+        """
+        async with self.exclusive(job):
+            warnings: list[str] = []
+            guest = GuestConfig.parse((await self._replica(job)).vmid, config)
+            point = (await self.names.lend(job, guest, keys.split(), warnings.append)).newest
+            return Lent(volumes=point.disks if point is not None else {}, warnings=tuple(warnings))
+
     async def remove(self, job: str) -> None:
         """Remove a job's replica. Raises ``KvorumError``."""
         async with self.exclusive(job):
             await self.replicas.remove(job)
 
     async def watch_volumes(self) -> None:
-        """Look for vanished volumes, so that this node does not announce them. Runs until it is cancelled."""
+        """Look for vanished volumes, and take back the names that no guest has come to use.
+
+        Runs until it is cancelled.
+        """
+        unused = set[str]()
         while True:
-            for replica in await asyncio.to_thread(self.replicas.all):
-                if not self._lock(replica.job).locked():  # otherwise a volume may be changing its name
-                    with contextlib.suppress(KvorumError, TimeoutError):
+            replicas = await asyncio.to_thread(self.replicas.all)
+            # A migration's lock may reach this node late, so the names must be unused twice in a row.
+            before, unused = unused, {each.job for each in replicas if self._has_unused_names(each)}
+            for replica in replicas:
+                with contextlib.suppress(KvorumError, TimeoutError):
+                    if replica.job in before & unused:
+                        async with self.exclusive(replica.job):
+                            if self._has_unused_names(await self._replica(replica.job)):
+                                await self.names.take_back(replica.job)
+                    if not self._lock(replica.job).locked():
                         async with asyncio.timeout(WATCH_S):
                             await self.replicas.find_vanished(replica.job)
             await asyncio.sleep(WATCH_S)
+
+    def _has_unused_names(self, replica: Replica) -> bool:
+        return replica.lent and self._store.membership.quorate and not self.names.is_used(replica)
 
     async def close(self) -> None:
         """Stop serving all volumes. Each running operation first gets ``CLOSE_S`` seconds to finish."""

@@ -57,7 +57,9 @@ from kvorum.cluster.rename.local import LocalName
 from kvorum.cluster.rename.steps import Renaming
 from kvorum.cluster.saga import Journal
 from kvorum.cluster.watch.watcher import Watcher
+from kvorum.core import durable
 from kvorum.core.features import KEPT_CPU
+from kvorum.core.ids import VolumeId
 from kvorum.core.paths import Paths
 from kvorum.core.problems import Checks
 from kvorum.core.recovery import Finisher, Recovery, Urgency
@@ -148,6 +150,7 @@ from kvorum.storage import IncompleteVolumes, Storages
 from kvorum.storage import service as storage_service
 from kvorum.storage.claims import Claimant
 from kvorum.storage.problems import unsafe_mounts
+from kvorum.storage.renames import RenameClaims, Renames
 from kvorum.store import ClusterLog, Severity, Store
 from kvorum.store.cluster_files import ClusterFiles
 from kvorum.store.node_versions import node_versions
@@ -249,6 +252,7 @@ def build(
     services.add(ClusterFiles, CLUSTER_FILES)
     base = _Base(store, paths, services, tasks, cluster_log, peers, storages)
 
+    services.add(Renames, Renames(storages, paths.state / "renames", partial(_record_rename, services)))
     followers = Followers()
     ha = ManagedGuests(store, followers, lambda vmid: vmid in node_guests.running())
     services.add(Fencing, ha)
@@ -326,7 +330,14 @@ def _claimants(store: Store, state: Path) -> list[Claimant]:
         FailoverClaims(store),
         IncomingClaims(state / "incoming"),
         ReassignmentClaims(state / "unfinished"),
+        RenameClaims(state / "renames"),
     ]
+
+
+async def _record_rename(services: Services, old: VolumeId, new: VolumeId) -> None:
+    """Update the records that list a renamed volume."""
+    await services.get(Receiver).replicas.record_rename(old, new)
+    await durable.in_thread(services.get(LastStates).record_rename, str(old), str(new))
 
 
 def _guests(base: _Base, machine: Machine, participants: Sequence[Participant]) -> _Guests:
@@ -358,12 +369,14 @@ def _guests(base: _Base, machine: Machine, participants: Sequence[Participant]) 
     add(SerialPorts, SerialPorts(manager))
     add(SpiceSessions, SpiceSessions())
     base.services.checks.add("kvm", lambda: emulation.check_kvm(manager), every_s=emulation.CHECK_EVERY_S)
-    incoming = add(Incoming, Incoming(manager, storages, state))
+    renames = base.services.get(Renames)
+    incoming = add(Incoming, Incoming(manager, storages, renames, state))
     arrivals: Arrivals = Arrivals(incoming)
     unlock_stopped = stopped_finisher(manager)
     found = add(FoundRunning, FoundRunning(manager, hibernator, points, unlock_stopped))
     finishers = [
         found.finisher,  # first, because QEMU must let go of the volumes that the others remove
+        renames.finisher,  # before the finishers whose records may have a volume's old name
         incomplete.finisher,
         unfinished.finisher,
         add(Snapshots, Snapshots(manager, storages, unfinished)).finisher,
@@ -400,6 +413,7 @@ def _replication(base: _Base, guests: _Guests, marks: Marks, notifications: _Not
         store,
         storages,
         replicas,
+        base.services.get(Renames),
         folder,
         is_busy=lambda vmid: manager.gate.busy(vmid) is not None,
         before_run=lambda request: last_states.begin(request),

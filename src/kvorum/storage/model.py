@@ -170,3 +170,18 @@ class InvalidSetting(NamedTuple):
     key: str
     cause: str
     allowed: str
+
+
+class Stamp(msgspec.Struct, frozen=True, kw_only=True):
+    """Recognizes a disk's file on another node.
+
+    A directory can be on a file server although its storage is not marked as shared. The volume that has a
+    disk's name on the other node is then the disk itself, and must not be moved aside.
+    """
+
+    inode: int
+    changed_s: int
+
+    def is_of(self, earlier: Stamp) -> bool:
+        """Returns whether this may be a later stamp of the same file."""
+        return self.inode == earlier.inode and self.changed_s >= earlier.changed_s

@@ -22,7 +22,7 @@ _BASE = re.compile(r"(?:\d+/)?base-\d+-[^/]+/")
 _FOLDER = re.compile(r"(\d+)/[^/]+")
 _FILE = re.compile(r"(?:\d+/)?(?:vm|base)-(\d+)-[^/]+")
 _CLOUDINIT = re.compile(r"vm-\d+-cloudinit(?:\.[a-z0-9]+)?")
-_GENERATED = re.compile(r"(?:vm|base)-\d+-(?:disk-\d+|cloudinit|state-[\w-]+)(?:\.[a-z0-9]+)?")
+_GENERATED = re.compile(r"(?:vm|base)-\d+-(?:disk-\d+|cloudinit|(?:state|old)-[\w-]+)(?:\.[a-z0-9]+)?")
 _OTHER_CONTENT = frozenset({"iso", "import", "backup", "snippets", "vztmpl"})
 
 
@@ -81,6 +81,19 @@ def extension(volume: VolumeId) -> str:
 def suffix(volume: VolumeId, vmid: int) -> str:
     """Returns the part of a disk's name between its guest's id and its extension, such as ``disk-3``."""
     return file_name(volume).rpartition(f"-{vmid}-")[2].partition(".")[0]
+
+
+def rest(volume: VolumeId) -> str:
+    """Returns a disk's name without its guest's id and its format, such as ``disk-3`` or ``data.1``."""
+    return re.sub(r"^(?:vm|base)-\d+-|\.(?:raw|qcow2|vmdk)$", "", file_name(volume))
+
+
+def after_rename(name: str, old: VolumeId, new: VolumeId) -> str:
+    """Returns the volume id ``name`` after ``old`` has become ``new``. A linked clone keeps its base."""
+    storage, _, path = name.partition(":")
+    own = _own_name(VolumeId(storage, path))
+    is_renamed = (storage, own) == (old.storage, _own_name(old))
+    return name.removesuffix(own) + _own_name(new) if is_renamed else name
 
 
 def is_base(volume: VolumeId) -> bool:

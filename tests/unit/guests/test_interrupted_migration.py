@@ -27,6 +27,7 @@ from kvorum.guests.migration.recovery import recover_source, stopped_finisher
 from kvorum.guests.migration.source import Migration
 from kvorum.guests.qemu import block_nodes
 from kvorum.guests.snapshots.quiesce import resume_if_left_paused
+from kvorum.storage.renames import Renames
 from kvorum.store import MakeDirectory, Rename
 
 pytestmark = [
@@ -458,7 +459,8 @@ async def test_a_target_that_was_cut_off_for_long_boots_the_guest_only_after_a_c
 async def restart_target(world: World) -> None:
     """Starts the target's recovery anew, without a waiting QEMU, and waits until it has ended."""
     node = world.nodes["n2"]
-    node.incoming = target_module.Incoming(node.manager, node.storages, node.paths.state)
+    renames = node.services.get(Renames)
+    node.incoming = target_module.Incoming(node.manager, node.storages, renames, node.paths.state)
     await node.incoming.recover()
     await asyncio.wait_for(node.incoming._sessions[100].watcher, 20)
     await node.incoming.close()

@@ -76,7 +76,8 @@ def bytes_of(node: Node, root: Path) -> list[list[int]]:
     first_bytes = []
     for key in KEYS:
         volume = node.manager.registry.config(100).disks[key].volume
-        assert volume is not None and "replica" in volume.name
+        # Both nodes have the same directory here, so only the copy with another format gets its disk's name.
+        assert volume is not None and ("replica" in volume.name) == (key == "scsi0")
         command = ["qemu-img", "convert", "-U", "-O", "raw", str(node.storages.of(volume).path(volume))]
         subprocess.run([*command, str(root / "whole")], check=True)
         data = (root / "whole").read_bytes()
@@ -109,7 +110,7 @@ async def test_only_the_difference_is_sent_in_both_directions(replication: BothW
     replica = replication.at_source.replicas.read("100-0")
     assert replica is not None and set(replica.volumes) == {"scsi0"}
     remaining = [path.name for path in root.glob("local/images/100/*") if "replica" not in path.name]
-    assert remaining == []
+    assert remaining == ["vm-100-disk-1.qcow2"]
     assert await replication.run_back() == sum(map(bool, now)) * MIB  # scsi1 alone
     assert replication.replicas.read("100-0") is None
     assert bytes_of(target, root) == [now, now]

@@ -47,6 +47,10 @@ FINISHED = {
         f"'{VOLUME}' was not completed",
         files={"state/half-made/a.json": {"volume": VOLUME, "file": ""}, DISK: ""},
     ),
+    "rename": Left(
+        f"the rename of '{VOLUME}'",
+        files={"state/renames/a.json": {"vmid": 100, "old": VOLUME, "new": "local:100/vm-100-disk-9.raw"}},
+    ),
     "import": Left(
         "import of VM 100 was not completed",
         files={
@@ -95,7 +99,7 @@ STUCK = {
     **{
         f"damaged {name}": Left("check the file, then remove it", files={f"state/{name}.json": "["})
         for name in (
-            "half-made/a", "unfinished/a", "incoming/100", "backups/100", "restore-tests/100",
+            "half-made/a", "renames/a", "unfinished/a", "incoming/100", "backups/100", "restore-tests/100",
             "boot-tests/vms/100", "cluster-change", "qdevice-change",
         )
     },

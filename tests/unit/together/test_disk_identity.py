@@ -2,11 +2,16 @@
 
 from __future__ import annotations
 
+from unittest.mock import AsyncMock
+
 import pytest
-from three_nodes import ThreeNodes, until
+from three_nodes import TaskFailed, ThreeNodes, until
 
 from kvorum.core.errors import KvorumError
+from kvorum.guests.migration.source import Migration
 from kvorum.replication import failover, target
+from kvorum.replication.jobs import jobs
+from kvorum.storage import Storages
 
 LOCAL = "local:0.01,format=qcow2"
 
@@ -67,3 +72,47 @@ async def test_replication_leaves_borrowed_and_read_only_disks_alone(three_nodes
     path = "/kvorum/nodes/n1/replication/100-0/rollback"
     task = await three_nodes.run("POST", path, {"point": point["point"]})
     assert "scsi2 is omitted, because it is read-only" in task.log
+
+
+def names_of(cluster: ThreeNodes, vmid: int = 100) -> dict[str, str]:
+    return {key: disk.file for key, disk in cluster.config(vmid).disks.items()}
+
+
+async def migrate(cluster: ThreeNodes, node: str) -> str:
+    """Migrates VM 100 with its local disks, and returns the task's log."""
+    options = {"target": node, "online": True, "with-local-disks": True}
+    return (await cluster.run("POST", f"{cluster.vm(100)}/migrate", options)).log
+
+
+async def test_disks_keep_their_names_in_migrations(
+    three_nodes: ThreeNodes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await three_nodes.create(100, scsi0=LOCAL, scsi1="local:0.01")
+    await three_nodes.run("POST", f"{three_nodes.vm(100)}/status/start")
+    await three_nodes.replicate(100, "n2")
+    await three_nodes.write(100, 7)
+    names, n2, n3 = names_of(three_nodes), three_nodes["n2"], three_nodes["n3"]
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Migration, "_commit", AsyncMock(side_effect=KvorumError("no commit")))
+        with pytest.raises(TaskFailed, match="no commit"):
+            await migrate(three_nodes, "n2")
+    await until(lambda: all("replica" in name for name in n2.images()))
+    await until(lambda: holders(three_nodes) == {"n2"})
+
+    await n3.service(Storages).get("local").allocate(100, 1 << 20, "qcow2")
+    assert "WARN" not in await migrate(three_nodes, "n3")
+    assert names_of(three_nodes) == names and three_nodes.read(100) == 7
+    assert [name for name in n3.images() if name.startswith("vm-100-old-disk-0-")]
+    assert holders(three_nodes) == {"n2"}, "the history of the disks goes on"
+
+    await until(lambda: jobs(three_nodes.store)["100-0"].source == "n3")
+    await three_nodes.write(100, 8)
+    log = await migrate(three_nodes, "n2")
+    assert "only changes are sent" in log and "WARN" not in log
+    names["scsi1"] = names["scsi1"].replace(".raw", ".qcow2")
+    assert names_of(three_nodes) == names and three_nodes.read(100) == 8
+    await until(lambda: jobs(three_nodes.store)["100-0"].target == "n3")
+    assert "only changes are sent" in await migrate(three_nodes, "n3")
+    assert names_of(three_nodes) == names and three_nodes.read(100) == 8
+    assert len(n2.images()) == 2 and all("replica" in name for name in n2.images())

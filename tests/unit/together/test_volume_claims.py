@@ -30,6 +30,7 @@ from kvorum.replication.last_state import LastState
 from kvorum.replication.replica import Replica
 from kvorum.replication.target import Receiver
 from kvorum.storage import IncompleteVolumes, Storages
+from kvorum.storage.renames import Rename, Renames
 from kvorum.store import Delete
 from kvorum.store.memory import MemoryStore
 
@@ -263,6 +264,15 @@ async def reassigned(case: Case) -> AsyncIterator[None]:
 
 
 @contextlib.asynccontextmanager
+async def being_renamed(case: Case) -> AsyncIterator[None]:
+    """A running rename. ``qm disk cleanup`` would complete an interrupted one."""
+    with case.cluster["n1"].service(Renames)._intents.operation() as intent:
+        intent.write(Rename(vmid=OTHER, old=str(case.volume), new=f"local:{OTHER}/vm-{OTHER}-new.raw"))
+        yield
+        intent.remove()
+
+
+@contextlib.asynccontextmanager
 async def cloned(case: Case) -> AsyncIterator[None]:
     kind = case.storages.of(case.volume)
     clone = await kind.clone(case.volume, None, OTHER)
@@ -304,6 +314,7 @@ CLAIMS: dict[str, dict[str, MakeClaim]] = {
     "failover": {"VM 902 had it as scsi0 when this node failed": failed_over},
     "migration": {"which is migrating from 'n2'": migrating},
     "reassignment": {"being reassigned to VM 901": reassigned},
+    "rename": {"the rename of 'local:": being_renamed},
     "operation": {
         "the operation 'import' of VM 900": lambda case: (
             case.cluster["n1"].service(Unfinished).operation(OTHER, "import", volumes=[case.volume])
@@ -313,7 +324,7 @@ CLAIMS: dict[str, dict[str, MakeClaim]] = {
     "linked-clone": {"the linked clone 'local:": cloned},
 }
 """Maps each type of claim to ways of making one, by a part of the refusal."""
-FIRM = {"open", "linked-clone"}
+FIRM = {"open", "linked-clone", "rename"}
 
 
 @pytest.fixture

@@ -7,7 +7,7 @@ If replication has already copied a guest's disks to the target, the migration s
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 
 from kvorum.guests.config import GuestConfig
@@ -66,6 +66,16 @@ class Copies(ABC):
         migration must be the only operation that has used the disks since then.
 
         The caller must hold the guest (``Gate.hold``).
+        """
+
+    @abstractmethod
+    async def name(
+        self, config: GuestConfig, copy: Copy, keys: Collection[str], log: TaskLog
+    ) -> dict[str, str]:
+        """Give the copies of the disks ``keys`` the names of these disks, and return their volumes by key.
+
+        The guest must have the lock ``migrate``. If the migration fails, the target takes the names back.
+        Raises ``KvorumError``.
         """
 
     @abstractmethod

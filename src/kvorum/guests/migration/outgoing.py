@@ -28,6 +28,7 @@ from kvorum.guests.snapshots import tree
 from kvorum.interface import TaskLog
 from kvorum.storage import Storages
 from kvorum.storage.names import owner
+from kvorum.storage.renames import stamp_of
 from kvorum.store.node_versions import node_versions
 
 SIZE_DEADLINE_S = 60.0
@@ -215,6 +216,16 @@ class Outgoing:
         guest = self._manager.running(self._options.vmid)
         needed = await needed_processor(self._manager, guest) if guest else None
         return msgspec.structs.replace(request, processor=needed)
+
+    async def keeping_names(self, request: Request) -> Request:
+        """Returns the request with which the copies of the disks get the disks' names."""
+        disks = []
+        for disk in request.disks:
+            volume = VolumeId.parse(disk.volid)
+            is_copied = not (disk.shared or is_cloudinit(Disk(disk.volid, {})))
+            stamp = await stamp_of(self._storages.of(volume), volume) if is_copied else None
+            disks.append(msgspec.structs.replace(disk, stamp=stamp))
+        return msgspec.structs.replace(request, disks=disks, keeps_names=True)
 
     async def with_actual_sizes(self, request: Request) -> Request:
         """Returns the request with the actual size of each disk that will be copied.

@@ -12,6 +12,7 @@ import msgspec
 import psutil
 
 from kvorum.core import durable
+from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.guests.cloudinit import CloudInit
 from kvorum.guests.config import Disk, GuestConfig
@@ -33,15 +34,18 @@ from kvorum.guests.migration.request import (
 from kvorum.guests.migration.session import Session
 from kvorum.guests.qemu.disks import node_name
 from kvorum.guests.qemu.guest import RunningGuest
+from kvorum.guests.volumes.names import claim_name
 from kvorum.storage import StorageError, Storages, names
+from kvorum.storage.renames import Renames
 
 
 class Preparation:
     """Prepares this node for guests that migrate to it."""
 
-    def __init__(self, manager: GuestManager, storages: Storages) -> None:
+    def __init__(self, manager: GuestManager, storages: Storages, renames: Renames) -> None:
         self._manager = manager
         self._storages = storages
+        self._renames = renames
 
     async def check(self, request: Request, *, already_incoming: bool) -> list[str]:
         """Returns all reasons why the guest can't migrate to this node. Changes nothing.
@@ -117,6 +121,13 @@ class Preparation:
             return await CloudInit(self._storages).allocate(vmid, disk.storage, on_reserve, volume)
         kind = self._storages.get(disk.storage)
         format = disk.format if disk.format in kind.capabilities.formats else None
+        if session.request.keeps_names:
+            try:
+                name = await claim_name(self._renames, kind, vmid, volume, kind.check_new(format), disk.stamp)
+            except KvorumError as error:
+                session.warnings.append(f"{disk.key} can't keep the name '{volume}': {error}")
+            else:
+                return await kind.allocate(vmid, disk.size, format, names.file_name(name), on_reserve)
         try:
             # The copy of a base volume gets a new, unused number, and is named base-… only when complete.
             same_name = (

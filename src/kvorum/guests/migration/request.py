@@ -19,6 +19,7 @@ from kvorum.guests.migration import network
 from kvorum.guests.qemu.processor import Processor
 from kvorum.guests.snapshots import tree
 from kvorum.storage import StorageEntry
+from kvorum.storage.model import Stamp
 
 
 class DiskRequest(msgspec.Struct, frozen=True, kw_only=True):
@@ -32,6 +33,8 @@ class DiskRequest(msgspec.Struct, frozen=True, kw_only=True):
     size: int
     shared: bool
     """Whether the target can use the same volume, so that nothing is copied."""
+    stamp: Stamp | None = None
+    """Recognizes the source's volume, in case the target sees the same file. An older target ignores it."""
 
 
 class Request(msgspec.Struct, frozen=True, kw_only=True):
@@ -69,6 +72,8 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
     """The running guest's ``-cpu`` argument. An older source omits it, and an older target ignores it."""
     processor: Processor | None = None
     """What a guest that runs under KVM needs of the target's processor."""
+    keeps_names: bool = False
+    """Whether the target frees the disks' names for their copies. It is set if all nodes know disk ids."""
 
 
 def with_pending_volumes(config: GuestConfig) -> GuestConfig:
@@ -136,6 +141,8 @@ class Answer(msgspec.Struct, frozen=True, kw_only=True):
     disk_port: int = 0
     volumes: dict[str, str] = {}
     """The volume ids of the copied disks, by key."""
+    warnings: list[str] = []
+    """A sentence for each disk that can't keep its name. An older source ignores them."""
 
 
 class TargetFacts(msgspec.Struct, frozen=True, kw_only=True):

@@ -52,6 +52,8 @@ class Session:
     guest: RunningGuest | None = None
     announcer: Announcer = field(default_factory=Announcer)
     watcher: asyncio.Task[None] | None = None
+    warnings: list[str] = field(default_factory=list)
+    """What the source shall write to the task's log."""
     done: bool = False
     resumed: bool = False
     """Whether the guest runs here, or is being resumed."""

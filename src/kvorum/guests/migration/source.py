@@ -267,6 +267,12 @@ class Migration:
 
     async def _prepare(self) -> None:
         """Have the target check the request and prepare for the guest. Set up the local QEMU meanwhile."""
+        if any(not disk.shared for disk in self._request.disks) and disk_ids.are_used(self._manager.store):
+            self._request = await self._outgoing.keeping_names(self._request)
+            if self._replica is not None and (keys := list(self._request.copies)):
+                config = GuestConfig.parse(self._options.vmid, self._config_text)
+                copies = await self._services.copies.name(config, self._replica, keys, self._log)
+                self._request = msgspec.structs.replace(self._request, copies=copies)
         setup = asyncio.create_task(self._set_up())
         try:
             answer = await self._target.prepare(self._request)
@@ -274,6 +280,8 @@ class Migration:
             await asyncio.wait({setup})
         setup.result()
         self._answer = answer
+        for warning in answer.warnings:
+            self._log.warn(warning)
         for key, volume in self._request.copies.items():
             if self._answer.volumes.get(key) != volume:
                 raise MigrationFailed(f"node '{self._options.target}' did not accept its replica of {key}")

@@ -44,6 +44,7 @@ from kvorum.guests.qemu.nic import announce
 from kvorum.guests.registry import config_path, lock_of
 from kvorum.guests.snapshots.quiesce import thaw_later
 from kvorum.storage import Storages
+from kvorum.storage.renames import Renames
 from kvorum.store import Expect, Write
 
 log = logging.getLogger(__name__)
@@ -71,10 +72,10 @@ class Incomplete(GuestError):
 class Incoming:
     """All guests that are migrating to this node."""
 
-    def __init__(self, manager: GuestManager, storages: Storages, state: Path) -> None:
+    def __init__(self, manager: GuestManager, storages: Storages, renames: Renames, state: Path) -> None:
         self._manager = manager
         self._storages = storages
-        self._preparation = Preparation(manager, storages)
+        self._preparation = Preparation(manager, storages, renames)
         self._intents = IntentLog(state / "incoming", tuple[Request, dict[str, str]])
         self._sessions: dict[int, Session] = {}
         self._completed_tokens: dict[int, str] = {}
@@ -116,7 +117,7 @@ class Incoming:
         except BaseException:
             await asyncio.shield(self._roll_back(session, source_has_disks=True))
             raise
-        return answer
+        return msgspec.structs.replace(answer, warnings=session.warnings)
 
     async def resume(self, vmid: int, token: str) -> None:
         """Resume the guest after the source has moved the guest's configuration to this node.

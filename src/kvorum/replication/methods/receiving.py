@@ -40,6 +40,11 @@ class CompleteParameters(ReplicaPath):
     extra: Boolean = Field(False, description="Keep the point only until the next, and let no other expire.")
 
 
+class LendParameters(ReplicaPath):
+    config: str = Field(description="The guest's configuration, as text.")
+    keys: str = Field(description="The keys of the disks that the migration reuses, separated by spaces.")
+
+
 class PointParameters(ReplicaPath):
     point: str = Field(max_length=16, description="The id of the restore point to serve.")
 
@@ -112,6 +117,13 @@ async def open_volumes(ctx: Context, p: ReplicaPath) -> dict[str, object]:
 async def complete(ctx: Context, p: CompleteParameters) -> None:
     """Create a restore point from the data that the job's source has sent."""
     await ctx.service(Receiver).complete(p.id, p.point, p.at, p.config, p.sent, p.beside, p.extra)
+
+
+@method("POST", f"{_PATH}/lend", permission=NodeOnly(), where=Where.NODE, protected=True)
+async def lend(ctx: Context, p: LendParameters) -> dict[str, object]:
+    """Give a replica's volumes the names of the guest's disks, because the guest is migrating to them."""
+    answer: dict[str, object] = msgspec.to_builtins(await ctx.service(Receiver).lend(p.id, p.config, p.keys))
+    return answer
 
 
 @method("POST", f"{_PATH}/show", permission=NodeOnly(), where=Where.NODE, protected=True)

@@ -336,6 +336,10 @@ class ZfsPoolStorage(DiskStorage):
     def _disk_name(self, vmid: int, stem: str, format: str) -> str:
         return stem.removesuffix(".raw")
 
+    def _exists(self, volume: VolumeId) -> bool:
+        # A disk has no path while udev is busy, or after an interrupted rename.
+        return super()._exists(volume) or self._dataset(volume).rpartition("/")[2] in zfs.children(self.pool)
+
     def _used_numbers(self, vmid: int) -> frozenset[int]:
         prefixes = (f"vm-{vmid}-", f"base-{vmid}-")
         return numbers(name for name in zfs.children(self.pool) if name.startswith(prefixes))
