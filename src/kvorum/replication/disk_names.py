@@ -1,7 +1,7 @@
 """Gives a replica's volumes the names of the guest's disks, before the guest begins to use them.
 
-    replica = await names.lend(job, config, log.warn)    # before the commit of a failover or a migration
-    await names.take_back(job)                           # if that commit never comes
+    replica = await names.lend(job, config, keys, log.warn)    # before the commit of a failover or migration
+    await names.take_back(job)                                 # if that commit never comes
 
 The volumes are renamed before the commit and before any QEMU opens them. They are still the replica then, and
 its record lists the new names. So a failover or a migration can stop at any step without harm to the replica.
@@ -21,16 +21,18 @@ from kvorum.guests.registry import lock_of
 from kvorum.guests.volumes.names import claim_name
 from kvorum.replication.replica import Replica
 from kvorum.replication.replicas import Replicas, ReplicationError, name_suffix
-from kvorum.storage import Storages
+from kvorum.storage import Storages, names
 from kvorum.storage.renames import Renames
 from kvorum.store import Store
+
+TPM = "tpmstate0"
 
 
 class DiskNames:
     """Lends the names of disks to the replicas on this node."""
 
     def __init__(self, store: Store, storages: Storages, replicas: Replicas, renames: Renames) -> None:
-        self._store, self._storages, self._replicas, self.renames = store, storages, replicas, renames
+        self._store, self._storages, self._replicas, self._renames = store, storages, replicas, renames
 
     async def lend(
         self, job: str, config: GuestConfig, keys: Collection[str], warn: Callable[[str], None]
@@ -40,24 +42,47 @@ class DiskNames:
         Returns the replica's new record. A volume that can't get its disk's name keeps its own, with a
         warning. No volume is renamed while a node recognizes disks by their names. Raises ``KvorumError``.
         """
-        await self.renames.finish(config.vmid)
-        point = (await self._replica(job)).newest
+        point = (await self.settled(job)).newest
         if point is None or not disk_ids.are_used(self._store):
             return await self._replica(job)
         for key in sorted(point.disks.keys() & config.disks.keys() & {*keys}):
             volume, disk = VolumeId.parse(point.disks[key]), config.disks[key].volume
             assert disk is not None, "the caller passes the keys of local disks"
+            if key == TPM and self._storages.of(volume).format(volume) != "raw":
+                continue  # the guest gets a raw copy instead
             try:
                 if self._replicas.is_held(job):
                     raise ReplicationError("one of its restore points is being read")
                 kind, stamp = self._storages.of(volume), point.stamps.get(key)
-                name = await claim_name(self.renames, kind, config.vmid, disk, volume, stamp)
+                name = await claim_name(self._renames, kind, config.vmid, disk, volume, stamp)
                 if name != volume:
                     await self._replicas.set_lent(job, True)
-                    await self.renames.rename(volume, name)
+                    await self._renames.rename(volume, name)
             except KvorumError as error:
-                await self.renames.finish(config.vmid)  # the guest can't use a half-renamed volume
+                await self._renames.finish(config.vmid)  # the guest can't use a half-renamed volume
                 warn(f"{key} can't keep the name '{disk}': {error}")
+        return await self._replica(job)
+
+    async def for_raw_copy(
+        self, replica: Replica, config: GuestConfig, key: str, warn: Callable[[str], None]
+    ) -> str | None:
+        """Free the name of the disk ``key`` for a raw copy of its volume. Returns the name, or ``None``."""
+        point, disk = replica.newest, config.disks[key].volume
+        assert point is not None and disk is not None
+        volume = VolumeId.parse(point.disks[key])
+        kind = self._storages.of(volume)
+        if kind.format(volume) == "raw" or not disk_ids.are_used(self._store):
+            return None
+        try:
+            name = await claim_name(self._renames, kind, config.vmid, disk, "raw", point.stamps.get(key))
+        except KvorumError as error:
+            warn(f"{key} can't keep the name '{disk}': {error}")
+            return None
+        return names.file_name(name)
+
+    async def settled(self, job: str) -> Replica:
+        """Returns a replica's record, after completing an interrupted rename. Raises ``KvorumError``."""
+        await self._renames.finish((await self._replica(job)).vmid)
         return await self._replica(job)
 
     def is_used(self, replica: Replica) -> bool:
@@ -76,14 +101,13 @@ class DiskNames:
         replica = await self._replicas.current(job)
         if replica is None or not replica.lent:
             return
-        await self.renames.finish(replica.vmid)
-        replica = await self._replica(job)
+        replica = await self.settled(job)
         keys = {v: key for point in replica.points for key, v in point.disks.items()}
         for name, key in keys.items():
             volume = VolumeId.parse(name)
             kind = self._storages.of(volume)
             if await kind.exists(volume):
-                await self.renames.rename(
+                await self._renames.rename(
                     volume, kind.reassigned_name(volume, replica.vmid, name_suffix(job, key))
                 )
         await self._replicas.set_lent(job, False)

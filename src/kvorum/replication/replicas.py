@@ -361,13 +361,9 @@ class Replicas:
         paths = await asyncio.to_thread(lambda: list(self._folder.glob(f"{names.owner(old)}-*{SUFFIX}")))
         for job in (path.name.removesuffix(SUFFIX) for path in paths):
             with contextlib.suppress(Unreadable):  # a damaged record claims whatever its text names
-                if (
-                    replica := self._cache.get(job) or await asyncio.to_thread(self._record(job).read)
-                ) is None:
-                    continue
-                if (
-                    after := core.renamed(replica, lambda name: names.after_rename(name, old, new))
-                ) != replica:
+                replica = self._cache.get(job) or await asyncio.to_thread(self._record(job).read)
+                after = replica and core.renamed(replica, lambda name: names.after_rename(name, old, new))
+                if after is not None and after != replica:
                     await self._write(after)
 
     async def roll_back_volume(self, replica: Replica, volume: str, point: core.Point) -> None:

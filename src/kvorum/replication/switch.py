@@ -34,14 +34,13 @@ from kvorum.guests.snapshots.disks import Disks
 from kvorum.guests.volumes.unfinished import Unfinished, VolumeOperation
 from kvorum.interface import TaskLog
 from kvorum.replication import failover
+from kvorum.replication.disk_names import TPM
 from kvorum.replication.failover import Failover
 from kvorum.replication.jobs import FILE, changed, jobs
 from kvorum.replication.replica import Point, Replica
 from kvorum.replication.target import Receiver
 from kvorum.storage import Storages, convert
 from kvorum.store import Edit, File, Rename, Store, Write, edit_files
-
-TPM = "tpmstate0"
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,7 +68,7 @@ class Switch:
         self, manager: GuestManager, storages: Storages, unfinished: Unfinished, receiver: Receiver
     ) -> None:
         self._manager, self._storages, self._unfinished = manager, storages, unfinished
-        self._replicas, self._store = receiver.replicas, manager.store
+        self._replicas, self._names, self._store = receiver.replicas, receiver.names, manager.store
         self._committing = asyncio.Lock()
         """Every commit edits replication.cfg. Without turns, n guests would need n²/2 transactions."""
 
@@ -80,7 +79,7 @@ class Switch:
         guest's volumes there. The caller holds the guest's mutex and the job's replica, and has made sure
         that the guest runs nowhere. Raises ``KvorumError``. After an error, it is safe to call this again.
         """
-        vmid, store, replica = record.vmid, self._store, copy.replica
+        vmid, store = record.vmid, self._store
         if (begun := failover.unfinished(store, vmid)) is not None and begun.source != store.node:
             record = msgspec.structs.replace(record, source=begun.source)  # the node that has the disks
         if (waiting := self._manager.running(vmid)) is not None and waiting.record.incoming:
@@ -88,23 +87,28 @@ class Switch:
         judge = CopyJudge(store, record.source)
         before = GuestConfig.parse(vmid, file.text, file.path)
         earlier = _earlier_disks(store, before, copy, log)
+        # A guest that has no other node still has its disks here, and they keep their names.
+        named = copy.disks.keys() - earlier if record.source != store.node else set()
+        named &= local_disks(before, failover.read_shared_storages(store)).keys()
+        copy = await self._prepare(copy, before, named, log)
+        replica = copy.replica
         verdict = judge.verdict(before, {key: disk for key, disk in copy.disks.items() if key not in earlier})
         _warn(verdict, log)
         after = verdict.config.edit(failover.new_vmgenid_setting(store, verdict.config))
         for key in earlier:
             after = after.with_unused(Disk(copy.disks[key].volume, {}))
-        if replica is not None and (point := replica.newest) is not None:
-            # The TPM's state may be copied to a new volume, which lacks the earlier restore points.
-            if TPM not in point.disks and not after.template:
-                after = _with_earlier_points(judge, after, replica)
-            for volume in point.disks.values():
-                await self._replicas.roll_back_volume(replica, volume, point)
+        # The TPM's state may be copied to a new volume, which lacks the earlier restore points.
+        if replica is not None and TPM not in copy.disks and not after.template:
+            after = _with_earlier_points(judge, after, replica)
         record, saved_memory = _with_losses(record, before, after, failover.read_shared_storages(store))
         async with self._unfinished.operation(
             vmid, "start from replica", volumes=saved_memory, log=log
         ) as operation:
             if TPM in copy.disks and (state := after.disks.get(TPM)) is not None and state.volume is not None:
-                raw = await raw_tpm_state(self._storages, vmid, state.volume, operation)
+                name = None
+                if TPM in named and replica is not None:
+                    name = await self._names.for_raw_copy(replica, before, TPM, log.warn)
+                raw = await raw_tpm_state(self._storages, vmid, state.volume, operation, name)
                 after = replaced(after, state.volume, raw, state.size_bytes or 0)
             record = msgspec.structs.replace(record, settled=True, at=copy.at, guest=failover.identity(after))
             async with self._committing:
@@ -113,6 +117,19 @@ class Switch:
         what = "the disks of its replica" if replica is not None else "the copy of its disks"
         log.line(f"VM {vmid} uses {what} on node '{store.node}', as they were at {moment}")
         return record
+
+    async def _prepare(
+        self, copy: LocalCopy, config: GuestConfig, named: set[str], log: TaskLog
+    ) -> LocalCopy:
+        """Return a replica's volumes to the restore point, and name those in ``named`` like their disks."""
+        if copy.replica is None:
+            return copy
+        replica = await self._names.settled(copy.replica.job)
+        assert replica.newest is not None
+        # The rollback comes first, so that no half-written volume has the name of a disk.
+        for volume in replica.newest.disks.values():
+            await self._replicas.roll_back_volume(replica, volume, replica.newest)
+        return LocalCopy.of_replica(await self._names.lend(replica.job, config, named, log.warn))
 
     async def tidy(self, record: Failover, log: TaskLog) -> bool:
         """Clean up after the commit, so that the guest's configuration and its volumes agree.
@@ -157,7 +174,7 @@ class Switch:
             kind = self._storages.of(disk.volume)
             if kind.format(disk.volume) in kind.capabilities.clones:
                 bases[disk.file] = str(await kind.make_base(disk.volume))
-        await self._manager.registry.replace(config, renamed(config, bases), who="root@pam")
+        await self._manager.registry.replace(config, renamed(config, bases), who="root@pam", moved=bases)
 
     async def release_replica(self, record: Failover, log: TaskLog) -> bool:
         """Remove the replica after the commit, except for the volumes and snapshots that the guest has got.
@@ -287,16 +304,17 @@ def _with_earlier_points(judge: CopyJudge, config: GuestConfig, replica: Replica
 
 
 async def raw_tpm_state(
-    storages: Storages, vmid: int, volume: VolumeId, operation: VolumeOperation
+    storages: Storages, vmid: int, volume: VolumeId, operation: VolumeOperation, name: str | None
 ) -> VolumeId:
     """Returns the volume with the guest's TPM state in raw format, the only format that swtpm supports.
 
-    If ``volume`` is already raw, it is returned. Otherwise, it is copied to a new raw volume.
+    If ``volume`` is already raw, it is returned. Otherwise, it is copied to a new raw volume, which gets
+    the ``name`` or else the first free number.
     """
     kind = storages.of(volume)
     if kind.format(volume) == "raw":
         return volume
-    new = await kind.allocate(vmid, await kind.size(volume), "raw", on_reserve=operation.record_volume)
+    new = await kind.allocate(vmid, await kind.size(volume), "raw", name, operation.record_volume)
     async with (
         storages.volumes.open(volume, "a failover") as source,
         storages.volumes.writing(new, "a failover") as target,

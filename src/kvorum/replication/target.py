@@ -135,7 +135,13 @@ class Receiver:
                 break
             await asyncio.sleep(0.1)
         async with self.exclusive(request.job, while_served=True):
-            if (replica := await self._check_replica(request.job)) is not None and replica.lent:
+            replica = await self._check_replica(request.job)
+            node = self._store.node
+            if request.source != node and self._store.read(config_path(node, request.vmid)) is not None:
+                raise ReplicationError(
+                    f"VM {request.vmid} is now on node '{node}', so it gets no replica there"
+                )
+            if replica is not None and replica.lent:
                 await self._stop_serving(request.job)
                 await self.names.take_back(request.job)
             await self._before_run(request)

@@ -93,7 +93,7 @@ class Renames:
         """Free a name, by moving its volume aside if it has one. Returns why that is impossible, or "".
 
         ``stamp`` is of the disk that wants the name, on the disk's earlier node. The volume is moved only if
-        ``may_move`` accepts all claims on it.
+        ``may_move`` accepts a claim of each of its holders.
         """
         kind, vmid = self._storages.of(name), _owner(name)
         await self.finish(vmid)
@@ -101,8 +101,10 @@ class Renames:
             return ""
         if stamp is not None and (own := await stamp_of(kind, name)) is not None and own.is_of(stamp):
             return f"both nodes seem to use the same directory for storage '{name.storage}'"
-        for claim in (await self._storages.volumes.claims([name]))[name]:
-            if claim.strength is Strength.USES or not may_move(claim):
+        claims = (await self._storages.volumes.claims([name]))[name]
+        agreeing = {claim.holder for claim in claims if may_move(claim)}
+        for claim in claims:
+            if claim.strength is Strength.USES or claim.holder not in agreeing:
                 return f"'{name}' exists, and {claim.reason}"
         if await kind.clones(name):
             return f"'{name}' exists, and linked clones need it"

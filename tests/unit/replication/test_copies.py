@@ -106,12 +106,12 @@ async def test_only_the_difference_is_sent_in_both_directions(replication: BothW
         await target.manager.require_running(100).monitor.execute("stop")
     now = [1] * 4 + [0] * 5 + ([7, 8] if online else [0, 0]) + [0] * 5
     assert bytes_of(target, root) == [now, now]
-    # The volumes left at the source become the reverse job's replica, except for raw volumes.
+    # The volumes left at the source become the reverse job's replica. A raw volume is converted.
     replica = replication.at_source.replicas.read("100-0")
-    assert replica is not None and set(replica.volumes) == {"scsi0"}
+    assert replica is not None and set(replica.volumes) == set(KEYS)
     remaining = [path.name for path in root.glob("local/images/100/*") if "replica" not in path.name]
     assert remaining == ["vm-100-disk-1.qcow2"]
-    assert await replication.run_back() == sum(map(bool, now)) * MIB  # scsi1 alone
+    assert await replication.run_back() == 0
     assert replication.replicas.read("100-0") is None
     assert bytes_of(target, root) == [now, now]
     for disk in target.manager.registry.config(100).disks.values():

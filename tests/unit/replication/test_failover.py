@@ -162,7 +162,8 @@ def reads(lost: LostNode, pattern: int, at_mib: int) -> bool:
     config, results = lost.node.manager.registry.config(100), []
     for key in KEYS:
         volume = config.disks[key].volume
-        assert volume is not None and "replica" in volume.name
+        # Both nodes have the same directory here, so only the copy with another format gets its disk's name.
+        assert volume is not None and ("replica" in volume.name or volume.name == "100/vm-100-disk-1.qcow2")
         kind = lost.node.storages.of(volume)
         command = ["qemu-io", "-r", "-f", kind.format(volume), "-c", f"read -P {pattern} {at_mib}M 1M"]
         done = subprocess.run([*command, str(kind.path(volume))], check=False, capture_output=True, text=True)

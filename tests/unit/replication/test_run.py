@@ -192,7 +192,8 @@ async def test_a_guest_restarts_from_its_newest_restore_point_when_its_node_is_l
     config = target.manager.registry.config(100)
     for key in KEYS:
         volume = config.disks[key].volume
-        assert volume is not None and "replica" in volume.name
+        # Both nodes have the same directory here, so only the copy with another format gets its disk's name.
+        assert volume is not None and ("replica" in volume.name) == (key == "scsi0")
         kind = target.storages.of(volume)
         command = [
             "qemu-io",
@@ -206,14 +207,15 @@ async def test_a_guest_restarts_from_its_newest_restore_point_when_its_node_is_l
         read = subprocess.run(command, check=True, capture_output=True, text=True)
         assert "verification failed" not in read.stdout
     request = Request(job="100-0", vmid=100, guest="", source="n1", disks=())
-    for late_call in (replication.receiver.begin(request), replication.receiver.open("100-0")):
-        with pytest.raises(KvorumError, match="now runs from this replica on node 'n2'"):
-            await late_call  # a run of the old node, which is back
+    with pytest.raises(KvorumError, match="is now on node 'n2'"):
+        await replication.receiver.begin(request)  # a run of the old node, which is back
+    with pytest.raises(KvorumError, match="this node has no replica"):
+        await replication.receiver.open("100-0")
     await target.manager.start(100)
     await replication.receiver.remove("100-0")
     assert replication.replicas.read("100-0") is None
     assert await target.manager.require_running(100).refresh() == "running"
-    assert len(list(replication.world.root.glob("local/images/**/*replica*"))) == len(KEYS)
+    assert len(list(replication.world.root.glob("local/images/100/*"))) == 2 * len(KEYS)
 
 
 async def test_the_state_of_a_tpm_is_raw_after_a_takeover(replication: Replication) -> None:
@@ -311,7 +313,10 @@ async def test_a_takeover_on_zfs_gets_past_the_snapshot_of_an_interrupted_run(
     volume = VolumeId.parse(replication.replica().volumes["scsi0"][0])
     await kind.snapshot(volume, "replica-0123456789abcdef")  # its record was never written
     await replication.take_over()
-    assert replication.world.nodes["n2"].manager.registry.config(100).disks["scsi0"].volume == volume
+    assert (
+        replication.world.nodes["n2"].manager.registry.config(100).disks["scsi0"].file == "tank:vm-100-disk-0"
+    )
+    assert not await kind.exists(volume), "the replica's volume has got the disk's name"
 
 
 @pytest.mark.parametrize(

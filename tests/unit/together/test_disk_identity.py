@@ -8,6 +8,7 @@ import pytest
 from three_nodes import TaskFailed, ThreeNodes, until
 
 from kvorum.core.errors import KvorumError
+from kvorum.guests import disk_ids
 from kvorum.guests.migration.source import Migration
 from kvorum.replication import failover, target
 from kvorum.replication.jobs import jobs
@@ -116,3 +117,48 @@ async def test_disks_keep_their_names_in_migrations(
     assert "only changes are sent" in await migrate(three_nodes, "n3")
     assert names_of(three_nodes) == names and three_nodes.read(100) == 8
     assert len(n2.images()) == 2 and all("replica" in name for name in n2.images())
+
+
+async def test_a_failover_keeps_the_names_but_ends_the_other_replicas(three_nodes: ThreeNodes) -> None:
+    await three_nodes.create(100, scsi0=LOCAL, scsi1="local:0.01", tpmstate0="local:1")
+    await three_nodes.replicate(100, "n2")
+    await three_nodes.replicate(100, "n3", 1)
+    await three_nodes.call("PUT", "/cluster/replication/100-1", {"disable": True})
+    await until(lambda: holders(three_nodes) == {"n2", "n3"})
+    names = names_of(three_nodes)
+    names["scsi1"] = names["scsi1"].replace(".raw", ".qcow2")
+
+    await three_nodes["n1"].kill()
+    await three_nodes.run("POST", "/kvorum/nodes/n2/replicas/100-0/take-over", {"source-is-off": True})
+    assert names_of(three_nodes) == names and not holders(three_nodes)
+    await three_nodes["n1"].boot()
+    await three_nodes.run_replication(100)
+    await until(lambda: holders(three_nodes) == {"n1"})
+
+    # On the way back, the TPM's last state has the name that its copy wants.
+    assert "WARN" not in await migrate(three_nodes, "n1")
+    assert names_of(three_nodes) == names and "n3" not in holders(three_nodes)
+    leftovers = await three_nodes.call("GET", "/kvorum/nodes/n1/leftovers")
+    kept = [item["volume"].rpartition("/")[2] for item in leftovers if item["kind"] == "last-state"]
+    assert len(kept) == 3 and {*kept} <= {*three_nodes["n1"].images()}
+    assert sum(name.startswith("vm-100-old-") for name in kept) == 1
+
+
+async def test_disks_get_no_ids_and_replicas_no_names_while_a_node_is_old(
+    three_nodes: ThreeNodes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with monkeypatch.context() as patch:
+        patch.setattr(disk_ids, "are_used", lambda store: False)
+        await three_nodes.create(100, scsi0=LOCAL)
+        await three_nodes.run("POST", f"{three_nodes.vm(100)}/status/start")
+        await three_nodes.replicate(100, "n2")
+        await migrate(three_nodes, "n2")
+        await until(lambda: jobs(three_nodes.store)["100-0"].target == "n1")
+        await three_nodes.run_replication(100)
+        names = names_of(three_nodes)
+        assert "replica" in names["scsi0"] and disk_ids.read(three_nodes.store, 100) is None
+    await until(lambda: holders(three_nodes) == {"n1"})
+    assert "(changes)" in (await three_nodes.run_replication(100)).log
+    assert disk_ids.read(three_nodes.store, 100) and holders(three_nodes) == {"n1"}
+    await migrate(three_nodes, "n1")
+    assert names_of(three_nodes) == names

@@ -190,8 +190,10 @@ async def test_replicate_and_migrate_to_the_replica(cluster: ThreeNodes) -> None
     await cluster.run_replication(100)
     await cluster["n2"].service(Receiver).end("100-0")  # instead of waiting until the replica is closed
     assert not active(cluster)
-    await cluster.run("POST", f"{cluster.vm(100)}/migrate", {"target": "n2"})
-    assert "replica" in cluster.config(100).disks["scsi0"].file and await read(cluster, 100) == 8
+    name = cluster.config(100).disks["scsi0"].file
+    task = await cluster.run("POST", f"{cluster.vm(100)}/migrate", {"target": "n2"})
+    assert "only changes are sent" in task.log
+    assert cluster.config(100).disks["scsi0"].file == name and await read(cluster, 100) == 8
     for node in ("n1", "n2"):
         await cluster[node].restart_daemon()  # ends the job's run in the other direction
 
