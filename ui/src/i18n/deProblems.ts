@@ -128,7 +128,7 @@ export const deProblems: Shape<typeof enProblems> = {
     "qdevice-package-missing":
       "Knoten {node} fehlt die Stimme des QDevice.|Führen Sie dort „apt install {packages}“ aus.",
     "bridge-without-vlans":
-      "Die Bridge {bridge} auf {node} gibt keine VLANs an ihre Netzwerkkarte weiter. VMs mit VLAN-Tag erreichen das Netzwerk nicht.|Tragen Sie die erlaubten VLANs (bridge_vids) ein; das braucht das Paket ifupdown2. Oder stoppen Sie diese VMs, und schalten Sie „VLAN aware“ aus.",
+      "Die Bridge {bridge} auf {node} gibt keine VLANs an ihre Netzwerkkarte weiter. VMs mit VLAN-Tag erreichen das Netzwerk nicht.|Tragen Sie die erlaubten VLANs (bridge_vids) ein; das braucht das Paket ifupdown2. Oder stoppen Sie diese VMs, und schalten Sie „VLANs unterstützen“ aus.",
     "fence-agent-missing":
       "Auf {node} fehlt der Fence-Agent {agent}. Der Knoten kann {fenced} nicht ausschalten.|Führen Sie auf {node} „apt install fence-agents“ aus.",
     "fence-secret-readable":
@@ -145,6 +145,18 @@ export const deProblems: Shape<typeof enProblems> = {
       "Knoten {node} hat mehr Probleme, als er melden kann. Nicht aufgeführt: {count}.|Beheben Sie die aufgeführten Probleme des Knotens. Danach erscheinen die übrigen.",
     "guest-storage-unusable":
       "VM {vmid} kann keine Festplatten öffnen, weil die Storage-Konfiguration ungültig ist.|Wenden Sie sich an den Administrator des Clusters. Falls die VM läuft, stoppen Sie sie bis dahin nicht.",
+    "fence-agent-unusable":
+      "Knoten {node} kann {fenced} mit dem Fence-Agent {agent} nicht ausschalten.|{reason}",
+    "tpm-package-missing":
+      "Knoten {node} hat VMs mit TPM, aber kein {packages}. Neue TPMs bekommen daher kein Zertifikat für die Attestierung.|Führen Sie dort „apt install {packages}“ aus.",
+    "check-hangs":
+      "Die Prüfung „{check}“ läuft auf {node} seit über {seconds} s, daher kann diese Liste unvollständig sein.|Suchen Sie die Festplatte oder den Server, auf den {node} wartet. Bleibt dieser Eintrag, führen Sie dort „systemctl restart pvedaemon“ aus.",
+    "list-too-long":
+      "Es gibt mehr Probleme, als diese Liste fasst. Nicht aufgeführt: {count}.|Beheben Sie die aufgeführten Probleme. „pvenode problems --node KNOTEN“ zeigt die eines einzelnen Knotens.",
+    "guest-unchecked":
+      "VM {vmid} hat vielleicht Probleme, die ihr Knoten {node} nicht meldet.|Bleibt dieser Eintrag, wenden Sie sich an den Administrator des Knotens.",
+    "storage-unchecked":
+      "Storage {storage} hat vielleicht Probleme, die einige Knoten nicht melden.|Bleibt dieser Eintrag, wenden Sie sich an den Administrator dieser Knoten.",
     "guest-unreachable":
       "VM {vmid} lässt sich nicht verwalten: Ihr Knoten {node} ist offline oder schreibgeschützt.|Wenden Sie sich an den Administrator des Knotens.",
   },
