@@ -59,6 +59,16 @@ async def domains(request: web.Request) -> web.Response:
     return data([pam, pve, *([corp] if request.app[WORLD].directory else [])])
 
 
+async def users(request: web.Request) -> web.Response:
+    """Lists only root. The views of users and rights are tested with a real daemon (test_settings.py)."""
+    tokens = [{"tokenid": name, "expire": 0, **token} for name, token in request.app[WORLD].tokens.items()]
+    return data([{"userid": "root@pam", "enable": 1, "expire": 0, "groups": "", "tokens": tokens}])
+
+
+async def acl(request: web.Request) -> web.Response:
+    return data([])
+
+
 async def sync_jobs(request: web.Request) -> web.Response:
     return data([{"id": id, **job} for id, job in request.app[WORLD].sync_jobs.items()])
 

@@ -126,6 +126,8 @@ def application(world: World) -> web.Application:
     app.router.add_put(f"{api}/access/password", fake_access.set_password)
     for path, handler in (
         (f"{api}/access/domains", fake_access.domains),
+        (f"{api}/access/users", fake_access.users),
+        (f"{api}/access/acl", fake_access.acl),
         (f"{api}/access/permissions", fake_access.permissions),
         (f"{api}/access/tfa/{{user}}", fake_access.factors),
         (f"{api}/access/users/{{user}}/token", fake_access.tokens),

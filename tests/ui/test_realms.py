@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from guest_steps import open_section
+from guest_steps import choose, open_section
 from playwright.sync_api import Page, expect
 
 
@@ -30,11 +30,11 @@ def test_a_job_syncs_a_realm_and_a_dry_run_says_what_would_change(page: Page, se
         "enable-new": "1",
     }
     assert server.world.requests[-1] == ("POST", "/cluster/jobs/realm-sync/sync-corp", sent)
-    row.get_by_role("button", name="Disable: sync-corp").click()
+    choose(page, "sync-corp", "Disable")
     expect(row).to_contain_text("disabled")
-    row.get_by_role("button", name="Dry run: sync-corp").click()
+    choose(page, "sync-corp", "Dry run")
     expect(page.get_by_text("dry run: nothing was changed")).to_be_visible()
-    row.get_by_role("button", name="Remove: sync-corp").click()
+    choose(page, "sync-corp", "Remove")
     expect(jobs).to_contain_text("There are no sync jobs")
 
 

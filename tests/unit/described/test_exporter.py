@@ -14,7 +14,7 @@ from proxmoxer import ProxmoxAPI
 from pve_exporter.collector import CollectorsOptions, collect_pve
 
 if TYPE_CHECKING:
-    from conftest import Served
+    from served_node import Served
 
 EVERYTHING = CollectorsOptions(*(True for _ in CollectorsOptions._fields))
 pytestmark = pytest.mark.slow

@@ -18,7 +18,7 @@ import pytest
 from depth import thorough
 
 if TYPE_CHECKING:
-    from conftest import Served
+    from served_node import Served
 
 SOAK = bool(os.environ.get("KVORUM_SOAK"))
 LIMITS = ("--max-time", "600", "--max-examples", "150") if SOAK else ("--max-examples", "2", "--seed", "1")

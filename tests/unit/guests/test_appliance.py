@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import io
 import shutil
-import tarfile
 from pathlib import Path
 from typing import Any
 
 import pytest
 from guests_world import Lines, MemoryStore, Node
+from sample_appliance import DISK, OVF, write_ova
 from stand_ins import Everything
 
 from kvorum.core.errors import KvorumError
@@ -20,20 +19,6 @@ from kvorum.storage.methods import appliance as content
 
 pytestmark = pytest.mark.skipif(not shutil.which("qemu-img"), reason="no qemu-img here")
 
-RASD = "http://schemas.dmtf.org/wbem/wscim/1/cim-schema/2/CIM_ResourceAllocationSettingData"
-OVF = f"""<Envelope xmlns:rasd="{RASD}">
-<References><File id="f" href="disk.img"/></References>
-<DiskSection><Disk diskId="d" fileRef="f"/></DiskSection>
-<VirtualSystem id="web"><VirtualHardwareSection>
-<Item><rasd:InstanceID>1</rasd:InstanceID><rasd:ResourceType>3</rasd:ResourceType>
-<rasd:VirtualQuantity>2</rasd:VirtualQuantity></Item>
-<Item><rasd:InstanceID>2</rasd:InstanceID><rasd:ResourceType>20</rasd:ResourceType></Item>
-<Item><rasd:InstanceID>3</rasd:InstanceID><rasd:ResourceType>17</rasd:ResourceType>
-<rasd:Parent>2</rasd:Parent><rasd:HostResource>ovf:/disk/d</rasd:HostResource></Item>
-<Item><rasd:InstanceID>4</rasd:InstanceID><rasd:ResourceType>10</rasd:ResourceType></Item>
-<Item><rasd:InstanceID>5</rasd:InstanceID><rasd:ResourceType>15</rasd:ResourceType></Item>
-</VirtualHardwareSection></VirtualSystem></Envelope>""".encode()
-DISK = b"boot".ljust(510, b"\0") + b"\x55\xaa" + b"\0" * (2 << 20)
 FACTS: Any = None
 """A placeholder for the host's facts, which are not needed because these tests start no guest."""
 
@@ -52,11 +37,7 @@ class World:
         await self.store.write("storage.cfg", f"dir: local\n\tpath {self.root}/vz\n\tcontent images,import\n")
         for folder in ("vz/import", "appliance"):
             (self.root / folder).mkdir(parents=True)
-        with tarfile.open(self.root / "vz/import/x.ova", "w") as tar:
-            for name, data in (("x.ovf", OVF), ("disk.img", DISK)):
-                info = tarfile.TarInfo(name)
-                info.size = len(data)
-                tar.addfile(info, io.BytesIO(data))
+        write_ova(self.root / "vz/import/x.ova")
         (self.root / "appliance/x.ovf").write_bytes(OVF)
         (self.root / "appliance/disk.img").write_bytes(DISK)
 

@@ -134,7 +134,11 @@ describe("the data that a change makes stale", () => {
     ["the jobs' file", { name: "store", data: { path: "jobs.cfg" } }, [["backup jobs"], ["realm-sync"]]],
     ["the replication jobs' file", { name: "store", data: { path: "replication.cfg" } }, [["replication"]]],
     ["the notifications' file", { name: "store", data: { path: "notifications.cfg" } }, [["notifications"]]],
-    ["the users' file", { name: "store", data: { path: "user.cfg" } }, [["account"], ["rights"], ["pools"]]],
+    [
+      "the users' file",
+      { name: "store", data: { path: "user.cfg" } },
+      [["account"], ["rights"], ["pools"], ["access"]],
+    ],
     ["any other file: nothing", { name: "store", data: { path: "vzdump.cron" } }, []],
     ["the membership", { name: "cluster", data: { quorate: true, online: [], offline: [] } }, CLUSTER],
   ])("%s", (_, change, stale) => {

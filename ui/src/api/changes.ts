@@ -110,7 +110,9 @@ const GUEST_KEYS = ["config", "pending", "snapshots", "guest", "migrate", "cloud
 /** Data that comes from other configuration files, by the file's path. */
 const KEYS_BY_FILE = new Map<string, KeyPrefix[]>([
   ["corosync.conf", CLUSTER_KEYS],
-  ["user.cfg", [["account"], ["rights"], ["pools"]]],
+  ["user.cfg", [["account"], ["rights"], ["pools"], ["access"]]],
+  ["domains.cfg", [["realms"]]],
+  ["datacenter.cfg", [["options"]]],
   ["storage.cfg", [["storage entries"], ["storages"]]],
   ["backup-state.json", [["last backups"]]],
   ["jobs.cfg", [["backup jobs"], ["realm-sync"]]],

@@ -35,7 +35,7 @@ const UNAVAILABLE_POLL_MS = 30_000;
 const NODE_STATUS_MS = 10_000;
 /** The polling interval for links, clocks and the QDevice, which have no events. */
 export const POLL_MS = 10_000;
-const REALMS_KEY = "realms";
+export const REALMS_KEY = "realms";
 /**
  * How often a failed request about a guest is retried.
  * During a migration, the guest's node may briefly be unknown.

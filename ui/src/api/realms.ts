@@ -1,13 +1,27 @@
 /** The page's requests for realms, and for the jobs that sync them. */
 
 import { useQuery } from "@tanstack/react-query";
-import { call, type Parameters } from "./client";
-import { callAndRefresh } from "./live";
+import { call, type Parameters, type Verb } from "./client";
+import { callAndRefresh, liveData, REALMS_KEY } from "./live";
 import type { Flag } from "./types";
 
 const JOBS_PATH = "/cluster/jobs/realm-sync";
 /** The polling interval for sync jobs, whose runs have no events. */
 const POLL_MS = 10_000;
+
+export const realmPath = (realm: string): string => `/access/domains/${encodeURIComponent(realm)}`;
+
+/** Returns a realm's settings, without its secret. */
+export const readRealm = (realm: string) => call<object>("GET", realmPath(realm));
+export const addRealm = (settings: Parameters) => changeRealms("POST", "/access/domains", settings);
+export const changeRealm = (realm: string, changes: Parameters) =>
+  changeRealms("PUT", realmPath(realm), changes);
+export const removeRealm = (realm: string) => changeRealms("DELETE", realmPath(realm));
+
+async function changeRealms(verb: Verb, path: string, parameters?: Parameters): Promise<void> {
+  await call(verb, path, parameters);
+  void liveData.invalidateQueries({ queryKey: [REALMS_KEY] });
+}
 
 /** A row of GET /cluster/jobs/realm-sync. Times are Unix seconds. */
 export interface SyncJob {
@@ -32,6 +46,8 @@ export const useSyncJobs = () =>
 
 export const addSyncJob = (id: string, settings: Parameters): Promise<void> =>
   callAndRefresh("POST", jobPath(id), settings);
+export const changeSyncJob = (id: string, settings: Parameters): Promise<void> =>
+  callAndRefresh("PUT", jobPath(id), settings);
 export const switchSyncJob = ({ id, realm, schedule, enabled }: SyncJob): Promise<void> =>
   callAndRefresh("PUT", jobPath(id), { realm, schedule, enabled: enabled ? 0 : 1 });
 export const removeSyncJob = (id: string): Promise<void> => callAndRefresh("DELETE", jobPath(id));
@@ -42,7 +58,7 @@ export const removeSyncJob = (id: string): Promise<void> => callAndRefresh("DELE
  */
 export function syncNow(job: SyncJob, dryRun: boolean): Promise<string> {
   const { scope, "remove-vanished": removeVanished, "enable-new": enableNew } = job;
-  return call<string>("POST", `/access/domains/${encodeURIComponent(job.realm)}/sync`, {
+  return call<string>("POST", `${realmPath(job.realm)}/sync`, {
     scope,
     "remove-vanished": removeVanished,
     "enable-new": enableNew === undefined ? undefined : Number(enableNew),

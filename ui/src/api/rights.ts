@@ -21,7 +21,7 @@ export function privilegeChecker(granted: Granted | null | undefined): May {
   if (!granted) return () => true;
   return (path, ...privileges) => {
     if (path.endsWith("/*"))
-      return privileges.some((privilege) => isGrantedWithin(granted, path.slice(0, -2), privilege));
+      return privileges.some((privilege) => isGrantedWithin(granted, path.slice(0, -2) || "/", privilege));
     const onPath = granted[path];
     if (onPath) return privileges.some((privilege) => privilege in onPath);
     for (let ancestor = parentPath(path); ancestor !== undefined; ancestor = parentPath(ancestor)) {
@@ -41,7 +41,8 @@ export function isGrantedWithin(
 ): boolean {
   if (!granted || privilegeChecker(granted)(path, privilege)) return true;
   return Object.entries(granted).some(
-    ([otherPath, privileges]) => otherPath.startsWith(`${path}/`) && privilege in privileges,
+    ([otherPath, privileges]) =>
+      otherPath.startsWith(path === "/" ? path : `${path}/`) && privilege in privileges,
   );
 }
 

@@ -47,3 +47,18 @@ async function startTask(
 function storagePath(node: string, storage: string): string {
   return `${nodePath(node)}/storage/${encodeURIComponent(storage)}`;
 }
+
+/** The answer of GET …/import-metadata, which describes the VM in an OVA or OVF file. */
+export interface Appliance {
+  "create-args": Readonly<Record<string, string | number>>;
+  /** The volumes to import, by the disk's key. */
+  disks: Readonly<Record<string, string>>;
+  net: Readonly<Record<string, { model: string; macaddr?: string }>>;
+  warnings: readonly { type: string }[];
+}
+
+export const useAppliance = (node: string, storage: string, volid: string) =>
+  useLive<Appliance>(
+    ["appliance", node, volid],
+    `${nodePath(node)}/storage/${encodeURIComponent(storage)}/import-metadata?volume=${encodeURIComponent(volid)}`,
+  );

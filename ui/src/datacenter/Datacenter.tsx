@@ -19,6 +19,15 @@ const StoragesTab = laterView(async () => (await import("../storage/StoragesTab"
 const JobsTab = laterView(async () => (await import("../backup/JobsTab")).JobsTab);
 const JobsOverview = laterView(async () => (await import("../replication/JobsOverview")).JobsOverview);
 const HaTab = laterView(async () => (await import("../ha/HaTab")).HaTab);
+const ClusterLogTab = laterView(async () => (await import("../logs/ClusterLogTab")).ClusterLogTab);
+const JournalTab = laterView(async () => (await import("../logs/Journal")).JournalTab);
+const UsersTab = laterView(async () => (await import("../access/UsersTab")).UsersTab);
+const PermissionsTab = laterView(async () => (await import("../access/PermissionsTab")).PermissionsTab);
+const AllTokensTab = laterView(async () => (await import("../access/AllTokensTab")).AllTokensTab);
+const ClusterOptionsTab = laterView(
+  async () => (await import("../settings/ClusterOptionsTab")).ClusterOptionsTab,
+);
+const CertificatesTab = laterView(async () => (await import("../settings/CertificatesTab")).CertificatesTab);
 const PoolsTab = laterView(async () => (await import("../pools/PoolsTab")).PoolsTab);
 const RealmsTab = laterView(async () => (await import("../realms/RealmsTab")).RealmsTab);
 const NotificationsTab = laterView(
@@ -59,10 +68,17 @@ export function Datacenter({ cluster, route }: { cluster: Cluster; route: Datace
     tasks: () => (
       <TasksPanel scope={{ nodes: nodeNames(false), offline: nodeNames(true) }} emptyText={t.tasks.none} />
     ),
+    log: () => <ClusterLogTab />,
+    journal: () => <JournalTab cluster={cluster} />,
     cluster: () => <ClusterTab cluster={cluster} />,
-    realms: () => <RealmsTab />,
+    users: () => <UsersTab cluster={cluster} />,
+    permissions: () => <PermissionsTab cluster={cluster} />,
+    tokens: () => <AllTokensTab cluster={cluster} />,
+    realms: () => <RealmsTab cluster={cluster} />,
     pools: () => <PoolsTab cluster={cluster} />,
     notifications: () => <NotificationsTab />,
+    options: () => <ClusterOptionsTab cluster={cluster} />,
+    certificates: () => <CertificatesTab cluster={cluster} />,
   };
   return (
     <>

@@ -54,3 +54,10 @@ export function storagesFor(rows: readonly StorageRow[] | undefined, content: st
     (row) => row.active !== 0 && row.active !== false && row.content.split(",").includes(content),
   );
 }
+
+/** Returns the interfaces that a guest's network card can be connected to. */
+export function bridgesOf<Row extends { iface: string; type?: string }>(rows: readonly Row[] = []): Row[] {
+  return rows.filter(
+    ({ type, iface }) => type === "bridge" || type === "OVSBridge" || iface.startsWith("vmbr"),
+  );
+}

@@ -6,6 +6,7 @@ import { useText } from "../i18n/text";
 import { CheckField, plain, SelectField, type Option } from "../shell/fields";
 import { Field } from "../shell/form";
 import type { Values } from "./model";
+import { bridgesOf } from "./disk";
 
 type Errors = Readonly<Record<string, string>>;
 
@@ -146,9 +147,7 @@ interface NicProps {
 export function NicFields({ node, nic, onChange, error }: NicProps) {
   const t = useText();
   const bridges = useBridges(node);
-  const bridgeRows = (bridges.data ?? []).filter(
-    ({ type, iface }) => type === "bridge" || type === "OVSBridge" || iface.startsWith("vmbr"),
-  );
+  const bridgeRows = bridgesOf(bridges.data);
   const set = (key: string, value: string | undefined) => {
     const options = Object.fromEntries(
       Object.entries({ ...nic.options, [key]: value }).filter(([, option]) => option),

@@ -14,7 +14,7 @@ export const deRealms: typeof enRealms = {
     jobs: "Synchronisierungsjobs",
     none: "Es gibt keine Synchronisierungsjobs. Ein Job übernimmt Benutzer und Gruppen aus einem Verzeichnis.",
     noDirectory:
-      "Nur Realms vom Typ LDAP oder Active Directory lassen sich synchronisieren. Fügen Sie einen mit „pveum realm add“ hinzu.",
+      "Nur Realms vom Typ LDAP oder Active Directory lassen sich synchronisieren. Fügen Sie zuerst einen hinzu.",
     add: "Hinzufügen",
     addTitle: "Einen Realm regelmäßig synchronisieren",
     job: "Job",

@@ -44,6 +44,8 @@ export const deStorage: Shape<typeof enStorage> = {
     stopWord: "Abbrechen",
     repeat: "Erneut hochladen",
     failed: (name) => `${name} wurde nicht hochgeladen`,
+    import: "Importieren",
+    importOf: (name) => `${name} importieren`,
     restoreOf: (name) => `${name} wiederherstellen`,
     deleteWord: "Löschen",
     deleteOf: (name) => `${name} löschen`,

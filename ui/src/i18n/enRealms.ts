@@ -12,8 +12,7 @@ export const enRealms = {
     } as Readonly<Record<string, string>>,
     jobs: "Sync jobs",
     none: "There are no sync jobs. A job copies users and groups from a directory.",
-    noDirectory:
-      "Only realms of type LDAP or Active Directory can be synced. Add one with “pveum realm add”.",
+    noDirectory: "Only realms of type LDAP or Active Directory can be synced. Add one first.",
     add: "Add",
     addTitle: "Sync a realm regularly",
     job: "Job",

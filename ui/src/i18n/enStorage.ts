@@ -41,6 +41,8 @@ export const enStorage = {
     stopWord: "Stop",
     repeat: "Upload again",
     failed: (name: string) => `${name} was not uploaded`,
+    import: "Import",
+    importOf: (name: string) => `Import ${name}`,
     restoreOf: (name: string) => `Restore ${name}`,
     deleteWord: "Delete",
     deleteOf: (name: string) => `Delete ${name}`,

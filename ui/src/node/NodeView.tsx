@@ -23,6 +23,7 @@ import { StoragesTable } from "./StoragesTable";
 import type { Cluster, Node } from "../tree/model";
 
 const NetworkTab = laterView(async () => (await import("../network/NetworkTab")).default);
+const Journal = laterView(async () => (await import("../logs/Journal")).Journal);
 const TerminalConsole = laterView(async () => (await import("../console/TerminalConsole")).TerminalConsole);
 
 export function NodeView({
@@ -44,6 +45,7 @@ export function NodeView({
     summary: () => <Summary node={node} cluster={cluster} status={status.data} canAudit={canAudit} />,
     network: () => <NetworkTab node={node.name} />,
     shell: () => <TerminalConsole path={nodePath(node.name)} label={node.name} />,
+    journal: () => <Journal node={node.name} />,
     tasks: () => <TasksPanel scope={{ nodes: [node.name] }} emptyText={t.nodeView.noTasks} />,
   };
   return (

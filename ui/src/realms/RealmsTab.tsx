@@ -1,9 +1,17 @@
 /** Settings → Realms: the realms for logins, and the jobs that sync them with their directories. */
 
 import { useState } from "react";
-import { Alert, Button } from "@patternfly/react-core";
+import { Alert } from "@patternfly/react-core";
 import { useRealms } from "../api/live";
-import { addSyncJob, removeSyncJob, switchSyncJob, syncNow, useSyncJobs, type SyncJob } from "../api/realms";
+import {
+  addSyncJob,
+  changeSyncJob,
+  removeSyncJob,
+  switchSyncJob,
+  syncNow,
+  useSyncJobs,
+  type SyncJob,
+} from "../api/realms";
 import { useRights } from "../api/rights";
 import type { Realm } from "../api/types";
 import { useLanguage, useText } from "../i18n/text";
@@ -11,41 +19,23 @@ import { moment } from "../i18n/units";
 import { Dialog } from "../shell/Dialog";
 import { CheckField, plain, SelectField, toOptions } from "../shell/fields";
 import { Field, useAttempt } from "../shell/form";
+import { RowMenu } from "../shell/Menu";
 import { Act, Panel } from "../shell/parts";
 import { Table, wide } from "../shell/Table";
 import { useTaskFocus } from "../tasks/focus";
+import type { Cluster } from "../tree/model";
+import { RealmList } from "./RealmList";
 
 const DIRECTORY_TYPES = ["ldap", "ad"];
 const VANISHED = ["entry", "acl", "properties"] as const;
 
-export function RealmsTab() {
-  const t = useText();
+export function RealmsTab({ cluster }: { cluster: Cluster }) {
   const realms = useRealms().data ?? [];
+  const seesJobs = useRights()("/", "Sys.Audit");
   return (
     <div className="kv-stack">
-      <Panel title={t.tab.realms}>
-        <div className="kv-scroll">
-          <table className="kv-table">
-            <thead>
-              <tr>
-                <th scope="col">{t.realms.realm}</th>
-                <th scope="col">{t.realms.type}</th>
-                <th scope="col">{t.account.comment}</th>
-              </tr>
-            </thead>
-            <tbody>
-              {realms.map(({ realm, type, comment }) => (
-                <tr key={realm}>
-                  <th scope="row">{realm}</th>
-                  <td>{t.realms.types[type] ?? type}</td>
-                  <td>{comment}</td>
-                </tr>
-              ))}
-            </tbody>
-          </table>
-        </div>
-      </Panel>
-      <SyncJobs directories={realms.filter(({ type }) => DIRECTORY_TYPES.includes(type))} />
+      <RealmList cluster={cluster} />
+      {seesJobs && <SyncJobs directories={realms.filter(({ type }) => DIRECTORY_TYPES.includes(type))} />}
     </div>
   );
 }
@@ -56,23 +46,17 @@ function SyncJobs({ directories }: { directories: readonly Realm[] }) {
   const hasRight = useRights();
   const { follow } = useTaskFocus();
   const { failure, attempt } = useAttempt();
-  const [adding, setAdding] = useState(false);
+  const [dialog, setDialog] = useState<{ job?: SyncJob }>();
   const missingRight = ["Realm.AllocateUser", "User.Modify"].find(
     (name) => !hasRight(name === "User.Modify" ? "/access/groups" : "/access/realm", name),
   );
   const refused = missingRight && t.rights.lacks(missingRight);
   const formatTime = (seconds: number | undefined) => (seconds ? moment(seconds, language, new Date()) : "–");
-  const actionButton = (text: string, job: SyncJob, action: () => Promise<void>) => (
-    <Button
-      variant="link"
-      isInline
-      isDisabled={refused !== undefined}
-      aria-label={`${text}: ${job.id}`}
-      onClick={() => void attempt(action)}
-    >
-      {text}
-    </Button>
-  );
+  const action = (name: string, run: () => Promise<void>) => ({
+    name,
+    refused,
+    run: () => void attempt(run),
+  });
   return (
     <Panel
       title={t.realms.jobs}
@@ -80,7 +64,7 @@ function SyncJobs({ directories }: { directories: readonly Realm[] }) {
         <Act
           name={t.realms.add}
           refused={refused ?? (directories.length === 0 ? t.realms.noDirectory : undefined)}
-          onClick={() => setAdding(true)}
+          onClick={() => setDialog({})}
         />
       }
     >
@@ -103,40 +87,55 @@ function SyncJobs({ directories }: { directories: readonly Realm[] }) {
               <td className="kv-mono">{job.schedule}</td>
               <td className="kv-wide">{formatTime(job["last-run"])}</td>
               <td className="kv-wide">{job.enabled ? formatTime(job["next-run"]) : t.realms.off}</td>
-              <td className="kv-acts">
-                <span>
-                  {actionButton(t.realms.dryRun, job, async () => follow(await syncNow(job, true)))}
-                  {actionButton(t.realms.run, job, async () => follow(await syncNow(job, false)))}
-                  {actionButton(job.enabled ? t.realms.disable : t.realms.enable, job, () =>
-                    switchSyncJob(job),
-                  )}
-                  {actionButton(t.account.remove, job, () => removeSyncJob(job.id))}
-                </span>
-              </td>
+              <RowMenu
+                name={job.id}
+                actions={[
+                  { name: t.ha.edit, refused, run: () => setDialog({ job }) },
+                  action(t.realms.dryRun, async () => follow(await syncNow(job, true))),
+                  action(t.realms.run, async () => follow(await syncNow(job, false))),
+                  action(job.enabled ? t.realms.disable : t.realms.enable, () => switchSyncJob(job)),
+                  action(t.account.remove, () => removeSyncJob(job.id)),
+                ]}
+              />
             </tr>
           ))}
         </Table>
       )}
-      {adding && (
-        <AddDialog realms={directories.map(({ realm }) => realm)} onClose={() => setAdding(false)} />
+      {dialog && (
+        <JobDialog
+          job={dialog.job}
+          realms={directories.map(({ realm }) => realm)}
+          onClose={() => setDialog(undefined)}
+        />
       )}
     </Panel>
   );
 }
 
-function AddDialog({ realms, onClose }: { realms: readonly string[]; onClose: () => void }) {
+/** Adds a sync job, or changes `job`. */
+function JobDialog({
+  realms,
+  job,
+  onClose,
+}: {
+  realms: readonly string[];
+  job?: SyncJob;
+  onClose: () => void;
+}) {
   const t = useText();
-  const [realm, setRealm] = useState(realms[0] ?? "");
-  const [id, setId] = useState(`sync-${realm}`);
-  const [schedule, setSchedule] = useState("hourly");
-  const [scope, setScope] = useState("both");
-  const [vanished, setVanished] = useState<readonly string[]>([]);
-  const [enableNew, setEnableNew] = useState(true);
+  const [realm, setRealm] = useState(job?.realm ?? realms[0] ?? "");
+  const [id, setId] = useState(job?.id ?? `sync-${realm}`);
+  const [schedule, setSchedule] = useState(job?.schedule ?? "hourly");
+  const [scope, setScope] = useState(job?.scope ?? "both");
+  const [vanished, setVanished] = useState<readonly string[]>(
+    VANISHED.filter((kind) => job?.["remove-vanished"]?.includes(kind)),
+  );
+  const [enableNew, setEnableNew] = useState(Boolean(job?.["enable-new"] ?? true));
   const { errors, attempt, ...state } = useAttempt("id", "schedule", "scope", "realm");
   const submit = () =>
     attempt(async () => {
-      const removed = vanished.length > 0 ? vanished.join(";") : undefined;
-      await addSyncJob(id, {
+      const removed = vanished.length > 0 ? vanished.join(";") : job && "none";
+      await (job ? changeSyncJob : addSyncJob)(id, {
         realm,
         schedule,
         scope,
@@ -149,9 +148,9 @@ function AddDialog({ realms, onClose }: { realms: readonly string[]; onClose: ()
     setVanished(VANISHED.filter((other) => (other === kind ? on : vanished.includes(other))));
   return (
     <Dialog
-      title={t.realms.addTitle}
+      title={job ? t.storageEntries.editOf(id) : t.realms.addTitle}
       attempt={state}
-      submit={t.realms.add}
+      submit={job ? t.ha.save : t.realms.add}
       ready={id !== "" && schedule !== ""}
       onSubmit={() => void submit()}
       onClose={onClose}
@@ -162,9 +161,17 @@ function AddDialog({ realms, onClose }: { realms: readonly string[]; onClose: ()
         value={realm}
         options={plain(realms)}
         onChange={setRealm}
+        isDisabled={job !== undefined}
         error={errors.realm}
       />
-      <Field id="id" label={t.realms.job} value={id} onChange={setId} error={errors.id} />
+      <Field
+        id="id"
+        label={t.realms.job}
+        value={id}
+        onChange={setId}
+        isDisabled={job !== undefined}
+        error={errors.id}
+      />
       <SelectField
         id="schedule"
         label={t.realms.schedule}

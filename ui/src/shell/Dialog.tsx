@@ -13,6 +13,8 @@ interface Props {
   ready?: boolean;
   danger?: boolean;
   large?: boolean;
+  /** A selector for the element that gets the focus first. */
+  focus?: string;
   onSubmit?: () => void;
   onClose: () => void;
   /** Additional buttons before "Cancel". */
@@ -27,6 +29,7 @@ export function Dialog({
   ready = true,
   danger,
   large,
+  focus,
   onSubmit,
   onClose,
   more,
@@ -34,7 +37,13 @@ export function Dialog({
 }: Props) {
   const t = useText();
   return (
-    <Modal isOpen variant={large ? "medium" : "small"} aria-labelledby="dialog-title" onClose={onClose}>
+    <Modal
+      isOpen
+      variant={large ? "medium" : "small"}
+      aria-labelledby="dialog-title"
+      elementToFocus={focus}
+      onClose={onClose}
+    >
       <ModalHeader title={title} labelId="dialog-title" titleIconVariant={danger ? "warning" : undefined} />
       <ModalBody>
         <Form

@@ -10,7 +10,8 @@ export function PlaceTabs({ route }: { route: TabRoute }) {
   const may = useRights();
   const active = route.tab ?? "summary";
   const tabs = tabsBeside(route).filter((other) => other.tab === active || maySee(other, may));
-  return tabs.length > 1 && <TabLinks tabs={tabs} active={active} />;
+  // Another set of tabs gets a new list, which would otherwise keep its scroll buttons.
+  return tabs.length > 1 && <TabLinks key={tabs.map(({ tab }) => tab).join()} tabs={tabs} active={active} />;
 }
 
 function TabLinks({ tabs, active }: { tabs: readonly TabRoute[]; active: string }) {

@@ -16,8 +16,18 @@ const SECTIONS = {
   nodes: ["nodes"],
   storage: ["storage"],
   protection: ["backups", "replication", "ha"],
-  activity: ["tasks"],
-  settings: ["cluster", "realms", "pools", "notifications"],
+  activity: ["tasks", "log", "journal"],
+  settings: [
+    "cluster",
+    "users",
+    "permissions",
+    "tokens",
+    "realms",
+    "pools",
+    "notifications",
+    "options",
+    "certificates",
+  ],
 } as const;
 
 export type Section = keyof typeof SECTIONS;
@@ -29,7 +39,7 @@ export const SECTION_NAMES = Object.keys(SECTIONS) as Section[];
  */
 export const TABS = {
   datacenter: [...new Set(Object.values(SECTIONS).flat())],
-  node: ["summary", "network", "shell", "tasks"],
+  node: ["summary", "network", "shell", "tasks", "journal"],
   guest: [
     "summary",
     "console",
@@ -55,13 +65,22 @@ const DATACENTER_NEEDS: Partial<Record<Tab<"datacenter">, readonly Need[]>> = {
   ha: [["/", "Sys.Audit"]],
   notifications: [["/", "Mapping.Audit"]],
   pools: [["/", "Pool.Audit"]],
-  realms: [["/", "Sys.Audit"]],
+  realms: [["/access/realm", "Realm.Allocate", "Sys.Audit"]],
+  users: [["/access/groups/*", "User.Modify", "Group.Allocate", "Sys.Audit"]],
+  permissions: [
+    ["/access", "Sys.Audit", "Sys.Modify"],
+    ["/*", "Permissions.Modify"],
+  ],
+  options: [["/", "Sys.Audit"]],
+  certificates: [["/nodes/*", "Sys.Audit", "Sys.Modify"]],
+  journal: [["/nodes/*", "Sys.Syslog"]],
 };
 
 /** The privilege that a tab needs on its node or guest. */
 const OWN_NEEDS: Partial<Record<Tab<"node" | "guest">, string>> = {
   network: "Sys.Audit",
   shell: "Sys.Console",
+  journal: "Sys.Syslog",
   console: "VM.Console",
 };
 

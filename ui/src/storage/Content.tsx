@@ -1,4 +1,4 @@
-/** The content of a storage, with buttons to upload, download, restore and delete files. */
+/** The content of a storage, with buttons to upload, download, restore, import and delete files. */
 
 import { useState, type DragEvent } from "react";
 import { Alert, Button, Spinner, Tooltip } from "@patternfly/react-core";
@@ -18,14 +18,16 @@ import { SortedTable } from "../shell/SortedTable";
 import { wide } from "../shell/Table";
 import { useTaskFocus } from "../tasks/focus";
 import type { Node, Storage } from "../tree/model";
+import { isAppliance } from "./appliance";
 import { DownloadDialog } from "./DownloadDialog";
+import { ImportDialog } from "./ImportDialog";
 import { uploadableTypes, fileName, sortVolumes } from "./model";
 import { UploadDialog } from "./UploadDialog";
 
 type DialogState =
   | { action: "upload"; file?: File }
   | { action: "download" }
-  | { action: "delete" | "restore"; volume: VolumeRow };
+  | { action: "delete" | "restore" | "import"; volume: VolumeRow };
 
 export default function Content({ storage, nodes }: { storage: Storage; nodes: Node[] }) {
   const t = useText();
@@ -41,6 +43,7 @@ export default function Content({ storage, nodes }: { storage: Storage; nodes: N
       (hasRight("/", "Sys.Audit") && hasRight("/", "Sys.Modify")));
   const granted = useGranted().data;
   const canRestore = ["VM.Allocate", "VM.Backup"].some((right) => isGrantedWithin(granted, "/vms", right));
+  const canImport = hasRight("/vms/*", "VM.Allocate");
   const guests = nodes.flatMap((entry) => entry.guests);
   const [dialog, setDialog] = useState<DialogState>();
   const close = () => setDialog(undefined);
@@ -82,6 +85,7 @@ export default function Content({ storage, nodes }: { storage: Storage; nodes: N
             now={content.dataUpdatedAt / 1000}
             guests={guests.map(({ vmid }) => vmid)}
             onRestore={canRestore ? (volume) => setDialog({ action: "restore", volume }) : undefined}
+            onImport={canImport ? (volume) => setDialog({ action: "import", volume }) : undefined}
             onDelete={
               hasRight(path, "Datastore.Allocate")
                 ? (volume) => setDialog({ action: "delete", volume })
@@ -96,6 +100,9 @@ export default function Content({ storage, nodes }: { storage: Storage; nodes: N
       {dialog?.action === "download" && <DownloadDialog {...dialogProps} />}
       {dialog?.action === "restore" && (
         <RestoreDialog row={{ ...dialog.volume, node }} guests={guests} onClose={close} />
+      )}
+      {dialog?.action === "import" && (
+        <ImportDialog node={node} storage={name} volid={dialog.volume.volid} onClose={close} />
       )}
       {dialog?.action === "delete" && (
         <DeleteDialog node={node} storage={name} volume={dialog.volume} onClose={close} />
@@ -176,10 +183,11 @@ interface VolumesProps {
   /** The ids of all existing guests. */
   guests: readonly number[];
   onRestore: ((volume: VolumeRow) => void) | undefined;
+  onImport: ((volume: VolumeRow) => void) | undefined;
   onDelete: ((volume: VolumeRow) => void) | undefined;
 }
 
-function Volumes({ rows, now, guests, onRestore, onDelete }: VolumesProps) {
+function Volumes({ rows, now, guests, onRestore, onImport, onDelete }: VolumesProps) {
   const { t, language } = useLanguage();
   const types = t.files.types as Readonly<Record<string, string>>;
   return (
@@ -219,6 +227,16 @@ function Volumes({ rows, now, guests, onRestore, onDelete }: VolumesProps) {
                       onClick={() => onRestore(row)}
                     >
                       {t.backup.restore}
+                    </Button>
+                  )}
+                  {isAppliance(volid) && onImport && (
+                    <Button
+                      variant="link"
+                      isInline
+                      aria-label={t.files.importOf(fileName(volid))}
+                      onClick={() => onImport(row)}
+                    >
+                      {t.files.import}
                     </Button>
                   )}
                   {owner !== undefined ? (

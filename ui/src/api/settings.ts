@@ -1,0 +1,32 @@
+/** The requests for the cluster's options, and for the nodes' certificates. */
+
+import { call, type Parameters } from "./client";
+import { callAndRefresh, useLive } from "./live";
+import { nodePath } from "./paths";
+
+/** The answer of GET /cluster/options. Most options with several properties are objects. */
+export type Options = Readonly<Record<string, unknown>>;
+
+export const useOptions = () => useLive<Options>(["options"], "/cluster/options");
+export const readOptions = () => call<Options>("GET", "/cluster/options");
+export const changeOptions = (changes: Parameters) => callAndRefresh("PUT", "/cluster/options", changes);
+
+/** A row of GET /nodes/{node}/certificates/info. An invalid certificate has only a file name and a text. */
+export interface CertificateRow {
+  filename: string;
+  pem: string;
+  fingerprint?: string;
+  issuer?: string;
+  san?: string[];
+  /** In Unix seconds. */
+  notafter?: number;
+}
+
+export const useCertificates = (node: string) =>
+  useLive<CertificateRow[]>(["certificate", node, "all"], `${nodePath(node)}/certificates/info`);
+export const installCertificate = (node: string, values: Parameters) =>
+  callAndRefresh("POST", `${nodePath(node)}/certificates/custom`, { ...values, force: 1 });
+export const removeCertificate = (node: string) =>
+  callAndRefresh("DELETE", `${nodePath(node)}/certificates/custom`);
+export const renewCertificate = (node: string) =>
+  callAndRefresh("POST", `/kvorum${nodePath(node)}/certificates`, { force: 1 });

@@ -1,0 +1,34 @@
+/** Converts the cluster's options to a form's values and back. A property is named OPTION.PROPERTY. Pure. */
+
+import type { Options } from "../api/settings";
+import { readProperties } from "../guest/properties";
+import { filled, valuesOf, withDelete, type Values } from "../shell/values";
+
+const WITH_PROPERTIES = ["bwlimit", "crs", "ha", "migration", "next-id", "replication", "webauthn"];
+
+function propertiesOf(value: unknown): Values {
+  return typeof value === "string" ? readProperties(value, "type") : valuesOf(value ?? {});
+}
+
+export function flatten(options: Options): Values {
+  const properties = WITH_PROPERTIES.flatMap((option) =>
+    Object.entries(propertiesOf(options[option])).map(([key, value]) => [`${option}.${key}`, value] as const),
+  );
+  return { ...valuesOf(options), ...Object.fromEntries(properties) };
+}
+
+/** Returns the parameters that apply `changes`. An option keeps the properties that they don't name. */
+export function parametersFor(options: Options, changes: Values): Values {
+  const texts: Record<string, string> = {};
+  for (const [name, value] of Object.entries(changes)) {
+    const [option = name, key] = name.split(".");
+    if (key === undefined) texts[option] = value;
+    else {
+      const properties = filled({ ...propertiesOf(texts[option] ?? options[option]), [key]: value });
+      texts[option] = Object.entries(properties)
+        .map((pair) => pair.join("="))
+        .join();
+    }
+  }
+  return withDelete(texts);
+}

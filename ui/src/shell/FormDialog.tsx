@@ -1,0 +1,186 @@
+/** Dialogs that need no code of their own: a form from a list of fields, and a question before a removal. */
+
+import { useState, type ReactNode } from "react";
+import { FormGroup, TextInput } from "@patternfly/react-core";
+import { useText } from "../i18n/text";
+import { Dialog } from "./Dialog";
+import { CheckField, SelectField, type Option } from "./fields";
+import { Field, Help, useAttempt } from "./form";
+import { itemsOf, type Values } from "./values";
+
+export interface FieldSpec {
+  /** The name of the API's parameter. The server's error for it appears at the field. */
+  name: string;
+  label: string;
+  /**
+   * The default is one line of text. `check` holds "0" or "1", `list` holds options separated by commas,
+   * and `file` holds a text that the user pastes, or loads from a file.
+   */
+  kind?: "whole" | "secret" | "check" | "select" | "list" | "date" | "lines" | "file";
+  options?: readonly Option[];
+  hint?: string;
+  placeholder?: string;
+  isRequired?: boolean;
+  isDisabled?: boolean;
+  /** Whether the field is folded away under "More settings". */
+  isRare?: boolean;
+}
+
+interface Props {
+  title: string;
+  submit: string;
+  initial: Values;
+  /** Returns the fields for the current values. */
+  fields: (values: Values) => readonly (FieldSpec | false)[];
+  /** Gets the values of the fields that are shown. The dialog closes after a success. */
+  save: (values: Values) => Promise<unknown>;
+  onClose: () => void;
+  large?: boolean;
+  /** Stands above the fields. */
+  children?: ReactNode;
+}
+
+export function FormDialog({ initial, fields, save, onClose, children, ...frame }: Props) {
+  const t = useText();
+  const [edits, setEdits] = useState<Values>({});
+  const values = { ...initial, ...edits };
+  const specs = fields(values).filter((spec) => spec !== false);
+  const shown = Object.fromEntries(specs.map(({ name }) => [name, values[name] ?? ""]));
+  const { errors, attempt, ...state } = useAttempt(...Object.keys(shown));
+  const rare = specs.filter(({ isRare }) => isRare);
+  const draw = (spec: FieldSpec) => (
+    <Input
+      key={spec.name}
+      spec={spec}
+      value={shown[spec.name] ?? ""}
+      error={errors[spec.name]}
+      onChange={(value) => setEdits((earlier) => ({ ...earlier, [spec.name]: value }))}
+    />
+  );
+  return (
+    <Dialog
+      {...frame}
+      focus="#dialog-form :is(input, select, textarea)"
+      attempt={state}
+      ready={specs.every(({ name, isRequired }) => !isRequired || shown[name] !== "")}
+      onSubmit={() => void attempt(() => save(shown).then(onClose))}
+      onClose={onClose}
+    >
+      {children}
+      {specs.filter(({ isRare }) => !isRare).map(draw)}
+      {rare.length > 0 && (
+        <details className="kv-more" open={rare.some(({ name }) => name in errors) || undefined}>
+          <summary>{t.lists.moreSettings}</summary>
+          <div>{rare.map(draw)}</div>
+        </details>
+      )}
+    </Dialog>
+  );
+}
+
+interface InputProps {
+  spec: FieldSpec;
+  value: string;
+  error: string | undefined;
+  onChange: (value: string) => void;
+}
+
+function Input({ spec, value, error, onChange }: InputProps) {
+  const t = useText();
+  const { name, label, kind, hint, options = [], isDisabled, placeholder } = spec;
+  const id = `field-${name}`;
+  const common = { id, label, value, hint, error, isDisabled, onChange };
+  if (kind === "select") return <SelectField {...common} options={options} />;
+  if (kind === "check") {
+    const toggle = (on: boolean) => onChange(on ? "1" : "0");
+    return (
+      <CheckField
+        id={id}
+        label={label}
+        description={error ?? hint}
+        checked={value === "1"}
+        onChange={toggle}
+      />
+    );
+  }
+  if (kind === undefined || kind === "whole")
+    return <Field {...common} holds={kind} placeholder={placeholder} />;
+  if (kind === "secret") return <Field {...common} secret="new-password" placeholder={placeholder} />;
+  const described = { id, value, "aria-describedby": hint || error ? `${id}-help` : undefined };
+  return (
+    <FormGroup label={label} fieldId={id} role={kind === "list" ? "group" : undefined}>
+      {kind === "list" && <Choices id={id} options={options} value={value} onChange={onChange} />}
+      {kind === "date" && <TextInput {...described} type="date" onChange={(_, day) => onChange(day)} />}
+      {(kind === "lines" || kind === "file") && (
+        <textarea
+          {...described}
+          className="kv-coded"
+          rows={4}
+          spellCheck={false}
+          placeholder={placeholder}
+          onChange={({ target }) => onChange(target.value)}
+        />
+      )}
+      {kind === "file" && (
+        <input
+          type="file"
+          className="kv-file"
+          aria-label={t.lists.fromFile(label)}
+          onChange={({ target }) => void target.files?.[0]?.text().then(onChange)}
+        />
+      )}
+      <Help id={id} hint={hint} error={error} />
+    </FormGroup>
+  );
+}
+
+function Choices({
+  id,
+  options,
+  value,
+  onChange,
+}: Pick<InputProps, "value" | "onChange"> & { id: string; options: readonly Option[] }) {
+  const chosen = itemsOf(value);
+  const toggle = (item: string, on: boolean) =>
+    onChange((on ? [...chosen, item] : chosen.filter((other) => other !== item)).join());
+  return (
+    <div className="kv-choices kv-flowing">
+      {options.map(({ value: item, label }) => (
+        <CheckField
+          key={item}
+          id={`${id}-${item}`}
+          label={label}
+          checked={chosen.includes(item)}
+          onChange={(on) => toggle(item, on)}
+        />
+      ))}
+    </div>
+  );
+}
+
+interface ConfirmProps {
+  title: string;
+  /** Says what follows from the action. */
+  text: string;
+  /** The default is "Remove". */
+  submit?: string;
+  run: () => Promise<unknown>;
+  onClose: () => void;
+}
+
+export function ConfirmDialog({ title, text, submit, run, onClose }: ConfirmProps) {
+  const t = useText();
+  const { attempt, ...state } = useAttempt();
+  return (
+    <Dialog
+      title={title}
+      attempt={state}
+      submit={submit ?? t.account.remove}
+      danger
+      onSubmit={() => void attempt(() => run().then(onClose))}
+      onClose={onClose}
+    >
+      <p>{text}</p>
+    </Dialog>
+  );
+}

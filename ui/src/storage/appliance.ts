@@ -1,0 +1,27 @@
+/** Converts the description of an OVA or OVF file to the settings of a new guest. Pure. */
+
+import type { Settings } from "../api/guest";
+import type { Appliance } from "../api/storage";
+import { printNic } from "../guest/properties";
+import { filled, type Values } from "../shell/values";
+
+export const isAppliance = (volid: string): boolean => /^[^:]+:import\/[^/]+\.ov[af]$/i.test(volid);
+
+/** Returns the API's parameters. Without a bridge, the guest gets no network cards. */
+export function applianceSettings(appliance: Appliance, form: Values): Settings {
+  const { storage = "", bridge = "", keepMacs, name, ...rest } = form;
+  const disks = Object.entries(appliance.disks).map(
+    ([key, file]) => [key, `${storage}:0,import-from=${file}`] as const,
+  );
+  const nics = Object.entries(bridge === "" ? {} : appliance.net).map(
+    ([key, { model, macaddr = "" }]) =>
+      [key, printNic({ model, mac: keepMacs === "1" ? macaddr : "", options: { bridge } })] as const,
+  );
+  return {
+    ...appliance["create-args"],
+    ...Object.fromEntries([...disks, ...nics]),
+    efidisk0: appliance["create-args"].bios === "ovmf" ? `${storage}:1,efitype=4m` : undefined,
+    name: name || undefined,
+    ...filled(rest),
+  };
+}
