@@ -121,7 +121,7 @@ class Preparation:
             return await CloudInit(self._storages).allocate(vmid, disk.storage, on_reserve, volume)
         kind = self._storages.get(disk.storage)
         format = disk.format if disk.format in kind.capabilities.formats else None
-        if session.request.keeps_names:
+        if session.request.keeps_names and disk.storage == volume.storage and names.is_own(vmid, volume):
             try:
                 name = await claim_name(self._renames, kind, vmid, volume, kind.check_new(format), disk.stamp)
             except KvorumError as error:
