@@ -553,6 +553,7 @@ NOT_KILLED = {
     "POST /nodes/{node}/vzdump": "the next daemon removes lock and partial file: tests/unit/backup",
     "POST /kvorum/nodes/{node}/replication/{id}/run": "cut at each step in tests/unit/replication",
     "POST /kvorum/nodes/{node}/replicas/{id}/take-over": "one write of the store decides",
+    "POST /kvorum/nodes/{node}/copies/{vmid}/recover": "its volumes are recorded first, then as take-over",
     "POST /kvorum/nodes/{node}/replicas/{id}/clone": "recorded like a clone, which is killed",
     "POST /kvorum/nodes/{node}/replicas/{id}/boot-test": "its VM is recorded first",
     "POST /kvorum/nodes/{node}/replication/{id}/rollback": "the VM stays locked until it is repeated",

@@ -17,7 +17,7 @@ from kvorum.interface import Peers, plain, to_json
 from kvorum.replication.jobs import jobs
 from kvorum.replication.replica import Replica
 from kvorum.replication.source import Sender, Sent
-from kvorum.replication.takeover import take_over
+from kvorum.replication.takeover import Takeovers
 from kvorum.replication.target import Receiver, Request
 
 MIB = 1 << 20
@@ -38,7 +38,7 @@ class DirectPeers(Peers):
     ) -> object:  # fmt: skip
         job, action = path.split("/")[-2:]
         values = dict(parameters or {})
-        if action == self.gone_at:
+        if action in (self.gone_at, "holding"):
             raise Unreachable(f"node '{node}' can't be reached")
         if action == "begin":
             request = msgspec.json.decode(str(values["request"]), type=Request)
@@ -114,10 +114,15 @@ class Replication:
 
     async def take_over(self) -> None:
         """Makes n2 take over the guest, as after the loss of n1."""
-        node = self.world.nodes["n2"]
-        await take_over(
-            node.manager, node.storages, node.unfinished, self.receiver, "100-0", "root@pam", self.log
-        )
+        takeovers, store = self.world.nodes["n2"].services.get(Takeovers), self.world.shared
+        before, changed = store.membership, msgspec.structs.replace
+        members = tuple(changed(member, online=member.name != "n1") for member in before.members)
+        store.set_membership(changed(before, members=members))
+        try:
+            copy = await takeovers.find(100, job="100-0")
+            await takeovers.use(100, copy, confirmed=True, who="root@pam", log=self.log)
+        finally:
+            store.set_membership(before)
 
     async def write(self, byte: int, at_mib: int) -> None:
         monitor = self.source.manager.require_running(100).monitor

@@ -54,6 +54,7 @@ DISK_IDS = Feature("disk-ids", "Disks that keep their names", "0.3")
 FAILOVER_HANDOVER = Feature("failover-handover", "A failed node that ends its own failovers", "0.3")
 EXTRA_POINTS = Feature("extra-points", "A restore point outside the schedule", "0.3")
 REPLICA_AGE = Feature("replica-age", "A limit on the age of replicas", "0.3")
+OFF_RECORDS = Feature("off-records", "A lasting record that a lost node is off", "0.3")
 FEATURES: tuple[Feature, ...] = (
     SIGNED_PARAMETERS,
     HIGH_AVAILABILITY,
@@ -70,6 +71,7 @@ FEATURES: tuple[Feature, ...] = (
     FAILOVER_HANDOVER,
     EXTRA_POINTS,
     REPLICA_AGE,
+    OFF_RECORDS,
 )
 """The features that were added after 0.1.0. Only append to this list: older nodes rely on these names."""
 

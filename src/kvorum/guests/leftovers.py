@@ -24,9 +24,12 @@ from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.registry import SUSPENDED, owners
 from kvorum.interface import TaskLog
 from kvorum.storage import Storages, Volume
-from kvorum.storage.names import is_generated
+from kvorum.storage.claims import names_in
+from kvorum.storage.names import is_generated, suffix
 
 LogLine = Callable[[str], None]
+_FORMER_REPLICA = re.compile(r"replica-\d+-[a-z]+\d+-[0-9a-f]{6}")
+"""The name of a disk that a guest has got from a replica."""
 _CLEANUP_HINT = (
     "the node cleans up when the cluster has quorum and the storage answers, or when you run "
     "'qm disk cleanup'"
@@ -46,7 +49,7 @@ class Leftover(msgspec.Struct, frozen=True, kw_only=True):
       is on another node
     - ``lock``: a guest's lock that no task holds
     - ``last-state``: a guest's old disk, kept after this node failed and the guest started from a replica
-    - ``replica``: a replica whose job was deleted or has another target
+    - ``replica``: a replica whose job or guest is gone, or whose job has another target
     """
     vmid: int = 0
     """The id of the guest that the leftover belongs to; 0 if there is none."""
@@ -67,9 +70,12 @@ class Keeper(ABC):
     async def find(self) -> list[Leftover]:
         """Returns a ``Leftover`` for each item that this service keeps."""
 
-    @abstractmethod
-    async def remove(self, vmid: int, log: TaskLog) -> None:
-        """Remove the data that this service keeps for a guest. Raises ``KvorumError``."""
+    async def remove(self, vmid: int, log: TaskLog, *, insist: bool = False) -> None:
+        """Remove a guest's last state, if this service keeps one. Raises ``KvorumError``.
+
+        Unless ``insist`` is set, it refuses to remove what may be the guest's last copy.
+        """
+        return
 
 
 class Leftovers:
@@ -111,13 +117,13 @@ class Leftovers:
             else:
                 log.line(leftover.why)
 
-    async def forget(self, vmid: int, log: TaskLog) -> None:
+    async def forget(self, vmid: int, log: TaskLog, *, insist: bool = False) -> None:
         """Remove the old data that services keep for a guest (see ``Keeper``). Raises ``KvorumError``.
 
         For example, replication keeps a guest's old disks after a failover.
         """
         for keeper in self._keepers:
-            await keeper.remove(vmid, log)
+            await keeper.remove(vmid, log, insist=insist)
 
     async def _remove(self, orphan: Leftover, log: TaskLog) -> None:
         operation = Operation(Kind.CLEAN_UP, orphan.vmid, Origin.USER, "removal of what was left")
@@ -141,11 +147,13 @@ class Leftovers:
         claims = await self._storages.volumes.claims([VolumeId.parse(volume.volid) for volume in volumes])
         known = {item.volume for item in leftovers} | {str(volume) for volume in claims if claims[volume]}
         local = {entry.id for entry in self._storages.config().entries if not entry.shared}
-        busy = {
-            vmid for vmid in nodes if self._manager.gate.busy(vmid) or self._manager.running(vmid) is not None
-        }
-        busy |= self._containers()
-        leftovers += strays(volumes, {v: node == store.node for v, node in nodes.items()}, known, local, busy)
+        guests = {vmid: node == store.node for vmid, node in nodes.items()}
+        # A guest that runs here claims the volumes that it has open, unless it is still arriving.
+        busy = {guest.vmid for guest in self._manager.all_running() if not guests.get(guest.vmid)}
+        busy |= {vmid for vmid in nodes if self._manager.gate.busy(vmid)} | self._containers()
+        files = map(self._manager.registry.find_file, {volume.vmid for volume in volumes if volume.vmid})
+        named = {name for file in files if file is not None for name in names_in(file.text)}
+        leftovers += strays(volumes, guests, known, local, busy, named)
         return leftovers + self._locks({item.vmid for item in pending})
 
     def _containers(self) -> set[int]:
@@ -183,6 +191,7 @@ def strays(
     known: Collection[str],
     local: Collection[str],
     busy: Collection[int],
+    named: Collection[str],
 ) -> list[Leftover]:
     """Returns the volumes that are named like a guest's volume, but that no guest uses. Does no I/O.
 
@@ -190,23 +199,33 @@ def strays(
     - ``known`` contains the volumes that somebody claims, or that are listed as leftovers already.
     - ``local`` contains the storages that are not shared.
     - ``busy`` contains guests to skip, because they may use volumes that are not in their configurations yet.
+    - ``named`` contains the volumes that their guests' configurations name, on whichever node.
+
+    Such a volume may hold data that exists nowhere else, so the advice says how to use it again.
     """
     leftovers = []
     for volume in sorted(volumes, key=lambda item: item.volid):
         vmid, volid = volume.vmid, volume.volid
-        if not vmid or volid in known or vmid in busy or not is_generated(VolumeId.parse(volid)):
+        if not vmid or volid in known or vmid in busy:
             continue
+        if not (is_generated(id := VolumeId.parse(volid)) or _FORMER_REPLICA.fullmatch(suffix(id, vmid))):
+            continue
+        rescue = f"to keep its data, create VM {vmid} and run: qm disk rescan --vmid {vmid}"
         kind, remedy = "unnamed", f"run: qm disk rescan --vmid {vmid}"
         if vmid not in guests and volid.partition(":")[0] in local:
             kind, detail = "orphan", "which does not exist"
-            remedy = f"run: pvesm free {volid}; to remove all such volumes, run: qm disk cleanup --orphans 1"
+            remedy = f"{rescue}; 'qm disk cleanup --orphans 1' deletes all such volumes for good"
         elif vmid not in guests:
             kind, detail = "unsure", "which does not exist in this cluster"
-            remedy = f"if no other cluster uses the storage, run: pvesm free {volid}"
+            remedy = f"another cluster may be using it; if none does, {rescue}"
         elif guests[vmid]:
             detail = "which does not name it"
+        elif volid.partition(":")[0] in local and volid in named:
+            detail = "which is on another node, but names this volume and may have no other copy of it"
+            remedy = f"see 'pvesr copies {vmid}'; to bring the VM here, run: pvesr recover {vmid} disks"
         elif volid.partition(":")[0] in local:
-            detail, remedy = "which is on another node", f"run: pvesm free {volid}"
+            detail = "which is on another node and does not name it, so its data may exist nowhere else"
+            remedy = f"to attach it again, migrate the VM to this node and {remedy}"
         else:
             continue  # the storage is shared, so the guest's own node checks this volume
         message = f"'{volid}' belongs to VM {vmid}, {detail}; {remedy}"

@@ -88,6 +88,11 @@ class Registry:
         if file is None:
             owner = self.owner(vmid)
             where = f"VM {vmid} is on node '{owner}'" if owner else f"no node has a VM {vmid}"
+            if owner in {*self.store.membership.nodes} - {*self.store.membership.online}:
+                where += (
+                    f", which is offline; 'pvesr copies {vmid}' lists the copies from which 'pvesr recover' "
+                    "can start it"
+                )
             raise GuestError(f"Configuration file '{path}' does not exist: {where}")
         return file
 

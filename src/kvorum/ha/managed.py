@@ -128,6 +128,10 @@ class ManagedGuests(Participant, Fencing):
         state = self._states.all().get(vmid)
         return {"ha": {"managed": 0} if state is None else {"managed": 1, "state": state}}
 
+    def max_replica_age(self, vmid: int) -> int | None:
+        """Returns how many seconds of writes a guest may lose by a start from a replica; ``None`` for any."""
+        return resource.max_replica_age if (resource := self._resource(vmid)) is not None else None
+
     def armed(self) -> bool:
         """Returns whether HA has resources and is switched on (armed).
 

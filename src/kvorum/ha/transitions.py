@@ -25,7 +25,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from kvorum.ha.model import Mode, Move, NodeState, Request, Result, State, Status, Stop
+from kvorum.ha.model import Mode, Move, NodeState, Request, Result, State, Status, Stop, vmid_of
 from kvorum.ha.placement import Prefer
 from kvorum.ha.round import LOCKS, UNFINISHED, Lock, Round, Takeover
 from kvorum.ha.waits import Cause
@@ -313,7 +313,7 @@ def _recovery(round: Round, sid: str, status: Status) -> None:
         if too_old := round.board.too_old(sid):
             round.wait(sid, Cause.TOO_OLD, too_old)
         elif disk_nodes is not None and not disk_nodes & round.board.nodes.keys():
-            round.wait(sid, Cause.REPLICA, f"{NO_REPLICA} {obstacle}".rstrip())
+            round.wait(sid, Cause.REPLICA, " ".join(filter(None, (NO_REPLICA, obstacle, _other_copies(sid)))))
         elif obstacle and not round.board.ranks(sid):
             round.wait(sid, Cause.FIT, f"{NO_FIT} {obstacle}")
         else:
@@ -329,6 +329,10 @@ def _recovery(round: Round, sid: str, status: Status) -> None:
     point = resource.copies.get(target) if elsewhere and resource.copies is not None else None
     round.takeovers.append(Takeover(sid, status.node, target, lock, point))
     round.change(sid, wanted(round, sid), node=target)
+
+
+def _other_copies(sid: str) -> str:
+    return f"'pvesr copies {vmid_of(sid)}' lists other copies, and 'pvesr recover' starts it from one."
 
 
 def _freeze(round: Round, sid: str, status: Status) -> None:

@@ -6,7 +6,7 @@ from functools import partial
 
 from kvorum.core import sections
 from kvorum.core.sections import Section
-from kvorum.replication import failover, jobs
+from kvorum.replication import failover, jobs, off_nodes
 from kvorum.replication.freshness_reader import MARKS
 from kvorum.store.cluster_files import ClusterFile, NodeOptions, RemovedGuest, change_sections, rename_in_json
 
@@ -39,6 +39,7 @@ FILES = (
         remove_node=_NODES.remove,
         remove_guest=_remove_guest,
     ),
+    ClusterFile(off_nodes.path("{node}")),
     ClusterFile(f"{failover.FOLDER}/{{vmid}}", rename_node=partial(rename_in_json, fields=_ENDS)),
     ClusterFile(f"{MARKS}/{{vmid}}", rename_node=partial(rename_in_json, fields=("node",))),
 )

@@ -19,6 +19,7 @@ from kvorum.guests.migration.copies import Copies, Copy, Departure
 from kvorum.guests.point_in_time import PointsInTime
 from kvorum.guests.snapshots.disks import Disks
 from kvorum.interface import TaskLog
+from kvorum.replication.inventory import Inventory
 from kvorum.replication.jobs import Job, jobs
 from kvorum.replication.old_disks import keep_as_replica
 from kvorum.replication.replica import Replica
@@ -140,13 +141,18 @@ class ReplicaCopies(Copies):
         return await keep_as_replica(self._receiver, self._storages, copy, left)
 
 
-async def clean_up_arrived(manager: GuestManager, storages: Storages, receiver: Receiver, job: Job) -> None:
+async def clean_up_arrived(
+    manager: GuestManager, storages: Storages, receiver: Receiver, inventory: Inventory, job: Job
+) -> None:
     """Clean up a guest's replica after the guest has moved to this node.
 
     This removes the replica's restore points, and the ``Replica`` record that lists them. The replica's
     volumes stay, because they are now the guest's disks. After a ``KvorumError``, the call can safely be
-    repeated.
+    repeated. Raises ``DisksElsewhere`` and removes nothing if the guest's disks are not on this node.
     """
+    await inventory.check_disks_are_here(job.vmid)
+    if job.target != manager.store.node:
+        return
     replica, vmid = receiver.replicas.read(job.id), job.vmid
     if replica is not None:
         operation = Operation(Kind.CLEAN_UP, vmid, Origin.REPLICATION, "remove restore points")

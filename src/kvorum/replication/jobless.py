@@ -7,8 +7,8 @@ import time
 
 from kvorum.guests import GuestConfig, config_path, owners
 from kvorum.guests.leftovers import Keeper, Leftover
-from kvorum.interface import TaskLog
 from kvorum.replication import failover
+from kvorum.replication.inventory import Inventory
 from kvorum.replication.jobs import jobs
 from kvorum.replication.replica import Replica, same_guest
 from kvorum.replication.replicas import ReplicationError
@@ -19,19 +19,21 @@ from kvorum.store import Store
 class JoblessReplicas(Keeper):
     """The replicas of jobs that were deleted with ``--keep`` or ``--force``, or that have another target."""
 
-    def __init__(self, store: Store, receiver: Receiver) -> None:
-        self._store, self._receiver = store, receiver
+    def __init__(self, store: Store, receiver: Receiver, inventory: Inventory) -> None:
+        self._store, self._receiver, self._inventory = store, receiver, inventory
 
     async def find(self) -> list[Leftover]:
         replicas = await asyncio.to_thread(self._receiver.replicas.all)
         return [
-            Leftover(kind="replica", vmid=replica.vmid, why=self._describe(replica))
+            Leftover(kind="replica", vmid=replica.vmid, why=await self._describe(replica))
             for replica in replicas
-            if not self._obstacle(replica)
+            if not self._obstacle(replica) or self._has_lost_its_guest(replica)
         ]
 
-    async def remove(self, vmid: int, log: TaskLog) -> None:
-        """Does nothing. Only ``remove_replica`` removes a replica, because it checks for the last copy."""
+    def _has_lost_its_guest(self, replica: Replica) -> bool:
+        """Returns whether a replica's job is still there, although the guest's configuration was deleted."""
+        job = jobs(self._store).get(replica.job)
+        return job is not None and not job.removing and replica.vmid not in owners(self._store.guests())
 
     async def remove_replica(self, job: str, *, force: bool) -> None:
         """Remove a replica that has no job. Raises ``KvorumError``.
@@ -51,7 +53,7 @@ class JoblessReplicas(Keeper):
             )
         if obstacle := self._obstacle(replica):
             raise ReplicationError(obstacle)
-        if not force and (doubt := self._doubt(replica)):
+        if not force and (doubt := await self._doubt(replica)):
             raise ReplicationError(
                 f"the replica of job '{job}' may be the last copy of VM {replica.vmid}, because {doubt}; "
                 f"save it with 'pvesr clone {job} NEWID', or remove it anyway with --force 1"
@@ -66,7 +68,7 @@ class JoblessReplicas(Keeper):
             return f"VM {replica.vmid} is failing over and may need this replica; try again when it runs"
         return ""
 
-    def _doubt(self, replica: Replica) -> str:
+    async def _doubt(self, replica: Replica) -> str:
         """Returns why the guest's own disks may be gone, or "" if its node has them."""
         vmid, node = replica.vmid, owners(self._store.guests()).get(replica.vmid)
         if not replica.points:
@@ -78,15 +80,13 @@ class JoblessReplicas(Keeper):
             return "another VM has this id now"
         if not self._store.membership.is_online(node):
             return f"its node '{node}' is offline"
-        if node != replica.source:
-            return f"the VM has left node '{replica.source}' since the last run, perhaps without its disks"
-        return ""
+        return await self._inventory.doubt(vmid)
 
-    def _describe(self, replica: Replica) -> str:
+    async def _describe(self, replica: Replica) -> str:
         point = replica.newest
         moment = f" as of {time.strftime('%F %T', time.localtime(point.at))}" if point else ""
         text = f"no job updates this node's replica of VM {replica.vmid}{moment}"
-        if doubt := self._doubt(replica):
+        if doubt := await self._doubt(replica):
             text += f"; it may be the last copy, because {doubt}"
             return f"{text}; to use it, run: pvesr clone {replica.job} NEWID"
         return f"{text}; to remove it, run: pvesr remove-replica {replica.job}"

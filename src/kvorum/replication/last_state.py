@@ -3,18 +3,19 @@
 When a failed node comes back, it still has the VM's old disks. Their content is called the VM's "last state",
 and may include data that was never replicated.
 
-Each old disk gets a snapshot and then becomes a volume of the new replica, so replication sends only the
-differences. The snapshot preserves the last state until an administrator removes it. If a disk's format does
-not support snapshots, the disk stays unchanged, and the replica gets a copy of it. The whole disk is then the
-last state.
+The node records the last state as soon as it is back. When the first replication run arrives, each old disk
+gets a snapshot and then becomes a volume of the new replica, so replication sends only the differences. The
+snapshot preserves the last state until an administrator removes it. If a disk's format does not support
+snapshots, the disk stays unchanged, and the replica gets a copy of it. The whole disk is then the last state.
 """
 
 from __future__ import annotations
 
 import asyncio
+import calendar
 import contextlib
 import time
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping
 from pathlib import Path
 
 import msgspec
@@ -24,6 +25,8 @@ from kvorum.core.ids import VolumeId
 from kvorum.core.intents import SUFFIX, Intent, read_all
 from kvorum.guests import GuestConfig, GuestManager, config_path
 from kvorum.guests.claims import guests_naming
+from kvorum.guests.config.document import Document
+from kvorum.guests.config.drives import is_disk_key
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.leftovers import Keeper, Leftover
 from kvorum.guests.snapshots.disks import Disks
@@ -44,6 +47,7 @@ CONVERT_WAIT_S = 60.0
 
 The run waits inside an API call, so this time must be shorter than the call's timeout.
 """
+_TIME = "%Y%m%d-%H%M%S"
 
 
 class LastState(msgspec.Struct, frozen=True, kw_only=True):
@@ -62,6 +66,18 @@ class LastState(msgspec.Struct, frozen=True, kw_only=True):
 
     Maps each disk's key, such as ``scsi0``, to its volume id.
     """
+    uuid: str = ""
+    """The VM's SMBIOS UUID."""
+    config: str = ""
+    """The VM's configuration when the last state was recorded. It may name other volumes."""
+
+    @property
+    def at(self) -> float:
+        """When this node failed, in Unix seconds; 0 if the snapshot's name has no time."""
+        try:
+            return calendar.timegm(time.strptime(self.snapshot, LAST_STATE + _TIME))
+        except ValueError:
+            return 0.0
 
     @property
     def id(self) -> str:
@@ -103,7 +119,8 @@ class FailoverClaims(Claimant):
                 name=name, type=self.label, holder=_last_state(record, {}, {}).id,
                 reason=f"VM {record.vmid} had it as {key} when this node failed, so it may have data that "
                 "was not replicated",
-                remedy=f"run 'pvesr run {record.job}' to turn it into a replica that keeps this data",
+                remedy=f"see 'pvesr copies {record.vmid}'; once the VM is replicated here again, "
+                "'qm disk leftovers' says how to use the volume",
             )
             for latest in failover.read_all(self._store)
             for record in failover.chain(latest)
@@ -115,10 +132,63 @@ class FailoverClaims(Claimant):
 class LastStates(Keeper):
     """Manages the old disks of VMs that have failed over from this node to another node."""
 
-    def __init__(self, manager: GuestManager, storages: Storages, receiver: Receiver, folder: Path) -> None:
+    def __init__(
+        self,
+        manager: GuestManager,
+        storages: Storages,
+        receiver: Receiver,
+        folder: Path,
+        doubt: Callable[[int], Awaitable[str]],
+    ) -> None:
+        """``doubt`` returns why a VM's last state may be its last copy, or "" if the VM has its disks."""
+        self._doubt = doubt
         self._manager, self._storages, self._receiver, self._folder = manager, storages, receiver, folder
         self._conversions: dict[str, asyncio.Task[None]] = {}
         """The running ``_convert_to_replica`` tasks, by job id."""
+
+    async def of(self, vmid: int) -> list[LastState]:
+        """Returns a VM's last states on this node."""
+        return [state for state in await asyncio.to_thread(self._read) if state.vmid == vmid]
+
+    async def secure(self, record: Failover, *, has_left: bool = False) -> None:
+        """Make sure that a ``LastState`` keeps the disks that a VM has left here. Raises ``KvorumError``.
+
+        A volume that the VM names on this node is in use again, unless ``has_left`` says that only the VM's
+        configuration has come back.
+        """
+        intent = self._intent(_last_state(record, {}, {}))
+        if await asyncio.to_thread(intent.read) is not None:
+            return
+        async with self._receiver.exclusive(record.job, while_served=True):
+            if record.job in self._conversions or await asyncio.to_thread(intent.read) is not None:
+                return
+            left = {
+                key: name
+                for key, name in (await self._old_disks(record)).items()
+                if has_left or record.vmid not in await guests_naming(self._storages, VolumeId.parse(name))
+            }
+            if left:
+                await durable.in_thread(self._write_record, record, {}, left)
+
+    async def _old_disks(self, record: Failover) -> dict[str, str]:
+        """Returns the existing volumes of a failover's old disks, by key.
+
+        A disk that the VM has lost, such as an unused one, has no newer version. It is left out,
+        so that the removal of the last state can't delete it.
+        """
+        file = self._manager.registry.find_file(record.vmid)
+        keys = Document.parse(file.text).settings().keys() if file is not None else record.volumes.keys()
+        volumes = {key: name for key, name in record.volumes.items() if key in keys and is_disk_key(key)}
+        return {key: name for key, name in volumes.items() if await self._exists(VolumeId.parse(name))}
+
+    async def release_used(self, vmid: int, snapshot: str) -> None:
+        """Forget a last state's whole volumes, because the VM now writes to them."""
+        for state in await self.of(vmid):
+            if state.snapshot == snapshot and state.volumes:
+                rest = msgspec.structs.replace(state, unchanged_volumes={})
+                await durable.in_thread(self._intent(state).write, rest)
+            elif state.snapshot == snapshot:
+                await durable.in_thread(self._intent(state).remove)
 
     async def begin(self, request: Request) -> None:
         """Turn a VM's old disks into its new replica, if the VM has failed over from this node.
@@ -149,19 +219,6 @@ class LastStates(Keeper):
         del self._conversions[job]
         await task
 
-    async def secure(self, record: Failover) -> None:
-        """Make sure that a ``LastState`` keeps the disks that a VM has left here. Raises ``KvorumError``."""
-        if await asyncio.to_thread(self._intent(_last_state(record, {}, {})).read) is not None:
-            return
-        volumes = {key: VolumeId.parse(name) for key, name in record.volumes.items()}
-        left = {
-            key: str(volume)
-            for key, volume in volumes.items()
-            if await self._exists(volume) and record.vmid not in await guests_naming(self._storages, volume)
-        }
-        if left:
-            await durable.in_thread(self._write_record, record, {}, left)
-
     async def _convert_to_replica(self, record: Failover, request: Request) -> None:
         """Create a replica from the disks that a VM left on this node at a failover, preserving their data.
 
@@ -178,9 +235,7 @@ class LastStates(Keeper):
         reusable = await self._reusable_disks(record, sizes)
         to_snapshot = {key for key, old, _ in reusable if self._supports_snapshots(old)}
         unchanged = {
-            key: name
-            for key, name in record.volumes.items()
-            if key not in to_snapshot and await self._exists(VolumeId.parse(name))
+            key: name for key, name in (await self._old_disks(record)).items() if key not in to_snapshot
         }
         # An earlier attempt may have renamed some disks. Their snapshots must stay in the record.
         snapshotted = {
@@ -288,6 +343,15 @@ class LastStates(Keeper):
         """
         leftovers = []
         for state in await asyncio.to_thread(self._read):
+            remedy = (
+                f"'pvesr clone {state.job} NEWID --point {state.snapshot}' makes a VM from it; once you no "
+                f"longer need its data, run: qm disk cleanup --last-state {state.vmid}"
+            )
+            if doubt := await self._doubt(state.vmid):
+                remedy = (
+                    f"it may be the last copy, because {doubt}; to start the VM from it, run: pvesr recover "
+                    f"{state.vmid} {state.snapshot}"
+                )
             forms = (
                 (state.volumes, f"as snapshot '{state.snapshot}'"),
                 (state.unchanged_volumes, "including any data that was not replicated"),
@@ -296,7 +360,7 @@ class LastStates(Keeper):
                 Leftover(
                     kind="last-state", vmid=state.vmid, volume=volume,
                     why=f"'{volume}' has the last state of {key} of VM {state.vmid} before this node failed, "
-                    f"{form}; to remove it: qm disk cleanup --last-state {state.vmid}",
+                    f"{form}; {remedy}",
                 )
                 for volumes, form in forms
                 for key, volume in volumes.items()
@@ -312,13 +376,18 @@ class LastStates(Keeper):
                         leftovers.append(Leftover(kind="unnamed", vmid=vmid, volume=claim.name, why=why))
         return leftovers
 
-    async def remove(self, vmid: int, log: TaskLog) -> None:
+    async def remove(self, vmid: int, log: TaskLog, *, insist: bool = False) -> None:
         """Remove the snapshots and volumes that preserve a VM's disks as they were when this node failed.
 
         If neither the VM nor its replica uses a volume any more, the whole volume is removed. Raises
         ``KvorumError``. After an error, it is safe to call this again.
         """
-        states = [state for state in await asyncio.to_thread(self._read) if state.vmid == vmid]
+        states = await self.of(vmid)
+        if states and not insist and (doubt := await self._doubt(vmid)):
+            raise ReplicationError(
+                f"{doubt}, so its last state may be its last copy; see 'pvesr copies {vmid}', or add "
+                "--force 1 to remove it anyway"
+            )
         if not states:
             log.warn(
                 f"node '{self._manager.store.node}' has no last state of VM {vmid}, so nothing was removed; "
@@ -363,7 +432,10 @@ class LastStates(Keeper):
     def _write_record(
         self, record: Failover, volumes: Mapping[str, str], unchanged: Mapping[str, str]
     ) -> None:
-        state = _last_state(record, volumes, unchanged)
+        file = self._manager.registry.find_file(record.vmid)
+        state = msgspec.structs.replace(
+            _last_state(record, volumes, unchanged), uuid=record.uuid, config=file.text if file else ""
+        )
         self._intent(state).write(state)
 
     def _intent(self, state: LastState) -> Intent[LastState]:
@@ -380,9 +452,7 @@ def _last_state(record: Failover, volumes: Mapping[str, str], unchanged: Mapping
 def _snapshot(record: Failover) -> str:
     """Returns the name of the snapshot that preserves a VM's old disks after a failover.
 
-    The name contains a time in UTC, as in ``last-state-20300131-235959``. An automatic failover uses the time
-    of the failed node's last heartbeat. A manual takeover uses the time of the restore point.
+    The name contains a time in UTC, as in ``last-state-20300131-235959``. It is the time at which the failed
+    node was last seen.
     """
-    return LAST_STATE + time.strftime(
-        "%Y%m%d-%H%M%S", time.gmtime(record.lost_at or record.at + record.lost_s)
-    )
+    return LAST_STATE + time.strftime(_TIME, time.gmtime(record.lost_at or record.at + record.lost_s))

@@ -96,11 +96,22 @@ class Replica(msgspec.Struct, frozen=True, kw_only=True):
     """The restore points, the oldest first."""
     lent: bool = False
     """Whether volumes may have the names of the guest's disks (see ``disk_names``)."""
+    abandoned: bool = False
+    """Whether the replica has outlived its guest and job, or was set aside. No run may overwrite it."""
 
     @property
     def newest(self) -> Point | None:
         """The newest restore point."""
         return self.points[-1] if self.points else None
+
+
+def is_last_copy(stored: Replica, blank: Replica) -> bool:
+    """Returns whether a replica may be all that is left of a guest, so that a new run must not replace it.
+
+    ``blank`` identifies the run's guest and node. If another guest with that id comes from the same node, an
+    administrator has destroyed or overwritten the earlier guest there.
+    """
+    return stored.abandoned or (not same_guest(stored, blank) and stored.source != blank.source)
 
 
 class Send(Enum):

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import itertools
 import secrets
 from abc import ABC, abstractmethod
 from collections import Counter
@@ -25,9 +26,16 @@ from kvorum.replication.replica import Point, Replica
 from kvorum.storage import names
 from kvorum.storage.model import Stamp
 
+ASIDE = 900
+"""The lowest job number for a replica that is set aside."""
+
 
 class ReplicationError(KvorumError):
     """A guest could not be replicated. The message says why."""
+
+
+class DisksElsewhere(ReplicationError):
+    """A guest's configuration has come to this node without its disks."""
 
 
 class Volumes(ABC):
@@ -185,7 +193,7 @@ class Replicas:
         stored = await self.current(blank.job)
         if stored is None or blank.job not in self._tidied or not _is_same_guest(stored, blank):
             return False
-        if await self.find_vanished(blank.job):
+        if stored.abandoned or await self.find_vanished(blank.job):
             return False
         return {key: size for key, (_, size) in stored.volumes.items()} == _sizes(disks)
 
@@ -200,6 +208,8 @@ class Replicas:
         """
         job, sizes = blank.job, _sizes(disks)
         stored = await self.current(job)
+        if stored is not None and core.is_last_copy(stored, blank) and await self.set_aside(job):
+            stored = None
         if stored is not None and not _is_same_guest(stored, blank):
             await self.remove(job)  # another guest had the same id
             stored = None
@@ -382,6 +392,29 @@ class Replicas:
         if replica is not None:
             volumes = {key: (volume, 0) for key, (volume, _) in replica.volumes.items()}
             await self._write(msgspec.structs.replace(replica, volumes=volumes))
+
+    async def abandon(self, job: str) -> None:
+        """Record that a replica's guest and job are gone. Raises ``KvorumError``."""
+        if (replica := await self.current(job)) is not None:
+            await self._write(msgspec.structs.replace(replica, abandoned=True))
+
+    async def set_aside(self, job: str) -> str:
+        """Give a replica an unused job id, so that its job neither updates nor removes it.
+
+        Returns the new id, or "" if the job has no restore point here. Raises ``KvorumError``.
+        """
+        replica = await self.current(job)
+        if replica is None or not replica.points:
+            return ""
+        taken = {each.job for each in await asyncio.to_thread(self.all)}
+        ids = (f"{replica.vmid}-{number}" for number in itertools.count(ASIDE))
+        id = next(each for each in ids if each not in taken)
+        await self._write(msgspec.structs.replace(replica, job=id, abandoned=True))
+        self._cache.pop(job, None)
+        self._tidied.discard(job)
+        await durable.in_thread(self._record(job).remove)
+        self.changed.set()
+        return id
 
     async def remove(self, job: str) -> None:
         """Remove a job's volumes and its record. Raises ``KvorumError``. A failed call can be repeated."""

@@ -15,11 +15,13 @@ from kvorum.core.features import NODE_RECORD_KEY
 from kvorum.core.waiting import until_first
 from kvorum.guests import GuestLocked, config_path
 from kvorum.guests.point_in_time import PointsInTime
+from kvorum.guests.registry import Registry
 from kvorum.replication import notice, schedule
 from kvorum.replication.failover import pending
 from kvorum.replication.following import Follower
 from kvorum.replication.freshness_reader import ERRORS_KEY, FreshnessReader, encode_errors
 from kvorum.replication.jobs import FILE, Job, changed, jobs, without
+from kvorum.replication.replicas import DisksElsewhere
 from kvorum.replication.schedule import Changed, Configured, Ended, Event, Requested, State, TargetBack, Tick
 from kvorum.replication.source import Sent, bitmap_prefix
 from kvorum.replication.target import Receiver
@@ -82,6 +84,7 @@ class Runner:
         notify: Callable[[notifications.Event], Awaitable[None]],
     ) -> None:
         """``on_arrived`` cleans up a guest's replica on this node, once the guest itself has moved here.
+        It raises ``DisksElsewhere`` if only the guest's configuration has come. The job then stays as it is.
 
         ``notify`` sends the notification about a job that keeps failing.
         """
@@ -260,6 +263,8 @@ class Runner:
             job = jobs(self._store).get(id)
             if job is None:
                 raise KvorumError(f"replication job '{id}' was removed")
+            if job.source not in ("", self._store.node):
+                await self._on_arrived(job)  # older disks with the same names must not overwrite a replica
             sent = await self._send(job, job_log)
             job_log.line(f"{id}: end replication job")
             ended = Ended(id, sync=sent.at)
@@ -325,6 +330,8 @@ class Runner:
         for job in all_jobs.values():
             try:
                 await self._reconcile_job(job)
+            except DisksElsewhere:
+                continue
             except KvorumError as error:
                 log.info("replication job %s: %s", job.id, error)
         self._bitmap_jobs.update(all_jobs, self._state.jobs)
@@ -340,16 +347,27 @@ class Runner:
         if job.keeps_replica:
             await self._edit(id, lambda text: without(text, id))
         elif job.removing and job.target == node:
+            if self._is_local(job):
+                await self._on_arrived(job)
+            elif self._may_be_last_copy(job):
+                return
             await self._receiver.remove(id)
             await self._edit(id, lambda text: without(text, id))
-        elif not job.removing and job.source != node and self._is_local(job):
+        elif job.source != node and self._is_local(job):
             settings = {"source": node}
             if job.target == node:
                 if not job.source:
                     return  # the job can't be reversed, because the guest's former node is unknown
                 settings["target"] = job.source
-                await self._on_arrived(job)
+            await self._on_arrived(job)
             await self._edit(id, lambda text: changed(text, id, settings))
+
+    def _may_be_last_copy(self, job: Job) -> bool:
+        """Returns whether a job's guest exists, but its node is offline or is not known to have its disks."""
+        owner = Registry(self._store).owner(job.vmid)
+        return owner is not None and not (
+            self._store.membership.is_online(owner) and job.source in ("", owner)
+        )
 
     async def _edit(self, id: str, change: Callable[[str], str]) -> None:
         """Apply ``change`` to replication.cfg, unless somebody has removed the job ``id`` meanwhile."""

@@ -9,6 +9,7 @@ from kvorum.core.background import cancelled_on_exit, keep_running
 from kvorum.guests.disk_ids import follow_hand_edits
 from kvorum.replication.boot_tests import BootTests
 from kvorum.replication.failover_disks import Failovers
+from kvorum.replication.inventory import Inventory
 from kvorum.replication.runner import Runner
 from kvorum.replication.source import Sender
 from kvorum.replication.target import Receiver
@@ -17,7 +18,13 @@ from kvorum.store import Store
 
 @asynccontextmanager
 async def running(
-    store: Store, runner: Runner, failovers: Failovers, tests: BootTests, sender: Sender, receiver: Receiver
+    store: Store,
+    runner: Runner,
+    failovers: Failovers,
+    tests: BootTests,
+    sender: Sender,
+    receiver: Receiver,
+    inventory: Inventory,
 ) -> AsyncIterator[None]:
     """Run this node's jobs while the context is open. On exit, close the connections and the replicas."""
     loops = [
@@ -26,6 +33,7 @@ async def running(
         keep_running("failovers", failovers.run),
         keep_running("replica volumes", receiver.watch_volumes),
         keep_running("disk ids", lambda: follow_hand_edits(store)),
+        keep_running("copies", inventory.run),
     ]
     try:
         async with cancelled_on_exit(*loops):

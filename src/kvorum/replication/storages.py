@@ -37,7 +37,8 @@ class ReplicaClaims(RecordClaimant[Replica]):
             yield Claim(
                 name=name, type=self.label, holder=record.job,
                 reason=f"it is a replica of VM {record.vmid} (job {record.job})",
-                remedy=f"if the job still exists, delete it instead (pvesr delete {record.job})",
+                remedy=f"if the job still exists, delete it instead (pvesr delete {record.job}), or else the "
+                f"replica (pvesr remove-replica {record.job})",
             )  # fmt: skip
 
 

@@ -1,64 +1,254 @@
-"""Takes over a guest from a lost node, using the newest restore point of the guest's replica on this node.
+"""Starts a guest from a copy of its disks on this node, at an administrator's command or at ``qm start``.
 
-This module checks the administrator's request. ``switch`` does the work.
+``Survey`` decides whether a copy may be used, and ``switch`` does the work. No other copy is lost:
+
+- A replica's newest restore point and whole volumes are used in place. Any other copy is a snapshot under
+  newer data, and is copied to new volumes.
+- Another replica on this node is set aside, so that no job removes it.
+- A job that would overwrite a newer or different replica on another node is disabled.
+- The disks on the guest's old node become its last state there.
 """
 
 from __future__ import annotations
 
-from kvorum.guests import GuestConfig, GuestManager, config_path, owners
-from kvorum.guests.gate import Kind, Operation, Origin
+import asyncio
+import contextlib
+import time
+from collections.abc import AsyncIterator, Callable, Mapping
+
+import msgspec
+
+from kvorum.core.errors import Failure, KvorumError
+from kvorum.core.ids import VolumeId
+from kvorum.guests import GuestConfig, GuestManager, config_path
+from kvorum.guests.config import Disk
+from kvorum.guests.fit import ReplicaDisk
+from kvorum.guests.gate import Kind, Operation, Origin, Participant
+from kvorum.guests.registry import missing_folders
+from kvorum.guests.snapshots import tree
 from kvorum.guests.volumes.unfinished import Unfinished
 from kvorum.interface import TaskLog
-from kvorum.replication import failover
+from kvorum.replication import failover, off_nodes
+from kvorum.replication.clone import Original, copy_volume
 from kvorum.replication.failover import Failover
-from kvorum.replication.replica import same_guest
-from kvorum.replication.replicas import ReplicationError
+from kvorum.replication.freshness import span
+from kvorum.replication.freshness_reader import FreshnessReader
+from kvorum.replication.inventory import Inventory
+from kvorum.replication.jobs import FILE, changed, jobs
+from kvorum.replication.last_state import LastStates
+from kvorum.replication.replicas import DisksElsewhere, ReplicationError
+from kvorum.replication.survey import KeptCopy, Survey
 from kvorum.replication.switch import LocalCopy, Switch
 from kvorum.replication.target import Receiver
-from kvorum.storage import Storages
+from kvorum.storage import StorageError, Storages
+from kvorum.store import Edit, Expect, File, Rename, edit_files
 
 
-async def take_over(
-    manager: GuestManager,
-    storages: Storages,
-    unfinished: Unfinished,
-    receiver: Receiver,
-    job: str,
-    who: str,
-    log: TaskLog,
-) -> float:
-    """Move a replication job's guest to this node, in the state of its newest restore point.
+class Takeovers(Participant):
+    """Gives guests the copies on this node. In the gate, it handles the start of a guest without disks."""
 
-    Returns the time of the restore point. The caller must have made sure that the guest is not running
-    anywhere. Raises ``KvorumError``. After an error, it is safe to call this again.
-    """
-    store, node = manager.store, manager.store.node
-    vmid = int(job.partition("-")[0])
-    async with manager.gate.hold(Operation(Kind.TAKE_OVER, vmid, Origin.USER)), receiver.exclusive(job):
-        replica = await receiver.replicas.current(job)
-        point = replica.newest if replica is not None else None
-        if replica is None or point is None:
-            raise ReplicationError(f"node '{node}' has no restore point of replication job {job}")
-        old_node = owners(store.guests()).get(vmid)
-        if old_node == node:
-            raise ReplicationError(f"VM {vmid} is already on node '{node}'")
-        file = store.read(config_path(old_node, vmid)) if old_node else None
-        if old_node is None or file is None:
-            raise ReplicationError(f"VM {vmid} no longer exists")
-        await manager.check_not_elsewhere(vmid)
+    def __init__(
+        self,
+        manager: GuestManager,
+        storages: Storages,
+        unfinished: Unfinished,
+        receiver: Receiver,
+        inventory: Inventory,
+        last_states: LastStates,
+        max_age_s: Callable[[int], int | None],
+    ) -> None:
+        """``max_age_s`` returns a guest's limit for the loss that a start may accept without asking."""
+        self._max_age_s = max_age_s
+        self._manager, self._store, self._storages = manager, manager.store, storages
+        self._unfinished, self._receiver = unfinished, receiver
+        self._inventory, self._last_states = inventory, last_states
+        self._switch = Switch(manager, storages, unfinished, receiver)
+        self._freshness = FreshnessReader(manager.store)
 
+    async def find(self, vmid: int, id: str = "", job: str = "") -> KeptCopy:
+        """Returns this node's copy ``id``, or the newest restore point of ``job``. Raises ``KvorumError``."""
+        for copy in (await self._inventory.holding(vmid)).copies:
+            if copy.id == id or (not id and (copy.kind, copy.job) == ("replica", job)):
+                return copy
+        wanted = f"copy '{id}' of VM {vmid}" if id else f"restore point of replication job {job}"
+        raise ReplicationError(
+            f"node '{self._store.node}' has no {wanted}; 'pvesr copies {vmid}' lists the copies and "
+            "their nodes"
+        )
+
+    async def original(self, vmid: int, id: str) -> Original:
+        """Returns a last state or a set of disks on this node, for a clone. Raises ``KvorumError``."""
+        copy, config = await self.find(vmid, id), self._inventory.config(vmid)
+        if copy.kind == "disks" and self._manager.registry.exists(vmid):
+            raise ReplicationError(f"VM {vmid} uses these disks; clone the VM instead: qm clone {vmid} NEWID")
+        saved = [state.config for state in await self._last_states.of(vmid) if state.snapshot == id]
+        if any(saved):
+            config = GuestConfig.parse(vmid, saved[0])
+        if config is None:  # Kvorum 0.2 saved no configuration
+            disks = "".join(f"{key}: {volume}\n" for key, (volume, _) in copy.volumes.items())
+            config = GuestConfig.parse(vmid, disks)
+        return Original(config, copy.volumes, f"'{id}'")
+
+    async def permit(self, vmid: int, copy: KeptCopy, *, confirmed: bool) -> Survey:
+        """Raise ``KvorumError`` unless the guest may switch to a copy now. Changes nothing.
+
+        ``confirmed`` means that the administrator says that the lost nodes are off.
+        """
+        survey = await self._inventory.survey(vmid)
+        if refusal := survey.refusal(copy, confirmed=confirmed):
+            raise ReplicationError(refusal)
+        if survey.owner_has_disks:
+            _check_replaceable(self._manager.registry.config(vmid), copy)
+        return survey
+
+    async def use(self, vmid: int, copy: KeptCopy, *, confirmed: bool, who: str, log: TaskLog) -> None:
+        """Move a guest to this node, and give it the disks of a copy. The guest is not started.
+
+        Raises ``KvorumError``. After an error, it is safe to call this again.
+        """
+        async with (
+            self._manager.gate.hold(Operation(Kind.TAKE_OVER, vmid, Origin.USER)),
+            self._receiver.exclusive(copy.job),
+        ):
+            file = self._manager.registry.find_file(vmid)
+            copy = await self.find(vmid, copy.id)
+            survey = await self.permit(vmid, copy, confirmed=confirmed)
+            if file is None:
+                raise ReplicationError(f"VM {vmid} no longer exists")
+            await self._manager.check_not_elsewhere(vmid)
+            if survey.is_original(copy):
+                await self._move_here(file, vmid, who)
+                log.line(f"VM {vmid} is on node '{copy.node}' again, which has its disks")
+                return
+            async with self._volumes_of(vmid, copy, log) as local:
+                if local.replica is None:  # the old node may have come back while the disks were copied
+                    survey = await self.permit(vmid, copy, confirmed=confirmed)
+                await self._switch_to(file, survey, copy, local, who, log)
+
+    async def _move_here(self, file: File, vmid: int, who: str) -> None:
+        store = self._store
+        move = Rename(file.path, config_path(store.node, vmid))
+        await store.transact([*missing_folders(store, store.node), move], [Expect.of(file)], who=who)
+
+    @contextlib.asynccontextmanager
+    async def _volumes_of(self, vmid: int, copy: KeptCopy, log: TaskLog) -> AsyncIterator[LocalCopy]:
+        """Yields volumes with a copy's data. New ones are removed afterwards, unless the guest has them."""
+        if copy.kind == "replica":
+            replica, _ = await asyncio.to_thread(self._receiver.replicas.point, copy.job, copy.id)
+            yield LocalCopy.of_replica(replica)
+            return
+        async with self._unfinished.operation(vmid, "start from a copy", log=log) as operation:
+            disks = {}
+            for key, (name, snapshot) in copy.volumes.items():
+                volume = VolumeId.parse(name)
+                if snapshot:
+                    volume = await copy_volume(self._storages, key, volume, snapshot, vmid, operation, log)
+                disks[key] = ReplicaDisk(str(volume), await self._storages.of(volume).size(volume))
+            yield LocalCopy(copy.at or time.time(), disks)
+
+    async def _switch_to(
+        self, file: File, survey: Survey, copy: KeptCopy, local: LocalCopy, who: str, log: TaskLog
+    ) -> None:
+        vmid, node = survey.vmid, self._store.node
         before = GuestConfig.parse(vmid, file.text, file.path)
-        if not same_guest(replica, failover.Needs(failover.identity(before), {}, failover.uuid_of(before))):
-            raise ReplicationError(
-                f"the replica of job {job} is of another VM that had the id {vmid}, or the VM's SMBIOS UUID "
-                f"has changed; to use it anyway, make a new VM from it: pvesr clone {job} NEWID"
-            )
-        needs = failover.read_needs(store, before)
+        source = "" if survey.owner_has_disks else survey.old_node(copy)
+        incoming = [job.id for job in survey.jobs if job.target == node]
+        job = copy.job if local.replica is not None else next(iter(incoming), copy.job)
+        volumes = {key: before.disks[key].file for key in survey.disks if key in copy.volumes}
         record = Failover(
-            vmid=vmid, job=job, source=old_node, target=node, at=point.at, lost_s=0.0,
-            volumes=needs.disks if needs else {}, uuid=failover.uuid_of(before),
+            vmid=vmid, job=job if source else "", source=source or node, target=node, at=local.at,
+            lost_s=self._lost_s(copy, source), volumes=volumes if source else {},
+            uuid=failover.uuid_of(before), lost_at=self._inventory.last_seen(source),
         )  # fmt: skip
-        switch = Switch(manager, storages, unfinished, receiver)
-        record = await switch.run(file, LocalCopy.of_replica(replica), record, who=who, log=log)
-        await switch.tidy(record, log)
-    return point.at
+        for id in sorted({job, *incoming} - {"", copy.job if local.replica is not None else ""}):
+            await self._set_aside(id, locked=id == copy.job, log=log)
+        await self._disable(survey.endangered_jobs(copy), who, log)
+        record = await self._switch.run(file, local, record, who=who, log=log)
+        if copy.kind == "last-state":
+            await self._last_states.release_used(vmid, copy.id)
+        if survey.owner == node:
+            await self._keep_as_unused(before, survey, who, log)
+        await self._switch.tidy(msgspec.structs.replace(record, job=job), log)
+        if source and copy.at:
+            log.line(f"the VM lacks up to {span(record.lost_s)} of its writes on node '{source}'")
+        for newer in survey.copies[: survey.copies.index(copy)]:
+            log.warn(f"{newer.describe(survey.now)} has newer data, and stays; see 'pvesr copies {vmid}'")
+
+    def _lost_s(self, copy: KeptCopy, source: str) -> float:
+        """Returns the seconds from a copy until its guest's node was lost, or until now if that's unknown."""
+        state = self._freshness.on_node(copy.job, copy.node) if copy.kind == "replica" else None
+        if not copy.at or (state is not None and state.has_everything and state.at == copy.at):
+            return 0.0
+        return max(0.0, round(self._inventory.last_seen(source) - copy.at, 1))
+
+    async def _set_aside(self, job: str, *, locked: bool, log: TaskLog) -> None:
+        async with contextlib.nullcontext() if locked else self._receiver.exclusive(job):
+            if id := await self._receiver.replicas.set_aside(job):
+                log.line(f"the replica of job {job} stays on this node as '{id}'; no job updates it")
+
+    async def _disable(self, reasons: Mapping[str, str], who: str, log: TaskLog) -> None:
+        def change(edit: Edit) -> None:
+            for id in reasons.keys() & jobs(self._store).keys():
+                edit.write(FILE, changed(edit.text(FILE), id, {"disable": "1"}))
+
+        if reasons:
+            await edit_files(self._store, change, who=who)
+        for id, reason in reasons.items():
+            log.warn(f"job {id} is disabled, because {reason}; to overwrite it, run: pvesr enable {id}")
+
+    async def _keep_as_unused(self, before: GuestConfig, survey: Survey, who: str, log: TaskLog) -> None:
+        """List the disks that the guest had on this node as unused disks."""
+        registry, missing = self._manager.registry, survey.holdings[survey.owner].missing
+        after = config = registry.config(before.vmid)
+        for key in sorted(set(survey.disks) - set(missing)):
+            name = before.disks[key].file
+            if all(disk.file != name for disk in (*after.disks.values(), *after.unused.values())):
+                after = after.with_unused(Disk(name, {}))
+                log.line(f"{key}: the former disk '{name}' stays as an unused disk")
+        if after is not config:
+            await registry.replace(config, after, who=who)
+
+    # The gate
+
+    async def before_start(self, operation: Operation, log: TaskLog) -> None:
+        """If the guest is here without its disks, switch it to its replica, or say how it can start."""
+        vmid, inventory = operation.vmid, self._inventory
+        homes = inventory.homes(vmid)
+        has_copies = self._freshness.of(vmid) or failover.read(self._store, vmid)
+        if homes == {self._store.node} or not (homes or has_copies) or failover.pending(self._store, vmid):
+            return
+        try:
+            await inventory.check_disks_are_here(vmid)
+        except StorageError:
+            return  # the start reports it
+        except DisksElsewhere as error:
+            survey = await inventory.survey(vmid)
+            copy = survey.choice_at_start() if operation.origin in (Origin.USER, Origin.HA) else None
+            limit = self._max_age_s(vmid)
+            if copy is None or (limit is not None and self._lost_s(copy, survey.old_node(copy)) > limit):
+                advice = survey.advice() or "No node that answers has a copy."
+                raise KvorumError(f"{error}.\n{advice}").meaning(Failure.NEVER) from None
+            log.warn(f"{error}, and its old node is off, so it uses {copy.describe(survey.now)}")
+            await self.use(vmid, copy, confirmed=False, who=operation.who, log=log)
+
+    async def prepare(self, operation: Operation) -> None:
+        """End the record which says that this node is off, before the node runs a guest."""
+        if operation.kind is Kind.START:
+            await off_nodes.forget(self._store, [self._store.node])
+
+
+def _check_replaceable(config: GuestConfig, copy: KeptCopy) -> None:
+    """Raise ``ReplicationError`` unless a guest that has its disks may exchange them for a copy."""
+    vmid = config.vmid
+    if copy.kind == "disks":
+        raise ReplicationError(f"VM {vmid} is already on node '{copy.node}', and has these disks")
+    reasons = (
+        ("is locked", config.lock),
+        ("is protected", config.flag("protection")),
+        ("has snapshots", tree.snapshots(config)),
+    )
+    if reason := next((text for text, applies in reasons if applies), ""):
+        raise ReplicationError(
+            f"VM {vmid} has its disks and {reason}, so it can't switch to a copy; make a new VM from the "
+            f"copy instead: pvesr clone {copy.job} NEWID --point {copy.id}"
+        )

@@ -131,6 +131,7 @@ from kvorum.replication.copies import ReplicaCopies, clean_up_arrived
 from kvorum.replication.failover_disks import Failovers
 from kvorum.replication.following import Follower
 from kvorum.replication.freshness_reader import FreshnessReader
+from kvorum.replication.inventory import Inventory
 from kvorum.replication.jobless import JoblessReplicas
 from kvorum.replication.last_state import FailoverClaims, LastStateClaims, LastStates
 from kvorum.replication.marks import Marks
@@ -141,6 +142,7 @@ from kvorum.replication.rollback import Rollback
 from kvorum.replication.runner import Runner
 from kvorum.replication.source import Sender
 from kvorum.replication.storages import ReplicaClaims, StorageVolumes
+from kvorum.replication.takeover import Takeovers
 from kvorum.replication.target import Receiver
 from kvorum.server import packages
 from kvorum.server.cluster_files import CLUSTER_FILES
@@ -225,6 +227,7 @@ class _Replication:
     runner: Runner
     copies: Copies
     failovers: Failovers
+    takeovers: Takeovers
     keepers: Sequence[Keeper]
     finishers: Sequence[Finisher]
     part: Part
@@ -256,10 +259,10 @@ def build(
     followers = Followers()
     ha = ManagedGuests(store, followers, lambda vmid: vmid in node_guests.running())
     services.add(Fencing, ha)
-    marks = Marks(store)
-    guests = _guests(base, machine, [ha, marks, Requirements(store, storages)])
+    marks, requirements = Marks(store), Requirements(store, storages)
+    guests: _Guests = _guests(base, machine, lambda: [ha, marks, requirements, replication.takeovers])
     notifications = _notifications(base, machine)
-    replication = _replication(base, guests, marks, notifications)
+    replication: _Replication = _replication(base, guests, marks, ha, notifications)
     backup = _backup(base, guests, notifications)
     device = services.add(LocalDevice, LocalDevice(paths))
 
@@ -340,7 +343,7 @@ async def _record_rename(services: Services, old: VolumeId, new: VolumeId) -> No
     await durable.in_thread(services.get(LastStates).record_rename, str(old), str(new))
 
 
-def _guests(base: _Base, machine: Machine, participants: Sequence[Participant]) -> _Guests:
+def _guests(base: _Base, machine: Machine, participants: Callable[[], Sequence[Participant]]) -> _Guests:
     add, storages, state = base.services.add, base.storages, base.paths.state
     starter = QemuStarter(
         machine.resources,
@@ -356,7 +359,7 @@ def _guests(base: _Base, machine: Machine, participants: Sequence[Participant]) 
         starter,
         CLUSTER_FILES,
         report_crash=lambda text: base.cluster_log.note(ROOT, text, Severity.ERROR),
-        participants=lambda: [*participants, points, arrivals],
+        participants=lambda: [*participants(), points, arrivals],
         wake=lambda config, log_line: hibernator.wake(config, log_line),
     )
     add(GuestManager, manager)
@@ -404,7 +407,9 @@ def _notifications(base: _Base, machine: Machine) -> _Notifications:
     return _Notifications(notifier, conditions, part)
 
 
-def _replication(base: _Base, guests: _Guests, marks: Marks, notifications: _Notifications) -> _Replication:
+def _replication(
+    base: _Base, guests: _Guests, marks: Marks, ha: ManagedGuests, notifications: _Notifications
+) -> _Replication:
     add, store, storages, state = base.services.add, base.store, base.storages, base.paths.state
     manager, points, notify = guests.manager, guests.points, notifications.notifier.notify
     folder = base.paths.run / "replication"
@@ -420,10 +425,18 @@ def _replication(base: _Base, guests: _Guests, marks: Marks, notifications: _Not
         on_renamed=lambda old, new: last_states.record_rename(old, new),
     )
     add(Receiver, receiver)
-    last_states: LastStates = add(LastStates, LastStates(manager, storages, receiver, state / "last-states"))
+    last_states: LastStates = add(
+        LastStates,
+        LastStates(manager, storages, receiver, state / "last-states", lambda vmid: inventory.doubt(vmid)),
+    )
+    inventory: Inventory = add(Inventory, Inventory(manager, storages, base.peers, receiver, last_states))
+    takeovers = Takeovers(
+        manager, storages, guests.unfinished, receiver, inventory, last_states, ha.max_replica_age
+    )
+    add(Takeovers, takeovers)
     failovers = add(Failovers, Failovers(manager, storages, guests.unfinished, receiver, last_states))
     sender = add(Sender, Sender(manager, storages, points, base.peers, folder))
-    arrived = partial(clean_up_arrived, manager, storages, receiver)
+    arrived = partial(clean_up_arrived, manager, storages, receiver, inventory)
     reader = add(FreshnessReader, FreshnessReader(store))
     follower = Follower(manager, storages, sender, marks, reader)
     runner = add(Runner, Runner(store, follower, receiver, points, arrived, notify))
@@ -431,13 +444,13 @@ def _replication(base: _Base, guests: _Guests, marks: Marks, notifications: _Not
     tests = BootTests(manager, storages, guests.unfinished, replicas, state / "boot-tests", notify)
     add(BootTests, tests)
     rollback = add(Rollback, Rollback(manager, storages, sender, state / "unsaved-rollbacks"))
-    part = replication_service.running(store, runner, failovers, tests, sender, receiver)
+    part = replication_service.running(store, runner, failovers, tests, sender, receiver, inventory)
     base.services.checks.add("replication", lambda: find_problems(store, reader, runner.is_due))
     outdated = OutdatedReplicas(store, reader)
     notifications.conditions.add("replica-outdated", outdated.find, outdated.event)
-    keepers = [last_states, add(JoblessReplicas, JoblessReplicas(store, receiver))]
-    finishers = [failovers.finisher, rollback.finisher, tests.finisher]
-    return _Replication(runner, copies, failovers, keepers, finishers, part)
+    keepers = [last_states, add(JoblessReplicas, JoblessReplicas(store, receiver, inventory))]
+    finishers = [inventory.finisher, failovers.finisher, rollback.finisher, tests.finisher]
+    return _Replication(runner, copies, failovers, takeovers, keepers, finishers, part)
 
 
 def _backup(base: _Base, guests: _Guests, notifications: _Notifications) -> _Package:

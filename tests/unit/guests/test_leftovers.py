@@ -150,7 +150,21 @@ def test_a_guest_of_another_node_has_its_shared_volumes_and_no_local_ones_here()
         Volume(volid=f"{storage}:7/vm-7-disk-0.raw", content="images", format="raw", size=1, used=1, vmid=7)
         for storage in ("local", "shared")
     ]
-    (leftover,) = strays(volumes, {7: False}, (), {"local"}, ())
+    (leftover,) = strays(volumes, {7: False}, (), {"local"}, (), ())
     assert (leftover.kind, leftover.volume) == ("unnamed", "local:7/vm-7-disk-0.raw")
-    assert "which is on another node; run: pvesm free local:7/vm-7-disk-0.raw" in leftover.why
-    assert strays(volumes, {7: False}, (), {"local"}, {7}) == [], "it is on its way"
+    assert "migrate the VM to this node and run: qm disk rescan --vmid 7" in leftover.why
+    assert strays(volumes, {7: False}, (), {"local"}, {7}, ()) == [], "it is on its way"
+
+
+@pytest.mark.parametrize("name", ["disk-0", "replica-0-scsi0-1f2e3d"])
+@pytest.mark.parametrize("guests", [{}, {7: True}, {7: False}])
+@pytest.mark.parametrize("local", [(), ("st",)])
+@pytest.mark.parametrize("is_named", [False, True])
+def test_the_advice_for_a_stray_volume_says_how_to_keep_its_data(
+    name: str, guests: dict[int, bool], local: tuple[str, ...], is_named: bool
+) -> None:
+    volume = Volume(volid=f"st:7/vm-7-{name}.raw", content="images", format="raw", size=1, vmid=7)
+    found = strays([volume], guests, (), local, (), [volume.volid] if is_named else [])
+    assert len(found) == (guests != {7: False} or bool(local))
+    remedy = "pvesr recover 7 disks" if is_named and guests == {7: False} else "qm disk rescan --vmid 7"
+    assert all(remedy in leftover.why and "pvesm free" not in leftover.why for leftover in found)

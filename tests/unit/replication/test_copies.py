@@ -21,6 +21,7 @@ from kvorum.guests.migration.options import MigrationOptions
 from kvorum.guests.migration.source import Migration, Services
 from kvorum.interface import TaskLog
 from kvorum.replication.copies import ReplicaCopies, clean_up_arrived
+from kvorum.replication.inventory import Inventory
 from kvorum.replication.jobs import jobs
 from kvorum.replication.source import Sender
 from kvorum.replication.target import Receiver
@@ -49,7 +50,8 @@ class BothWays(Replication):
         """Reverses the job and runs it from n2 to n1. Returns the number of bytes sent."""
         node = self.world.nodes["n2"]
         sender, node.peers = node.services.get(Sender), DirectPeers(self.at_source)
-        await clean_up_arrived(node.manager, node.storages, self.receiver, jobs(node.store)["100-0"])
+        inventory, job = node.services.get(Inventory), jobs(node.store)["100-0"]
+        await clean_up_arrived(node.manager, node.storages, self.receiver, inventory, job)
         await self.world.shared.write("replication.cfg", "local: 100-0\n\ttarget n1\n\tsource n2\n")
         try:
             return (await sender.run(jobs(node.store)["100-0"], self.log)).bytes

@@ -222,4 +222,4 @@ async def test_the_configuration_and_the_volumes_agree_after_a_switch(three_node
     await cluster.run_replication(100)
     await until(lambda: failover.read(cluster.store, 100) is None)
     kept = {item.volume: item.kind for item in await cluster["n1"].service(Leftovers).find()}
-    assert kept[unused] == "last-state"
+    assert kept[unused] == "unnamed", "removing the last state must not delete the only copy"

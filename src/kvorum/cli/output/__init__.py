@@ -35,6 +35,7 @@ _PRINTERS = {
     "config content": "history:content",
     "config diff": "history:diff",
     "join token": "join_token:made",
+    "pvesr copies": "jobs:copies",
     "pvesr list": "jobs:replications",
     "pvesr points": "jobs:restore_points",
     "pvesr read": "jobs:pretty",

@@ -11,6 +11,7 @@ from kvorum.cli.output.formats import encode
 
 _LIST = "%-20s %-20s %10s %5s %8s\n"
 _POINT = "%-16s %20s %18s %14s %s\n"
+_COPY = "%-26s %-13s %-10s %18s  %s\n"
 _STATUS = "%-10s %-10s %-20s %20s %20s %10s %10s %s\n"
 
 
@@ -58,6 +59,18 @@ def restore_points(value: object, presentation: Presentation) -> str:
         age = datetime.timedelta(seconds=max(0, int(time.time()) - int(row["time"])))
         size = f"{row['size'] / (1 << 20):.1f} MiB"
         text += _POINT % (row["point"], _timestamp(row["time"]), age, size, row["disks"])
+    return text
+
+
+def copies(value: object, presentation: Presentation) -> str:
+    """``pvesr copies``: one line per copy of a VM, the newest first."""
+    text = _COPY % ("Copy", "Kind", "Node", "Age", "Remarks") if presentation.header else ""
+    for row in value if isinstance(value, list) else []:
+        at = row.get("time")
+        age = datetime.timedelta(seconds=max(0, int(time.time()) - int(at))) if at else "-"
+        remarks = [f"{key} {row[key]}" for key in ("job", "lacks") if row.get(key)] + [row.get("note")]
+        line = _COPY % (row.get("copy", "-"), row["kind"], row["node"], age, "; ".join(filter(None, remarks)))
+        text += line.rstrip() + "\n"
     return text
 
 

@@ -12,7 +12,7 @@ from kvorum.core.errors import Failure, KvorumError, NoQuorum
 from kvorum.guests.errors import GuestLocked
 from kvorum.guests.gate.kinds import BESIDE, Disks, Kind, Operation
 from kvorum.guests.registry import SUSPENDED, Registry
-from kvorum.interface import Work
+from kvorum.interface import TaskLog, Work
 
 BUSY_WAIT_S = 10.0
 """How long an operation waits for the guest's mutex."""
@@ -33,6 +33,9 @@ class Participant:
     def take_over(self, operation: Operation) -> Work | None:
         """Returns a task that replaces the operation, or ``None``. Changes nothing."""
         return None
+
+    async def before_start(self, operation: Operation, log: TaskLog) -> None:
+        """Run the operations that a start needs first. The start does not hold the mutex yet."""
 
     async def prepare(self, operation: Operation) -> None:
         """Get a guest ready for an operation that has passed all checks and holds the mutex."""
@@ -137,6 +140,11 @@ class Gate:
             raise NoQuorum(f"cluster not ready - no quorum? {membership.reason}".strip())
 
     # In the task
+
+    async def before_start(self, operation: Operation, log: TaskLog) -> None:
+        """Let the participants run what a start needs first. Raises ``KvorumError``."""
+        for participant in self._participants():
+            await participant.before_start(operation, log)
 
     @contextlib.asynccontextmanager
     async def hold(self, operation: Operation) -> AsyncIterator[None]:

@@ -73,6 +73,7 @@ def _check(manager: GuestManager, operation: Operation) -> None:
 
 
 async def _start(manager: GuestManager, op: Operation, log: TaskLog) -> None:
+    await manager.gate.before_start(op, log)
     await manager.start(op.vmid, origin=op.origin, skiplock=op.skiplock, log_line=log.line)
 
 

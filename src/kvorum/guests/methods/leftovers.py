@@ -41,6 +41,7 @@ class CleanupParameters(LeftoversParameters):
             "failed."
         ),
     )  # fmt: skip
+    force: Boolean = Field(False, description="Remove the last state even if it may be the VM's last copy.")
 
 
 @method("GET", "/kvorum/nodes/{node}/leftovers", permission=Privilege("/", "Sys.Audit"), where=Where.NODE,
@@ -63,7 +64,7 @@ async def cleanup(ctx: Context, p: CleanupParameters) -> Work:
 
     async def run(log: TaskLog) -> None:
         if p.last_state is not None:
-            await service.forget(p.last_state, log)
+            await service.forget(p.last_state, log, insist=p.force)
         else:
             await service.clean(log, orphans=p.orphans)
 

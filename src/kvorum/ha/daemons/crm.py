@@ -33,7 +33,7 @@ from kvorum.ha.daemons.link import Counting, Link, LogText, SeenHeartbeat, Subsc
 from kvorum.ha.daemons.power_switch import PowerSwitch
 from kvorum.ha.fencing import Judge
 from kvorum.ha.manager import decide
-from kvorum.ha.model import Event, Mode, Node, NodeState, vmid_of
+from kvorum.ha.model import Event, Mode, Node, NodeState, State, vmid_of
 from kvorum.ha.orders import Order, parse_order
 from kvorum.ha.reports import CrmReport, Lost, LrmReport
 from kvorum.ha.round import Decisions, Facts
@@ -41,7 +41,7 @@ from kvorum.ha.sentences import LOGGED, sentence
 from kvorum.ha.status_file import FILE, render_status
 from kvorum.ha.timing import Timing
 from kvorum.ha.waits import Wait
-from kvorum.replication import failover
+from kvorum.replication import failover, off_nodes
 from kvorum.store import Delete, Expect, File, Operation, Store, Write
 
 log = logging.getLogger(__name__)
@@ -358,9 +358,30 @@ class Crm:
                 )
                 operations += replica_operations
                 expected.add(failover.path(vmid_of(decision.sid)))
+        operations += self._off_records(decisions)
         operations += [takeover.permit(each) for each in decisions.takeovers if each.sid in configs]
         expected |= {file.path for _, file in configs.values()}
         return operations, [Expect.as_read(path, store.read(path)) for path in sorted(expected)], events
+
+    def _off_records(self, decisions: Decisions) -> list[Operation]:
+        """Returns the operations that record which lost nodes are off, and which guests have ended there."""
+        before = self._status.of(self._store.read(FILE)).resources
+        versions = records.versions(self._store)
+        off = {node for node, version in self._power.off.items() if versions.get(node) == version}
+        off |= {str(event.facts["node"]) for event in decisions.events if event.kind == "fence_confirmed"}
+        fenced = {
+            str(event.facts["service"])
+            for event in decisions.events
+            if event.kind == "service_state" and event.facts["to"] == State.RECOVERY
+        } - {each.sid for each in decisions.takeovers}
+        guests: dict[str, list[int]] = {node: [] for node in off}
+        for sid in fenced & before.keys():
+            guests.setdefault(before[sid].node, []).append(vmid_of(sid))
+        return [
+            operation
+            for node, vmids in sorted(guests.items())
+            for operation in off_nodes.writes(self._store, node, whole=node in off, guests=vmids)
+        ]
 
 
 def _reset_time_known(lost: Mapping[str, Lost]) -> dict[str, bool]:

@@ -35,6 +35,7 @@ from kvorum.ha.model import State
 from kvorum.ha.orders import OffOrder
 from kvorum.ha.reports import require_daemons
 from kvorum.interface import Boolean, Command, Context, NodeName, NoParameters, Parameters, RootOnly, method
+from kvorum.replication import off_nodes
 from kvorum.store import (
     Edit,
     Store,
@@ -269,6 +270,7 @@ async def test_node(ctx: Context, p: TestedNode) -> list[Tested]:
 )  # fmt: skip
 async def confirm_off(ctx: Context, p: LostNode) -> None:
     """Tell HA that a lost node is off. HA then starts all of that node's guests elsewhere.
+    'qm start' may then use the replica of a VM whose configuration was moved away from that node.
 
     If the node is in fact still running, each guest will run on two nodes at once and corrupt its disks.
     """
@@ -277,6 +279,9 @@ async def confirm_off(ctx: Context, p: LostNode) -> None:
     if ctx.store.membership.is_online(p.node):
         raise KvorumError(f"Node '{p.node}' is online. Only a lost node can be confirmed to be off.")
     statuses = read_status(ctx.store).resources.values()
+    if not statuses and (record := off_nodes.writes(ctx.store, p.node, whole=True, guests=())):
+        await ctx.store.transact(record, who=ctx.identity.name)  # an idle manager would refuse the order
+        return
     if not any(status.node == p.node and status.state is State.FENCE for status in statuses):
         # A disarmed HA starts no new fencing.
         require_armed(ctx.store, f"confirm that node '{p.node}' is off")

@@ -23,6 +23,8 @@ from kvorum.interface import (
     Schedule,
     method,
 )
+from kvorum.replication.freshness_reader import FreshnessReader
+from kvorum.replication.inventory import Inventory
 from kvorum.replication.jobs import FILE, changed, jobs, without
 from kvorum.replication.requirements import check_storage
 from kvorum.replication.source import replicated
@@ -206,6 +208,8 @@ async def update(ctx: Context, p: UpdateParameters) -> None:
     """Change the settings of a replication job. Its target can't be changed."""
     _check_right(ctx, int(p.id.partition("-")[0]))
     job_row(ctx, p.id)
+    if p.remove_job == "full":
+        await _check_not_last_copy(ctx, p.id)
     delete = {word for word in re.split(r"[,;\s]+", p.delete or "") if word}
     if invalid := sorted(delete - _REMOVABLE):
         raise ParameterError({"delete": f"'{invalid[0]}' is not an option that can be removed"})
@@ -233,7 +237,21 @@ async def delete(ctx: Context, p: DeleteParameters) -> None:
     if p.force or p.keep:
         await _edit_job(ctx, p.id, lambda text: without(text, p.id))
     else:
+        await _check_not_last_copy(ctx, p.id)
         await _edit_job(ctx, p.id, lambda text: changed(text, p.id, {"remove_job": "full"}))
+
+
+async def _check_not_last_copy(ctx: Context, id: str) -> None:
+    """Raise ``KvorumError`` if a job's replica may be the last copy of its guest."""
+    row = job_row(ctx, id)
+    vmid, target = int(str(row["guest"])), str(row.get("target"))
+    membership, replica = ctx.store.membership, FreshnessReader(ctx.store).on_node(id, target)
+    may_exist = (replica is not None and replica.at) or target in {*membership.nodes} - {*membership.online}
+    if may_exist and (doubt := await ctx.service(Inventory).doubt(vmid)):
+        raise KvorumError(
+            f"{doubt}, so the replica of job {id} may be its last copy; see 'pvesr copies {vmid}', or "
+            f"remove only the job: pvesr delete {id} --keep 1"
+        )
 
 
 def rows(store: Store) -> list[Row]:

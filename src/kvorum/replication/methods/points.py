@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 
 from pydantic import Field
 
@@ -25,11 +26,13 @@ from kvorum.interface import (
     Work,
     method,
 )
-from kvorum.replication.clone import clone
+from kvorum.replication.clone import clone, clone_copy
 from kvorum.replication.jobs import Job, jobs
+from kvorum.replication.methods.copies import COPY_ID
 from kvorum.replication.methods.jobs import JobId, ReplicationId, Row, job_row
 from kvorum.replication.replicas import ReplicationError
 from kvorum.replication.rollback import Rollback
+from kvorum.replication.takeover import Takeovers
 from kvorum.replication.target import Receiver
 from kvorum.storage import Storages
 
@@ -48,7 +51,12 @@ class CloneParameters(Parameters):
     id: JobId
     newid: Vmid = Field(description="The VMID of the new VM. It must not be in use.")
     point: str | None = Field(
-        None, pattern=_ID, description="The ID of the restore point to copy. Default: the newest."
+        None,
+        pattern=COPY_ID,
+        description=(
+            "The ID of the restore point or last state to copy, as 'pvesr copies' lists it. Default: the "
+            "newest restore point."
+        ),
     )
     start: Boolean = Field(False, description="Start the new VM once it is created.")
 
@@ -107,21 +115,30 @@ async def roll_back(ctx: Context, p: RollbackParameters) -> Work:
     commands=(Command("pvesr clone", "id", "newid"),),
 )
 async def clone_point(ctx: Context, p: CloneParameters) -> Work:
-    """Create a VM from one of this node's restore points. The new VM has no network access."""
+    """Create a VM from a restore point or a last state on this node. The new VM has no network access."""
     vmid = p.id.partition("-")[0]
     ctx.require(f"/vms/{vmid}", "VM.Clone")
     manager, storages, who = ctx.service(GuestManager), ctx.service(Storages), ctx.identity.name
     replicas = ctx.service(Receiver).replicas
     manager.gate.check_quorum()
-    _, point = await asyncio.to_thread(replicas.point, p.id, p.point or "")
-    for storage in sorted({volume.partition(":")[0] for volume in point.disks.values()}):
+    original, point_id = None, p.point or ""
+    if point_id and not re.fullmatch(_ID, point_id):
+        original = await ctx.service(Takeovers).original(int(vmid), point_id)
+        volumes = [volume for volume, _ in original.volumes.values()]
+    else:
+        _, point = await asyncio.to_thread(replicas.point, p.id, point_id)
+        volumes, point_id = list(point.disks.values()), point.id
+    for storage in sorted({volume.partition(":")[0] for volume in volumes}):
         ctx.require(f"/storage/{storage}", "Datastore.AllocateSpace")
     if owner := manager.registry.owner(p.newid):
         raise ParameterError({"newid": f"VM {p.newid} already exists on node '{owner}'"})
 
     async def work(log: TaskLog) -> None:
         unfinished = ctx.service(Unfinished)
-        await clone(manager, storages, unfinished, replicas, p.id, point.id, p.newid, who=who, log=log)
+        if original is not None:
+            await clone_copy(manager, storages, unfinished, original, p.newid, who=who, log=log)
+        else:
+            await clone(manager, storages, unfinished, replicas, p.id, point_id, p.newid, who=who, log=log)
         if p.start:
             await power.start(manager, p.newid, who, log)
 

@@ -12,7 +12,6 @@ import time
 from pydantic import Field
 
 from kvorum.guests import GuestManager, owners
-from kvorum.guests.volumes.unfinished import Unfinished
 from kvorum.interface import (
     Boolean,
     Command,
@@ -31,12 +30,12 @@ from kvorum.replication.boot_tests import BootTests, Result, read_results
 from kvorum.replication.freshness import NO_RUNS, Freshness
 from kvorum.replication.freshness_reader import FreshnessReader
 from kvorum.replication.jobless import JoblessReplicas
+from kvorum.replication.methods.copies import SourceIsOff, require_take_over
 from kvorum.replication.methods.jobs import JobId, Row, job_row, rows
 from kvorum.replication.replicas import ReplicationError
 from kvorum.replication.runner import Runner
-from kvorum.replication.takeover import take_over
+from kvorum.replication.takeover import Takeovers
 from kvorum.replication.target import Receiver
-from kvorum.storage import Storages
 
 _PATH = "/nodes/{node}/replication"
 
@@ -58,9 +57,7 @@ class NodeJob(NodePath):
 
 
 class TakeOverParameters(NodeJob):
-    source_is_off: Boolean = Field(
-        False, alias="source-is-off", description="Confirm that the VM's old node is switched off."
-    )
+    source_is_off: SourceIsOff = False
 
 
 class RemoveParameters(NodeJob):
@@ -204,23 +201,17 @@ async def remove_replica(ctx: Context, p: RemoveParameters) -> None:
 )
 async def take_over_guest(ctx: Context, p: TakeOverParameters) -> Work:
     """Move a VM from a lost node to this node. The VM goes back to its newest restore point."""
-    vmid = p.id.partition("-")[0]
-    for privilege in ("VM.Replicate", "VM.Migrate"):
-        ctx.require(f"/vms/{vmid}", privilege)
-    manager = ctx.service(GuestManager)
-    manager.gate.check_quorum()
-    if not p.source_is_off:
-        raise ReplicationError(
-            f"VM {vmid} may still be running on its old node and would then run twice; switch that node "
-            f"off, then confirm this: pvesr take-over {p.id} --source-is-off 1"
-        )
+    vmid, takeovers, who = int(p.id.partition("-")[0]), ctx.service(Takeovers), ctx.identity.name
+    require_take_over(ctx, vmid)
+    ctx.service(GuestManager).gate.check_quorum()
+    copy = await takeovers.find(vmid, job=p.id)
+    if (await takeovers.permit(vmid, copy, confirmed=p.source_is_off)).owner_has_disks:
+        raise ReplicationError(f"VM {vmid} is already on node '{p.node}', and has its disks")
 
     async def work(log: TaskLog) -> None:
-        storages, receiver = ctx.service(Storages), ctx.service(Receiver)
-        unfinished, who = ctx.service(Unfinished), ctx.identity.name
-        await take_over(manager, storages, unfinished, receiver, p.id, who, log)
+        await takeovers.use(vmid, copy, confirmed=p.source_is_off, who=who, log=log)
 
-    return Work("takeover", vmid, work)
+    return Work("takeover", str(vmid), work)
 
 
 @method(

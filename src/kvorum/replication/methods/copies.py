@@ -1,0 +1,135 @@
+"""API methods that list the copies of a VM, and start the VM from one."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+import msgspec
+from pydantic import Field
+
+from kvorum.guests import GuestManager
+from kvorum.guests.lifecycle import power
+from kvorum.guests.snapshots import tree
+from kvorum.interface import (
+    Boolean,
+    Command,
+    Context,
+    NodeName,
+    NodeOnly,
+    Parameters,
+    Privilege,
+    TaskLog,
+    Vmid,
+    Where,
+    Work,
+    method,
+)
+from kvorum.replication.inventory import Inventory
+from kvorum.replication.methods.jobs import Row
+from kvorum.replication.takeover import Takeovers
+
+COPY_ID = r"^([0-9a-f]{16}|last-state-\d{8}-\d{6}|disks)$"
+SourceIsOff = Annotated[
+    Boolean, Field(alias="source-is-off", description="Confirm that the VM's old node is switched off.")
+]
+
+
+class CopiesParameters(Parameters):
+    vmid: Vmid
+
+
+class HoldingParameters(CopiesParameters):
+    node: NodeName
+
+
+class RecoverParameters(CopiesParameters):
+    node: NodeName = Field(description="The node that has the copy. The VM moves there.")
+    copy_id: str = Field(
+        alias="copy", pattern=COPY_ID, description="The ID of the copy, as 'pvesr copies' lists it."
+    )
+    source_is_off: SourceIsOff = False
+    start: Boolean = Field(True, description="Start the VM afterwards.")
+
+
+@method(
+    "GET",
+    "/kvorum/copies/{vmid}",
+    permission=Privilege("/vms/{vmid}", "VM.Audit"),
+    protected=True,
+    commands=(Command("pvesr copies", "vmid"),),
+)
+async def copies(ctx: Context, p: CopiesParameters) -> list[Row]:
+    """List the copies of a VM's local disks on all nodes, the newest first.
+    These are the replicas with their restore points, the last states, and disks that the VM has left behind.
+    A node that does not answer has a row of the kind 'unknown'.
+    """
+    inventory = ctx.service(Inventory)
+    survey, config = await inventory.survey(p.vmid), inventory.config(p.vmid)
+    snapshots = ["snapshots"] if config is not None and tree.snapshots(config) else []
+    targets = {(job.id, job.target) for job in survey.jobs}
+    rows: list[Row] = []
+    for copy in survey.copies:
+        row: Row = {"copy": copy.id, "kind": copy.kind, "node": copy.node, "time": int(copy.at)}
+        row |= {"disks": " ".join(copy.volumes), "lacks": " ".join(survey.lacks(copy) + snapshots)}
+        if survey.is_original(copy):
+            row |= {"lacks": "", "note": "the VM's present disks"}
+        elif copy.is_foreign:
+            row["note"] = "of an earlier VM with this id"
+        elif copy.is_outdated:
+            row["note"] = "from before a failover, a restore or a change of disks"
+        elif copy.kind in ("replica", "restore-point") and (copy.job, copy.node) not in targets:
+            row["note"] = "no job updates it"
+        rows.append(row | ({"job": copy.job} if copy.job else {}))
+    unknown = (("offline", survey.offline), ("does not answer", survey.silent))
+    return rows + [
+        {"kind": "unknown", "node": node, "note": note} for note, nodes in unknown for node in sorted(nodes)
+    ]
+
+
+@method(
+    "POST",
+    "/kvorum/nodes/{node}/copies/{vmid}/holding",
+    permission=NodeOnly(),
+    where=Where.NODE,
+    protected=True,
+)
+async def holding(ctx: Context, p: HoldingParameters) -> dict[str, object]:
+    """Get a node's copies of a VM, and whether the node has the VM's disks and runs it."""
+    return dict(msgspec.to_builtins(await ctx.service(Inventory).holding(p.vmid)))
+
+
+@method(
+    "POST",
+    "/kvorum/nodes/{node}/copies/{vmid}/recover",
+    permission=Privilege("/vms/{vmid}", "VM.Replicate"),
+    where=Where.NODE,
+    protected=True,
+    task=True,
+    commands=(Command("pvesr recover", "vmid", "copy"),),
+)
+async def recover(ctx: Context, p: RecoverParameters) -> Work:
+    """Start a VM from one of its copies on this node. All other copies stay."""
+    manager, takeovers, who = ctx.service(GuestManager), ctx.service(Takeovers), ctx.identity.name
+    require_take_over(ctx, p.vmid)
+    if p.start:
+        ctx.require(f"/vms/{p.vmid}", "VM.PowerMgmt")
+    manager.gate.check_quorum()
+    copy = await takeovers.find(p.vmid, p.copy_id)
+    for storage in sorted({volume.partition(":")[0] for volume, _ in copy.volumes.values()}):
+        ctx.require(f"/storage/{storage}", "Datastore.AllocateSpace")
+    await takeovers.permit(p.vmid, copy, confirmed=p.source_is_off)
+
+    async def work(log: TaskLog) -> None:
+        await takeovers.use(p.vmid, copy, confirmed=p.source_is_off, who=who, log=log)
+        if p.start and not manager.registry.config(p.vmid).template:
+            await power.start(manager, p.vmid, who, log)
+
+    return Work("takeover", str(p.vmid), work)
+
+
+def require_take_over(ctx: Context, vmid: int) -> None:
+    """Raise ``PermissionDenied`` unless the caller may move a VM, and return it to an earlier state."""
+    path = f"/vms/{vmid}"
+    ctx.require(path, "VM.Replicate")
+    ctx.require(path, "VM.Migrate")
+    ctx.require(path, "VM.Snapshot", "VM.Snapshot.Rollback")

@@ -1,0 +1,67 @@
+"""Records which lost nodes are known to run no guest, in the store's file ``ha/off/NODE``.
+
+The HA manager writes the record when an administrator confirms that a node is off, when a fence agent has
+switched it off, or when its watchdog has ended a guest. A node starts no guest without quorum, so the record
+stays true until the node is a member again. Every node then deletes it, and the node itself does so before it
+starts a guest.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+import msgspec
+
+from kvorum.core.features import OFF_RECORDS
+from kvorum.store import Delete, Store, Write
+from kvorum.store.node_versions import node_versions
+
+FOLDER = "ha/off"
+
+
+class Off(msgspec.Struct, frozen=True, kw_only=True):
+    """What is known about one lost node. Other versions of Kvorum read it, so fields may only be added."""
+
+    whole: bool = False
+    """Whether the node was switched off."""
+    guests: frozenset[int] = frozenset()
+    """The guests that HA has fenced there. The node's other guests may still be running."""
+
+
+def path(node: str) -> str:
+    """Returns the path of a node's record."""
+    return f"{FOLDER}/{node}"
+
+
+def read(store: Store, node: str) -> Off:
+    """Returns a node's record. A missing or invalid one proves nothing."""
+    file = store.read(path(node))
+    try:
+        return msgspec.json.decode(file.data, type=Off) if file is not None else Off()
+    except msgspec.MsgspecError:
+        return Off()
+
+
+def writes(store: Store, node: str, *, whole: bool, guests: Collection[int]) -> list[Write]:
+    """Returns the operation that adds these facts to a lost node's record, if they are new.
+
+    A node of Kvorum 0.2 would not delete its record, so none is written while the cluster has such a node.
+    """
+    old = read(store, node)
+    new = Off(whole=old.whole or whole, guests=old.guests.union(guests))
+    if new == old or store.membership.is_online(node) or not node_versions(store).all_have(OFF_RECORDS):
+        return []
+    return [Write(path(node), msgspec.json.encode(new, order="deterministic"))]
+
+
+def may_run(store: Store, vmid: int) -> list[str]:
+    """Returns the offline nodes on which a guest may be running. A removed node does not count."""
+    membership = store.membership
+    records = {node: read(store, node) for node in membership.nodes if not membership.is_online(node)}
+    return sorted(node for node, off in records.items() if not (off.whole or vmid in off.guests))
+
+
+async def forget(store: Store, nodes: Collection[str]) -> None:
+    """Delete the records of nodes that are members again. Raises ``KvorumError``."""
+    for node in set(store.names(FOLDER)).intersection(nodes):
+        await store.transact([Delete(path(node))], who="root@pam")

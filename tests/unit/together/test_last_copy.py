@@ -1,0 +1,256 @@
+"""Tests that no command removes the last copy of a guest, and that a guest can start from any copy."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+import pytest
+from three_nodes import DEADLINE_S, Task, ThreeNodes, until
+
+from kvorum.core.errors import KvorumError, PermissionDenied
+from kvorum.guests import config_path
+from kvorum.ha import reports
+from kvorum.replication import failover, off_nodes
+from kvorum.replication.jobs import FILE, jobs
+from kvorum.replication.runner import Runner
+from kvorum.replication.target import Receiver
+from kvorum.store import Delete, Rename
+
+LOCAL = "local:0.01,format=qcow2"
+OFF = {"source-is-off": 1}
+
+
+async def power(cluster: ThreeNodes, action: str) -> Task:
+    return await cluster.run("POST", f"{cluster.vm(100)}/status/{action}")
+
+
+async def replicated(cluster: ThreeNodes, **disks: str) -> None:
+    """VM 100 runs on n1, and has written 8. Its replica on n2 has 7."""
+    await cluster.create(100, scsi0=LOCAL, **disks)
+    await power(cluster, "start")
+    await cluster.write(100, 7)
+    await cluster.replicate(100, "n2")
+    await cluster.write(100, 8)
+
+
+async def mv(cluster: ThreeNodes, node: str) -> None:
+    """Move the configuration by hand, and let each node's runner react."""
+    await cluster.store.transact([Rename(config_path(cluster.node_of(100), 100), config_path(node, 100))])
+    await reconcile(cluster)
+
+
+async def reconcile(cluster: ThreeNodes) -> None:
+    for node in cluster.nodes.values():
+        if node.is_up:
+            await node.service(Runner)._reconcile()
+
+
+async def copies(cluster: ThreeNodes, *expected: tuple[str, str]) -> list[Any]:
+    """Wait until VM 100 has copies of these kinds on these nodes, the newest first. Returns their rows."""
+    found = None
+    try:
+        async with asyncio.timeout(DEADLINE_S):
+            while True:
+                rows = [row for row in await cluster.call("GET", "/kvorum/copies/100") if "copy" in row]
+                if (found := tuple((row["kind"], row["node"]) for row in rows)) == expected:
+                    return rows
+                await asyncio.sleep(0.1)
+    except TimeoutError:
+        pytest.fail(f"the copies are {found}")
+
+
+async def recover(cluster: ThreeNodes, row: Any, **options: object) -> Task:
+    path = f"/kvorum/nodes/{row['node']}/copies/100/recover"
+    return await cluster.run("POST", path, {"copy": row["copy"], **options})
+
+
+async def advice(cluster: ThreeNodes, node: str) -> str:
+    return "\n".join(row["why"] for row in await cluster.call("GET", f"/kvorum/nodes/{node}/leftovers"))
+
+
+async def test_a_moved_configuration_keeps_every_copy_and_starts_once_its_old_node_is_off(
+    three_nodes: ThreeNodes,
+) -> None:
+    await replicated(three_nodes)
+    await three_nodes["n1"].kill()
+    for node in ("n3", "n2"):
+        await mv(three_nodes, node)
+        with pytest.raises(
+            KvorumError, match=r"(?s)running on node 'n1'.*replica on node 'n2', which is \d+"
+        ):
+            await power(three_nodes, "start")
+        with pytest.raises(KvorumError, match="may be its last copy"):
+            await three_nodes.call("DELETE", "/cluster/replication/100-0")
+        assert len(three_nodes["n2"].images()) == 1 and jobs(three_nodes.store)["100-0"].source == "n1"
+    (row,) = await copies(three_nodes, ("replica", "n2"))
+    with pytest.raises(KvorumError, match="would then run twice"):
+        await recover(three_nodes, row)
+    await three_nodes.call("POST", "/kvorum/cluster/ha/fence-confirm", {"node": "n1"})
+    assert "uses the replica on node 'n2', which is" in (await power(three_nodes, "start")).log
+    assert (three_nodes.runs_on(100), three_nodes.read(100)) == ("n2", 7)
+    await three_nodes["n1"].boot()
+    await until(lambda: not three_nodes.store.names(off_nodes.FOLDER))
+
+
+async def test_a_guest_that_was_moved_from_an_online_node_gets_its_newer_disks_back(
+    three_nodes: ThreeNodes,
+) -> None:
+    await replicated(three_nodes)
+    await three_nodes.call("PUT", "/cluster/replication/100-0", {"disable": 1})  # or the stop starts a run
+    await power(three_nodes, "stop")
+    take_over = "/kvorum/nodes/n2/replicas/100-0/take-over"
+    with pytest.raises(KvorumError, match="qm migrate 100 n2"):
+        await three_nodes.run("POST", take_over, OFF)
+    await three_nodes.call("POST", "/access/users", {"userid": "ann@pve"})
+    await three_nodes.call("POST", "/access/roles", {"roleid": "Mover", "privs": "VM.Replicate,VM.Migrate"})
+    await three_nodes.call("PUT", "/access/acl", {"path": "/vms/100", "users": "ann@pve", "roles": "Mover"})
+    with pytest.raises(PermissionDenied, match=r"VM\.Snapshot\.Rollback"):
+        await three_nodes.run("POST", take_over, OFF, user="ann@pve")
+    await mv(three_nodes, "n2")
+    disks, replica = await copies(three_nodes, ("disks", "n1"), ("replica", "n2"))
+    both = (
+        rf"(?s)on node 'n1': pvesr recover 100 disks\n.*on node 'n2': pvesr recover 100 {replica['copy']}\n"
+    )
+    with pytest.raises(KvorumError, match=both):
+        await power(three_nodes, "start")
+    assert "pvesr recover 100 disks" in await advice(three_nodes, "n1")
+    await recover(three_nodes, disks)
+    assert (three_nodes.runs_on(100), three_nodes.read(100)) == ("n1", 8)
+    await copies(three_nodes, ("replica", "n2"))
+
+
+async def test_a_guest_starts_from_the_last_state_of_its_returned_node_when_its_new_node_is_lost_too(
+    three_nodes: ThreeNodes,
+) -> None:
+    await three_nodes.create(100, scsi0=LOCAL)
+    await three_nodes.replicate(100, "n2")
+    await three_nodes.manage(100)
+    await three_nodes.write(100, 8)
+    await three_nodes["n1"].kill()
+    await until(lambda: three_nodes.runs_on(100) == "n2")
+    await three_nodes.write(100, 9)
+    await three_nodes["n2"].kill()
+    await three_nodes["n1"].boot()
+    (state,) = await copies(three_nodes, ("last-state", "n1"))
+
+    def waits() -> str:
+        return str([report.waiting for report in reports.crm_reports(three_nodes["n1"].store).values()])
+
+    await until(lambda: "pvesr recover" in waits())
+    with pytest.raises(KvorumError, match="pvesr copies 100"):
+        await three_nodes.run("POST", "/nodes/n1/qemu/100/status/start")
+    why = await advice(three_nodes, "n1")
+    assert f"pvesr recover 100 {state['copy']}" in why and "cleanup" not in why
+    with pytest.raises(KvorumError, match="may be its last copy"):
+        await three_nodes.run("POST", "/kvorum/nodes/n1/leftovers", {"last-state": 100})
+    await three_nodes.run(
+        "POST", "/kvorum/nodes/n1/replicas/100-0/clone", {"newid": 900, "point": state["copy"]}
+    )
+    assert three_nodes.read(900) == 8
+    await recover(three_nodes, state)  # HA has fenced n2, so nobody needs to confirm that
+    await until(lambda: three_nodes.runs_on(100) == "n1")
+    assert three_nodes.read(100) == 8
+    await three_nodes["n2"].boot()
+    await three_nodes.run_replication(100)
+    state = next(row for row in await three_nodes.call("GET", "/kvorum/copies/100") if "last" in row["kind"])
+    await three_nodes.run(
+        "POST", "/kvorum/nodes/n2/replicas/100-0/clone", {"newid": 901, "point": state["copy"]}
+    )
+    assert three_nodes.read(901) == 9
+
+
+async def test_an_older_restore_point_leaves_the_newer_copies_and_the_unreplicated_disk(
+    three_nodes: ThreeNodes,
+) -> None:
+    await replicated(three_nodes, scsi1=f"{LOCAL},replicate=0")
+    await three_nodes.call("PUT", "/cluster/replication/100-0", {"points": 2})
+    await three_nodes.run_replication(100)
+    await three_nodes.replicate(100, "n3", 1)
+    excluded = three_nodes.config(100).disks["scsi1"].file
+    await three_nodes["n1"].kill()
+    *_, oldest = await copies(three_nodes, ("replica", "n3"), ("replica", "n2"), ("restore-point", "n2"))
+    assert oldest["lacks"] == "scsi1"
+    task = await recover(three_nodes, oldest, **OFF)
+    assert (three_nodes.runs_on(100), three_nodes.read(100)) == ("n2", 7)
+    assert "job 100-1 is disabled" in task.log and jobs(three_nodes.store)["100-1"].disabled
+    record = failover.read(three_nodes.store, 100)
+    assert record is not None and record.lost_s > 0
+    await reconcile(three_nodes)
+    _, newer, _ = await copies(three_nodes, ("replica", "n3"), ("replica", "n2"), ("restore-point", "n2"))
+    assert f"pvesr remove-replica {newer['job']}" in await advice(three_nodes, "n2")
+
+    # A guest that has its disks keeps them as unused disks.
+    await power(three_nodes, "stop")
+    await recover(three_nodes, newer)
+    assert three_nodes.read(100) == 8 and len(three_nodes.config(100).unused) == 1
+
+    await three_nodes["n1"].boot()
+    await three_nodes.run_replication(100)
+    await until(lambda: failover.read(three_nodes.store, 100) is None)
+    for options in ({"last-state": 100}, {"orphans": 1}):
+        await three_nodes.run("POST", "/kvorum/nodes/n1/leftovers", options)
+    why = await advice(three_nodes, "n1")
+    assert f"'{excluded}' belongs to VM 100" in why and "migrate the VM to this node" in why
+    await three_nodes.run(
+        "POST", "/nodes/n2/qemu/100/migrate", {"target": "n1", "online": 1, "with-local-disks": 1}
+    )
+    await until(lambda: three_nodes.runs_on(100) == "n1")
+    assert f"'{excluded}' belongs to VM 100, which does not name it" in await advice(three_nodes, "n1")
+
+
+async def test_a_replica_outlives_its_job_its_guest_and_a_new_guest_with_that_id(
+    three_nodes: ThreeNodes,
+) -> None:
+    await replicated(three_nodes)
+    await three_nodes["n1"].kill()
+    await three_nodes.store.write(FILE, "local: 100-0\n\ttarget n2\n\tsource n1\n\tremove_job full\n")
+    await reconcile(three_nodes)
+    await three_nodes.store.transact([Delete(FILE), Delete(config_path("n1", 100))])  # as delnode does
+    assert "pvesr clone 100-0 NEWID" in await advice(three_nodes, "n2")
+    with pytest.raises(KvorumError, match="--force 1"):
+        await three_nodes.call("DELETE", "/kvorum/nodes/n2/replicas/100-0")
+    replicas = three_nodes["n2"].service(Receiver).replicas
+    await until(lambda: replicas.all()[0].abandoned)
+    await three_nodes.create(100, "n3", scsi0=LOCAL)
+    await three_nodes.replicate(100, "n2")
+    _, earlier = await copies(three_nodes, ("replica", "n2"), ("replica", "n2"))
+    with pytest.raises(KvorumError, match="another VM that had the id 100"):
+        await recover(three_nodes, earlier, **OFF)
+    await three_nodes.run("POST", f"/kvorum/nodes/n2/replicas/{earlier['job']}/clone", {"newid": 900})
+    assert three_nodes.read(900) == 7
+    await three_nodes.call("DELETE", f"/kvorum/nodes/n2/replicas/{earlier['job']}", {"force": 1})
+    assert len(three_nodes["n2"].images()) == 2, "the new replica and the clone"
+
+
+async def test_ha_starts_a_guest_whose_configuration_was_moved_only_after_it_has_fenced_the_old_node(
+    three_nodes: ThreeNodes,
+) -> None:
+    await replicated(three_nodes)
+    await three_nodes.manage(100)
+    await three_nodes["n1"].kill()
+    await mv(three_nodes, "n2")
+    await until(lambda: three_nodes.runs_on(100) == "n2")
+    assert off_nodes.read(three_nodes.store, "n1") == off_nodes.Off(guests=frozenset({100}))
+    assert three_nodes.read(100) == 7
+    assert off_nodes.may_run(three_nodes.store, 101) == ["n1"], "HA knows nothing of other guests"
+    await three_nodes.call("POST", "/kvorum/cluster/ha/fence-confirm", {"node": "n1"})
+    await until(lambda: not off_nodes.may_run(three_nodes.store, 101))
+
+
+async def test_a_configuration_that_is_moved_back_does_not_start_from_the_last_state_unasked(
+    three_nodes: ThreeNodes,
+) -> None:
+    await replicated(three_nodes)
+    await three_nodes["n1"].kill()
+    await three_nodes.run("POST", "/kvorum/nodes/n2/replicas/100-0/take-over", OFF)
+    await three_nodes.call("PUT", "/cluster/replication/100-0", {"disable": 1})
+    await three_nodes["n1"].boot()
+    await copies(three_nodes, ("last-state", "n1"))
+    await mv(three_nodes, "n1")  # the last state has the name that the configuration gives the disk
+    with pytest.raises(KvorumError, match=r"(?s)Node 'n2' has the VM's disks.*the last state on node 'n1'"):
+        await power(three_nodes, "start")
+    _, state = await copies(three_nodes, ("disks", "n2"), ("last-state", "n1"))
+    assert "on node 'n2' has newer data, and stays" in (await recover(three_nodes, state)).log
+    assert (three_nodes.runs_on(100), three_nodes.read(100)) == ("n1", 8)
+    await copies(three_nodes, ("last-state", "n2"))
