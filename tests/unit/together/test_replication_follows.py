@@ -172,3 +172,16 @@ async def test_ha_loses_no_more_data_than_allowed(three_nodes: ThreeNodes) -> No
     answer = await daemon.caller.answer(match, Identity("root@pam"), [("max_replica_age", "9000")])
     assert any("job 102-0 has no further runs" in warning for warning in answer.warnings)
     await until(lambda: cluster.runs_on(101) == cluster.runs_on(102) == "n2")
+
+
+async def test_a_restore_over_a_replicated_vm_starts_a_run(three_nodes: ThreeNodes) -> None:
+    cluster = three_nodes
+    await cluster.create(100, scsi0=LOCAL)
+    await cluster.replicate(100, "n2")
+    await cluster.run("POST", "/nodes/n1/vzdump", {"vmid": 100, "storage": "shared"})
+    before = state(cluster)
+    assert before.has_everything, "a backup changes no disk"
+    (backup,) = await cluster.call("GET", "/nodes/n1/storage/shared/content", {"content": "backup"})
+    await cluster.run("POST", "/nodes/n1/qemu", {"vmid": 100, "archive": backup["volid"], "force": 1})
+    assert state(cluster).at > before.at or not state(cluster).usable
+    await until(lambda: state(cluster).has_everything and state(cluster).at > before.at)
