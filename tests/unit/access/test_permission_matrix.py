@@ -205,6 +205,7 @@ def test_own_methods_without_a_privilege_check_are_listed() -> None:
         ("GET", "/kvorum/nodes/{node}/replicas"),  # this and the next check the right on the guest
         ("POST", "/kvorum/nodes/{node}/replicas/{id}/take-over"),
         ("POST", "/kvorum/nodes/{node}/replicas/{id}/boot-test"),  # checks the right to replicate
+        ("DELETE", "/kvorum/nodes/{node}/replicas/{id}"),  # checks the right to replicate
         ("GET", "/kvorum/replication/{id}/points"),  # this and the next check the right on the guest
         ("POST", "/kvorum/nodes/{node}/replication/{id}/rollback"),
         ("POST", "/kvorum/nodes/{node}/restore-test"),  # checks the rights to read and restore the backup
