@@ -73,13 +73,15 @@ BEYOND = {
     ("POST", "/cluster/config/nodes/{node}"): {"brought", "withdrawal"},
     ("PUT", "/nodes/{node}/network"): {"revert-after"},
     ("GET", "/cluster/ha/status/current"): {"verbose"},
+    ("POST", "/cluster/ha/resources"): {"max_replica_age"},
+    ("PUT", "/cluster/ha/resources/{sid}"): {"max_replica_age"},
     ("POST", "/storage"): {"repository", "server-password"},
     ("PUT", "/storage/{storage}"): {"server-password"},
 }
 """Kvorum's own parameters, which clients of the Proxmox VE API don't send.
 
 They cover a join with a token or with guests, the deadline for confirming a network change, HA's full status,
-and restic's settings.
+the age of replicas, and restic's settings.
 """
 ROOT_ALONE = re.compile(r"/cluster/config.*")
 """Matches the paths on which only root may make changes. The schema states this only in prose."""
