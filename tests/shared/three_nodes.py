@@ -182,10 +182,17 @@ class Node(Peers):
             folder.mkdir(parents=True, exist_ok=True)
         self.store = _View(self.name, cluster.store, cluster.root)
         cluster.set_online(self.name, True)
-        await cluster.store.transact(missing_folders(cluster.store, self.name))  # as pve-cluster does
-        watchdog = self.paths.run / "watchdog"
+        if folders := missing_folders(cluster.store, self.name):
+            await cluster.store.transact(folders)  # as pve-cluster does
+        await self.start_ha()
+        await self._start_daemon()
+        await until(lambda: self.name in reports.lrm_reports(self.store))
+
+    async def start_ha(self) -> None:
+        """Start the node's LRM and CRM."""
+        cluster, watchdog = self._cluster, self.paths.run / "watchdog"
         await self._ha.enter_async_context(unix_server(_read_all, watchdog))
-        lrm = Lrm(
+        self.lrm = lrm = Lrm(
             self.store, self.paths, _Descriptors("unused", {}), timing=TIMING, watchdog=str(watchdog),
             clock=cluster.clock,
         )  # fmt: skip
@@ -197,8 +204,14 @@ class Node(Peers):
         await self._ha.enter_async_context(listening(lrm, self.paths.run))
         work = asyncio.create_task(lrm.run()), asyncio.create_task(crm.run())
         await self._ha.enter_async_context(cancelled_on_exit(*work))
-        await self._start_daemon()
-        await until(lambda: self.name in reports.lrm_reports(self.store))
+
+    async def stop_ha(self) -> None:
+        """Stop the node's LRM and CRM in order, as systemd does. Their reports vanish at once."""
+        await self.lrm.leave()
+        await self._ha.aclose()
+        (self.paths.run / "watchdog").unlink(missing_ok=True)
+        for key in (reports.LRM, reports.CRM):
+            await self.store.publish(key, b"", 0)
 
     async def restart_daemon(self) -> None:
         """Restart pvedaemon in order, as an upgrade does. Its tasks are cancelled, and the guests go on."""

@@ -8,9 +8,22 @@ from typing import Any
 
 import pytest
 from depth import thorough
-from ha_shapes import AGENTS, DEVICE, FAST, MANY_REPLICAS, OBSTACLES, REPLICAS, THREE, VIRTUAL, WATCHDOGS
+from ha_shapes import (
+    AGENTS,
+    CALM,
+    CALM_PAIR,
+    DEVICE,
+    FAST,
+    MANY_REPLICAS,
+    OBSTACLES,
+    REPLICAS,
+    SHUTDOWNS,
+    THREE,
+    VIRTUAL,
+    WATCHDOGS,
+)
 
-from kvorum.ha import agent, crm, watchdogs
+from kvorum.ha import agent, crm, departure, watchdogs
 from kvorum.ha.heartbeat import Beat, Echoes
 from kvorum.ha.lease import Lease
 from kvorum.ha.liveness import Liveness
@@ -156,6 +169,31 @@ def ignore_what_a_node_lacks(patch: Patch) -> None:
     patch.setattr(Board, "fit", lambda self, sid: Fit())
 
 
+def disarm_before_the_waiver_is_acknowledged(patch: Patch) -> None:
+    patch.setattr(departure, "may_waive", lambda *, must_disarm, stored, acknowledged: must_disarm)
+
+
+def rely_on_a_watchdog_despite_a_waiver(patch: Patch) -> None:
+    _hide_from_the_manager(patch, waivers={})
+
+
+def leave_without_waiting_for_the_others(patch: Patch) -> None:
+    patch.setattr(departure.Departures, "waits_for", lambda self, now: [])
+
+
+def arm_again_on_the_last_echoes_of_a_node_that_left(patch: Patch) -> None:
+    patch.setattr(Liveness, "lease_to_save", lambda self, now, *, armed: self.lease.until)
+
+
+def delete_the_waiver_before_arming(patch: Patch) -> None:
+    waiver_step = departure.waiver_step
+
+    def mutated(*, is_idle: bool, must_disarm: bool, **facts: bool) -> departure.Step | None:
+        return waiver_step(is_idle=is_idle or not must_disarm, must_disarm=must_disarm, **facts)
+
+    patch.setattr(departure, "waiver_step", mutated)
+
+
 @dataclass(frozen=True)
 class Mutation:
     mutate: Callable[[Patch], None]
@@ -174,7 +212,7 @@ MUTATIONS = [
     Mutation(trust_a_failed_fence_agent, AGENTS),
     Mutation(trust_a_power_off_forever, AGENTS),
     Mutation(wait_too_short, FAST),
-    Mutation(trust_in_guests_without_a_watchdog),
+    Mutation(trust_in_guests_without_a_watchdog, first=280),
     Mutation(disarm_on_unconfirmed_state, DEVICE),
     Mutation(use_a_replica_of_earlier_disks, REPLICAS, first=300),
     Mutation(use_the_oldest_replica, MANY_REPLICAS),
@@ -185,6 +223,11 @@ MUTATIONS = [
     Mutation(arm_before_the_longer_time_is_known, WATCHDOGS),
     Mutation(rely_on_the_watchdog_of_a_paused_vm, VIRTUAL),
     Mutation(ignore_what_a_node_lacks, OBSTACLES),
+    Mutation(disarm_before_the_waiver_is_acknowledged, SHUTDOWNS),
+    Mutation(rely_on_a_watchdog_despite_a_waiver, SHUTDOWNS),
+    Mutation(delete_the_waiver_before_arming, SHUTDOWNS, first=100),
+    Mutation(leave_without_waiting_for_the_others, CALM),
+    Mutation(arm_again_on_the_last_echoes_of_a_node_that_left, CALM_PAIR),
 ]
 
 

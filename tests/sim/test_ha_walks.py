@@ -15,6 +15,10 @@ import pytest
 from ha_shapes import (
     AGENTS,
     AGENTS_AND_DEVICE,
+    CALM,
+    CALM_DEVICE,
+    CALM_FIVE,
+    CALM_PAIR,
     DEVICE,
     FAST,
     FIVE,
@@ -23,6 +27,8 @@ from ha_shapes import (
     OBSTACLES,
     REPLICAS,
     REPLICAS_AND_OBSTACLES,
+    SHUTDOWNS,
+    SHUTDOWNS_AND_DEVICE,
     THREE,
     VIRTUAL,
     WATCHDOGS,
@@ -53,6 +59,8 @@ SECONDS = 600 if SOAK else 160
         (WATCHDOGS_AND_DEVICE, 0.1),
         (VIRTUAL, 0.1),
         (OBSTACLES, 0.1),
+        (SHUTDOWNS, 0.2),
+        (SHUTDOWNS_AND_DEVICE, 0.1),
         (REPLICAS_AND_OBSTACLES, 0.05),
     ],
 )
@@ -68,6 +76,18 @@ def test_no_guest_runs_twice_and_none_stays_off_whatever_fails(shape: Shape, sha
         checks += world.counts["checked"]
     assert resets > SEEDS * share / 4, "hardly any node was reset: the simulation shows nothing"
     assert checks > SEEDS * share / 4, "the walks hardly ever checked that all guests run"
+
+
+@pytest.mark.parametrize("shape", [CALM, CALM_PAIR, CALM_DEVICE, CALM_FIVE])
+def test_no_node_is_reset_when_nodes_and_daemons_end_in_order(shape: Shape) -> None:
+    waivers = 0
+    for seed in range(seeds := SEEDS // 10):
+        try:
+            waivers += walk(seed, SECONDS, shape).counts["waiver"]
+        except Exception:
+            print(f"seed {seed}, {SECONDS} s, {shape}")
+            raise
+    assert waivers > seeds / 2, "hardly any node had to disarm its watchdog: the simulation shows nothing"
 
 
 def test_a_seed_repeats_its_walk_in_another_process() -> None:

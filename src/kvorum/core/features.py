@@ -55,6 +55,7 @@ FAILOVER_HANDOVER = Feature("failover-handover", "A failed node that ends its ow
 EXTRA_POINTS = Feature("extra-points", "A restore point outside the schedule", "0.3")
 REPLICA_AGE = Feature("replica-age", "A limit on the age of replicas", "0.3")
 OFF_RECORDS = Feature("off-records", "A lasting record that a lost node is off", "0.3")
+ORDERLY_SHUTDOWN = Feature("orderly-shutdown", "An orderly shutdown of several nodes", "0.3")
 FEATURES: tuple[Feature, ...] = (
     SIGNED_PARAMETERS,
     HIGH_AVAILABILITY,
@@ -72,6 +73,7 @@ FEATURES: tuple[Feature, ...] = (
     EXTRA_POINTS,
     REPLICA_AGE,
     OFF_RECORDS,
+    ORDERLY_SHUTDOWN,
 )
 """The features that were added after 0.1.0. Only append to this list: older nodes rely on these names."""
 

@@ -88,10 +88,16 @@ class Agent:
     """The number of failed starts of each resource on this node since its last successful start."""
     retries: Mapping[str, int] = field(default_factory=dict)
     """How many of the ``FREE_RETRIES`` each resource has used."""
+    has_waiver: bool = False
+    """Whether the store has acknowledged the node's waiver (see ``departure``). It only stops guests."""
+    is_paused: bool = False
+    """Whether the whole cluster is being shut down. The LRM then starts and moves nothing."""
 
 
 def leave(agent: Agent, reason: Leaving, policy: Policy) -> Agent:
     """Returns the LRM's new state after it is told to exit, for a daemon restart or a node shutdown."""
+    if agent.is_paused and policy is Policy.MIGRATE:
+        policy = Policy.FAILOVER  # no node stays to which the guests could migrate
     leaving = replace(agent, leaving=reason, policy=policy)
     if agent.mode is Mode.MAINTENANCE:
         return leaving
@@ -135,8 +141,10 @@ def plan(
             step = _next_step(agent, sid, entry, resource.node, sid in running)
             if isinstance(step, Job):
                 jobs.append(step)
-            elif step is not None:
+            elif step is not None and not (agent.has_waiver and sid in running):  # a result means protection
                 results[entry.uid] = step
+    if agent.has_waiver or agent.is_paused:
+        jobs = [job for job in jobs if job.action is Action.STOP]
     return replace(agent, results=results), jobs
 
 
@@ -207,8 +215,9 @@ def needs_lease(agent: Agent, status: ManagerStatus, running: Collection[str]) -
     """
     if agent.mode is Mode.DISARM:
         return False
+    idle = set(State) - MOVING if agent.is_paused else _IDLE_STATES
     return any(
-        sid in running or (agent.node in (entry.node, entry.target) and entry.state not in _IDLE_STATES)
+        sid in running or (agent.node in (entry.node, entry.target) and entry.state not in idle)
         for sid, entry in status.resources.items()
     )
 
@@ -239,7 +248,8 @@ def may_end(agent: Agent, status: ManagerStatus, running: Collection[str]) -> bo
 def _mode(agent: Agent, status: ManagerStatus) -> Mode:
     if agent.leaving is not None:
         no_node_online = NodeState.ONLINE not in status.nodes.values()  # as when the whole cluster shuts down
-        must_stay = no_node_online or status.disarm is not None or _should_stop_waiting(agent, status)
+        cannot_move = no_node_online or status.disarm is not None or agent.has_waiver or agent.is_paused
+        must_stay = cannot_move or _should_stop_waiting(agent, status)
         if agent.mode is Mode.MAINTENANCE and must_stay:
             return Mode.RESTART  # the guests can't move away, so they wait for this node
         return agent.mode
@@ -247,6 +257,8 @@ def _mode(agent: Agent, status: ManagerStatus) -> Mode:
         _relies_on_watchdog(entry) for entry in status.resources.values()
     ):
         return Mode.DISARM
+    if agent.is_paused and agent.policy is Policy.FREEZE:
+        return Mode.RESTART  # now, because the last nodes to go off have no quorum
     return Mode.MAINTENANCE if agent.node in status.maintenance else Mode.ACTIVE
 
 

@@ -9,10 +9,10 @@ from functools import partial
 
 from kvorum.core.plain_text import lines
 from kvorum.core.sections import Section, SectionFile
-from kvorum.ha import config, status_file
+from kvorum.ha import closing, config, status_file
 from kvorum.ha.changes import COMMANDS
 from kvorum.ha.config import FENCING, GROUPS, RESOURCES, RULES, HaFile
-from kvorum.ha.daemons import late_resets, records
+from kvorum.ha.daemons import late_resets, records, waivers
 from kvorum.ha.daemons.fence_agents import secret_path
 from kvorum.ha.model import Move
 from kvorum.ha.orders import MaintenanceOrder, OffOrder, ResourceOrder, parse_order
@@ -141,4 +141,6 @@ FILES = (
     ),
     ClusterFile(records.path("{node}")),
     ClusterFile(late_resets.path("{node}")),
+    ClusterFile(waivers.path("{node}")),
+    ClusterFile(closing.record_path("{node}")),
 )

@@ -59,6 +59,8 @@ class StoredState:
     """The reset time in seconds of each node whose watchdog is slower than usual."""
     needs_agent: frozenset[str] = frozenset()
     """The nodes whose watchdog is not trusted. Their guests wait until the node is known to be off."""
+    waivers: Mapping[str, int] = field(default_factory=dict)
+    """The version of each node's waiver (see ``departure``)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,6 +84,8 @@ class Transaction:
     """The expected version of each guest's configuration, by resource id."""
     late_resets: Mapping[str, float] = field(default_factory=dict)
     """New values for ``StoredState.late_resets``. Only a node itself writes its value, never the manager."""
+    waivers: Mapping[str, int | None] = field(default_factory=dict)
+    """``None`` writes a node's waiver, and a version deletes that version. Only the node itself does so."""
 
 
 EMPTY = Transaction()
@@ -112,8 +116,9 @@ def observe_node(
     off = record is not None and (
         record.version == powered_off or judge.restarted(name, record.version, members)
     )
+    has_waiver = name in stored.waivers
     if name in members:
-        return Node(name, off=off, mode=mode, results=results or {})
+        return Node(name, off=off, mode=mode, results=results or {}, has_waiver=has_waiver)
     silent, needs_agent = judge.silent(name, members, now), name in stored.needs_agent
     fenced = (
         silent
@@ -123,7 +128,9 @@ def observe_node(
             name, record.version, members, now, vote_since=vote_since, reset_s=stored.late_resets.get(name, 0)
         )
     )
-    return Node(name, False, silent, fenced, off, mode, results or {}, needs_agent=needs_agent)
+    return Node(
+        name, False, silent, fenced, off, mode, results or {}, needs_agent=needs_agent, has_waiver=has_waiver
+    )
 
 
 def write(decisions: Decisions, nodes: Mapping[str, Node], stored: StoredState, judge: Judge) -> Transaction:

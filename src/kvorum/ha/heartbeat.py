@@ -12,6 +12,8 @@ calculates when the lease expires, counting from the last new echo.
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
+from enum import IntEnum
+from types import MappingProxyType
 from typing import NamedTuple
 
 
@@ -53,6 +55,16 @@ class Report(NamedTuple):
     """
 
 
+class Going(IntEnum):
+    """Whether a node's heartbeats are about to end in an orderly way (see ``departure``)."""
+
+    STAYS = 0
+    DAEMON = 1
+    """Only pve-ha-lrm ends, and the node keeps its vote."""
+    NODE = 2
+    """The node shuts down or reboots."""
+
+
 class Beat(NamedTuple):
     """One heartbeat."""
 
@@ -71,6 +83,9 @@ class Beat(NamedTuple):
     If no later heartbeat renews the sender's lease, the sender is reset within this many seconds. The value
     is 0 if the sender runs an earlier version of Kvorum, which always uses the default timeouts.
     """
+    going: Going = Going.STAYS
+    spares: Mapping[str, Incarnation] = MappingProxyType({})
+    """The leaving nodes that the sender can do without."""
 
 
 class Echoes:

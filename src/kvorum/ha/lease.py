@@ -26,6 +26,7 @@ from __future__ import annotations
 
 import math
 from collections import deque
+from collections.abc import Collection
 
 from kvorum.ha.ballots import Ballots
 from kvorum.ha.heartbeat import Beat, Incarnation
@@ -96,6 +97,14 @@ class Lease:
         if not self._ballots.newest.device_votes or self._by_device >= self.number:
             return False
         return not self._ballots.majority(self._confirming(self.number - 2))
+
+    def lasts_without(self, leavers: Collection[str]) -> bool:
+        """Returns whether the other nodes' echoes are enough to renew the lease.
+
+        The quorum device does not count, because a node learns only afterwards whether it gets that vote.
+        """
+        staying = [node for node in self._confirming(self.number - 3) if node not in leavers]
+        return self._ballots.majority(staying)
 
     def confirm_by_device(self, number: int) -> None:
         """Count the quorum device's vote for heartbeat ``number`` and all earlier heartbeats.

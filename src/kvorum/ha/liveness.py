@@ -23,6 +23,7 @@ from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
 from kvorum.ha.ballots import Ballot, Ballots
+from kvorum.ha.departure import Departures
 from kvorum.ha.fencing import Judge
 from kvorum.ha.heartbeat import Beat, Echoes, Incarnation
 from kvorum.ha.lease import Lease
@@ -92,6 +93,7 @@ class Liveness:
         self.lease = Lease(node, incarnation, self.ballots, timing, until=until, watchdog=watchdog)
         self.judge = Judge(self.ballots, timing)
         self._node, self._incarnation, self._timing = node, incarnation, timing
+        self.departures = Departures(node, self._others(), incarnation, timing, now)
         self._echoes = Echoes(self._others(), records, now, timing.fenced)
         self._gaps, self._proven_gaps = 1, 0
         self._version = self._proven_version = 0
@@ -111,12 +113,14 @@ class Liveness:
         self.ballots.mark_applied(self._node, self.ballots.newest.version)
         self._echoes.set_nodes(self._others(), now)
 
-    def beat(self, now: float, *, idle: bool, timing: Timing | None = None) -> Beat:
+    def beat(self, now: float, *, idle: bool, timing: Timing | None = None, armed: bool = False) -> Beat:
         """Returns the next heartbeat, which the caller must send right away.
 
         ``idle`` is whether no resource runs on this node. ``timing`` overrides the default timeouts.
+        ``armed`` is whether the node's watchdog is armed.
         """
         timing = timing or self._timing
+        spares = {} if armed and self.endangered_by(now) else self.departures.leavers(now)
         if now - self._last_beat_at > 2 * self._timing.interval:
             self._gaps += 1
         self._last_beat_at = now
@@ -127,13 +131,31 @@ class Liveness:
         version = self.ballots.newest.version
         echoes_and_reports = dict(echoes.numbers), echoes.reports(now)
         beat = Beat(self._node, self._incarnation, number, *echoes_and_reports, version, idle, timing.fenced)
+        beat = beat._replace(going=self.departures.going, spares=spares)
         self.judge.receive_beat(beat, now)
         return beat
+
+    def endangered_by(self, now: float) -> list[str]:
+        """Returns the leaving nodes if their leaving may cost this node its lease, and otherwise no nodes.
+
+        An endangered node must not arm its watchdog.
+        """
+        leavers = self.departures.leavers(now)
+        return sorted(leavers) if leavers and not self.lease.lasts_without(leavers) else []
+
+    def lease_to_save(self, now: float, *, armed: bool) -> float:
+        """Returns the end of the lease that the daemon's next run may continue.
+
+        The next run doesn't know which nodes have left. It must not arm the watchdog on their last echoes.
+        """
+        is_doubtful = self.departures.going or self.endangered_by(now)
+        return 0.0 if is_doubtful and not armed else self.lease.until
 
     def receive_beat(self, beat: Beat, now: float) -> None:
         """Receive another node's heartbeat."""
         self.ballots.mark_applied(beat.node, beat.ballot)
         self._echoes.receive_beat(beat, now)
+        self.departures.receive_beat(beat, now)
         had_lease = self.lease.holds(now)
         self.lease.receive_beat(beat)
         self._note_new_lease(had_lease, now)

@@ -316,7 +316,7 @@ def _fence(round: Round) -> None:
         if not round.fenced(node):
             continue
         lost = waiting.get(node, ())
-        unprotected = [] if round.off(node) else [sid for sid in lost if not round.statuses[sid].seen]
+        unprotected = [] if round.off(node) else [sid for sid in lost if not round.is_protected(sid)]
         if not unprotected:
             round.nodes[node] = NodeState.UNKNOWN
             round.log_event("fence_ack", node=node)

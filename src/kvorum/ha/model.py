@@ -159,6 +159,11 @@ class Resource:
     """How many seconds of writes a failover may lose, or ``None`` for no limit."""
     lags: Mapping[str, float] = field(default_factory=dict)
     """Maps each node whose replica does not have everything to the seconds of writes that it may lack."""
+    outdated: frozenset[str] = frozenset()
+    """The nodes in ``copies`` whose replica lacks writes, if the guest's node was shut down in order.
+
+    That node's disks are intact, so HA waits for the node instead of using these replicas.
+    """
     fit: Fit = Fit()
     revision: int = field(default=1, compare=False)
     """The version of the guest's configuration in the store."""
@@ -316,6 +321,8 @@ class Node:
     """Whether the node can arm a watchdog. Without one, it can't start guests."""
     needs_agent: bool = False
     """Whether the node is never ``fenced`` by waiting, because it requires its fence agent to succeed."""
+    has_waiver: bool = False
+    """Whether the node may run guests without an armed watchdog (see ``departure``)."""
 
 
 @dataclass(frozen=True, slots=True)

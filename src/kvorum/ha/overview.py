@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from kvorum.ha.admission import Shortage
 from kvorum.ha.model import Disarm, ManagerStatus, Mode, NodeState, Request, Resource, State, Status, sid_of
 from kvorum.ha.protection import Gap, Kind
-from kvorum.ha.reports import ENABLE, CrmReport, LateReset, LrmReport
+from kvorum.ha.reports import ENABLE, CrmReport, LateReset, LrmReport, Waiver
 from kvorum.ha.timing import Timing
 from kvorum.ha.waits import Cause
 from kvorum.replication.failover import Failover
@@ -56,6 +56,10 @@ class Facts:
     """Why the store is read-only, with the remedy."""
     gaps: Sequence[Gap] = ()
     """The gaps in HA's protection, apart from the ``shortages``."""
+    waivers: Mapping[str, Waiver] = field(default_factory=dict)
+    """The nodes that have disarmed their watchdogs, although HA guests may run there."""
+    closers: Sequence[str] = ()
+    """The nodes whose task is shutting the whole cluster down."""
 
 
 def overview(facts: Facts) -> list[Row]:
@@ -83,7 +87,22 @@ def overview(facts: Facts) -> list[Row]:
             row["kvorum-immovable"] = gap.reason
         if "kvorum-waits" not in row and (gap.vmid or "timestamp" in row):
             _add_trouble(row, gap.sentence)
+    for node, waiver in facts.waivers.items():
+        _add_trouble(by_id.get(f"lrm:{node}", {}), _waiver_message(node, waiver))
+    if facts.closers:
+        _add_trouble(
+            quorum, f"HA starts and moves no guest: {facts.closers[0]} is shutting the cluster down."
+        )
     return rows
+
+
+def _waiver_message(node: str, waiver: Waiver) -> str:
+    cause = f", because HA ended on {', '.join(waiver.leavers)}" if waiver.leavers else ""
+    return (
+        f"{node} disarmed its watchdog at {time.strftime('%F %T', time.localtime(waiver.since))}{cause}. Its "
+        f"guests are unprotected, and HA starts none there, until HA runs on {node} and on a majority of the "
+        "nodes again."
+    )
 
 
 def _master(facts: Facts) -> Row:
@@ -229,11 +248,16 @@ def _add_wait(row: Row, sid: str, status: Status, facts: Facts) -> None:
         row["kvorum-trouble"], row["kvorum-waits"] = wait.sentence, {"cause": str(wait.cause), **countdown}
         if wait.cause in (Cause.RETRY, Cause.ERROR, Cause.IMMOVABLE) and error:
             row["kvorum-trouble"] = f"{wait.sentence} The last error was: {error}"
+    if not wait and lrm is None and status.node in facts.online:
+        row["kvorum-trouble"] = (
+            f"HA does not run on {status.node}, so it neither starts nor stops {sid}, and its state may "
+            f"be out of date. Run on {status.node}: {ENABLE}"
+        )
     if status.state is not State.FENCE:
         return
     lost = manager.lost.get(status.node)
     fencing = {} if lost is None else {"silent": max(0, int(now - lost.last_heartbeat))}
-    if not status.seen:
+    if not status.seen or status.node in facts.waivers:
         fencing["unprotected"] = 1
     elif lost is not None and lost.stopped_by is not None:
         fencing["left"] = max(0, int(lost.stopped_by - now))

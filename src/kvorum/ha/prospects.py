@@ -21,6 +21,7 @@ from kvorum.ha import changes, reports
 from kvorum.ha.admission import Cause, Outlook, Shortage, outlooks
 from kvorum.ha.agent import Policy
 from kvorum.ha.changes import read_status
+from kvorum.ha.daemons import waivers
 from kvorum.ha.daemons.facts import GuestFacts
 from kvorum.ha.daemons.fit import Cluster, remarks
 from kvorum.ha.daemons.replicas import Coverage
@@ -106,9 +107,13 @@ class Prospects:
         self.outlooks()  # reads the resources
         lrms = reports.lrm_reports(self._store)
         armed = (node for node, lrm in lrms.items() if lrm.state == "active" and lrm.mode is not Mode.DISARM)
+        waived = waivers.read(self._store, self._store.membership.nodes)
         return Situation(
             self._resources,
-            status.resources,
+            {
+                sid: replace(entry, seen=False) if entry.node in waived else entry
+                for sid, entry in status.resources.items()
+            },
             self._guests.shutdown_policy(),
             daemons=reports.daemons_run(self._store),
             disarmed=status.disarm is not None,
@@ -196,7 +201,7 @@ class Prospects:
                     mode=report.mode,
                     capacity=report.capacity,
                     unmanaged_usage=report.unmanaged_usage,
-                    has_watchdog=not report.watchdog.problem,
+                    has_watchdog=not (report.watchdog.problem or self._store.read(waivers.path(member.name))),
                 )
             nodes[member.name] = node
         return nodes

@@ -82,6 +82,15 @@ class LateReset(msgspec.Struct, frozen=True):
     """Why the reset is late, as sentences."""
 
 
+class Waiver(msgspec.Struct, frozen=True):
+    """Says that HA must not rely on a node's watchdog. The store keeps this record in a file."""
+
+    since: float
+    """Unix seconds."""
+    leavers: tuple[str, ...] = ()
+    """The nodes whose leaving was the cause. This may be the node itself."""
+
+
 class FailedJob(msgspec.Struct, frozen=True):
     """Says why an LRM could not start, stop or move a guest."""
 

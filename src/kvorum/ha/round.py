@@ -112,6 +112,17 @@ class Decisions:
     """When the manager must decide again even if nothing has changed, in Unix seconds."""
 
 
+def _usable(resource: Resource, facts: Facts) -> Resource:
+    """Returns the resource without its outdated replicas, unless its node can still bring them up to date."""
+    if not resource.outdated or resource.copies is None:
+        return resource
+    if (node := facts.nodes.get(resource.node)) is None or node.member:
+        return resource
+    return replace(
+        resource, copies={n: at for n, at in resource.copies.items() if n not in resource.outdated}
+    )
+
+
 class Round:
     """Holds the HA manager's changing state and decisions while one round is in progress."""
 
@@ -119,7 +130,7 @@ class Round:
         self.facts = facts
         self.before = status
         self.nodes = dict(status.nodes)
-        self.resources = dict(facts.resources)
+        self.resources = {sid: _usable(resource, facts) for sid, resource in facts.resources.items()}
         self.statuses = dict(status.resources)
         self.maintenance = set(status.maintenance)
         self.disarm = status.disarm
@@ -165,6 +176,12 @@ class Round:
         """Returns whether all guests on the node have certainly stopped, even those not protected by HA."""
         observed = self.facts.nodes.get(node)
         return observed is None or observed.off or node in self.confirmed_off
+
+    def is_protected(self, sid: str) -> bool:
+        """Returns whether a watchdog ends the guest when its node loses the lease."""
+        status = self.statuses[sid]
+        observed = self.facts.nodes.get(status.node)
+        return status.seen and not (observed is not None and observed.has_waiver)
 
     def is_rejoining(self, node: str) -> bool:
         """Returns whether a node has just rejoined the cluster, and may get resources in the next round."""

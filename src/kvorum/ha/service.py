@@ -7,11 +7,16 @@ from contextlib import asynccontextmanager
 
 from kvorum.core.background import cancelled_on_exit, keep_running
 from kvorum.ha.daemons.agent import GuestAgent
+from kvorum.ha.daemons.node_shutdown import NodeShutdown
 from kvorum.ha.gap_watch import GapWatch
 
 
 @asynccontextmanager
-async def running(agent: GuestAgent, gaps: GapWatch) -> AsyncIterator[None]:
+async def running(agent: GuestAgent, gaps: GapWatch, shutdown: NodeShutdown) -> AsyncIterator[None]:
     """Run HA's agent while the context is open. The agent is idle unless pve-ha-lrm is running."""
-    async with cancelled_on_exit(keep_running("HA", agent.run), keep_running("HA's protection", gaps.run)):
+    async with cancelled_on_exit(
+        keep_running("HA", agent.run),
+        keep_running("HA's protection", gaps.run),
+        keep_running("the node's shutdown", shutdown.run),
+    ):
         yield

@@ -312,6 +312,14 @@ def _recovery(round: Round, sid: str, status: Status) -> None:
         obstacle = round.board.obstacle(sid)
         if too_old := round.board.too_old(sid):
             round.wait(sid, Cause.TOO_OLD, too_old)
+        elif resource.outdated & round.board.nodes.keys() - (resource.copies or {}).keys():
+            round.wait(
+                sid,
+                Cause.INTACT,
+                f"Node {status.node} was shut down, and has newer data than the guest's replica. Start "
+                f"{status.node} again. To start the guest from the replica and lose the newer data, run: "
+                f"ha-manager fence-confirm {status.node}",
+            )
         elif disk_nodes is not None and not disk_nodes & round.board.nodes.keys():
             round.wait(sid, Cause.REPLICA, " ".join(filter(None, (NO_REPLICA, obstacle, _other_copies(sid)))))
         elif obstacle and not round.board.ranks(sid):

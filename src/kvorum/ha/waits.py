@@ -28,6 +28,8 @@ class Cause(StrEnum):
     """No online node has a complete replica of the guest's disks."""
     TOO_OLD = "too-old"
     """The guest's replicas lack more data than a failover may lose."""
+    INTACT = "intact"
+    """The guest's node was shut down in order, and has newer data than the replicas."""
     FIT = "fit"
     """The allowed nodes lack something that the guest needs to start, such as a bridge."""
     MAINTENANCE = "maintenance"

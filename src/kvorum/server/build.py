@@ -97,10 +97,12 @@ from kvorum.ha import notices as ha_notices
 from kvorum.ha import problems as ha_problems
 from kvorum.ha import replica_age
 from kvorum.ha import service as ha_service
+from kvorum.ha.closing import Closing
 from kvorum.ha.daemons.agent import GuestAgent
 from kvorum.ha.daemons.link import SOCKET as LRM_SOCKET
 from kvorum.ha.daemons.measurements import Measurements
 from kvorum.ha.daemons.node_guests import NodeGuests
+from kvorum.ha.daemons.node_shutdown import NodeShutdown
 from kvorum.ha.followers import Followers
 from kvorum.ha.gap_watch import GapWatch
 from kvorum.ha.managed import ManagedGuests
@@ -260,7 +262,10 @@ def build(
     ha = ManagedGuests(store, followers, lambda vmid: vmid in node_guests.running())
     services.add(Fencing, ha)
     marks, requirements = Marks(store), Requirements(store, storages)
-    guests: _Guests = _guests(base, machine, lambda: [ha, marks, requirements, replication.takeovers])
+    closing = Closing(store)
+    guests: _Guests = _guests(
+        base, machine, lambda: [closing, ha, marks, requirements, replication.takeovers]
+    )
     notifications = _notifications(base, machine)
     replication: _Replication = _replication(base, guests, marks, ha, notifications)
     backup = _backup(base, guests, notifications)
@@ -274,12 +279,14 @@ def build(
     recovery = services.add(Recovery, Recovery(store, [*finishers, *cluster.finishers, *node.finishers]))
     services.add(Leftovers, Leftovers(manager, storages, recovery, replication.keepers))
     settle = partial(recovery.catch_up, Urgency.BEFORE_GUESTS)
-    host = services.add(HostGuests, HostGuests(manager, tasks, paths.run / "guests-at-boot", settle))
+    shutdown = services.add(NodeShutdown, NodeShutdown(store, closing, tasks, replication.runner))
+    host = HostGuests(manager, tasks, paths.run / "guests-at-boot", settle, shutdown.around_guests)
+    services.add(HostGuests, host)
     migrations = Migrations(
         MigrationServices(manager, storages, peers, guests.unfinished, replication.copies)
     )
     services.add(Migrations, migrations)
-    node_guests: NodeGuests = NodeGuests(manager, migrations, host, replication.runner, replication.failovers)
+    node_guests: NodeGuests = NodeGuests(manager, migrations, host, shutdown, replication.failovers)
     services.add(NodeGuests, node_guests)
 
     services.checks.add("mounts", lambda: unsafe_mounts(storages, store.node))
@@ -293,7 +300,7 @@ def build(
         "replication": replication.part,
         "backup": backup.part,
         "cluster": cluster.part,
-        "ha": _ha(base, node_guests, followers, notifications),
+        "ha": _ha(base, node_guests, shutdown, followers, notifications),
         "node": node.part,
         "problems": _problems(base, machine, services.checks, manager, device),
     }
@@ -493,6 +500,7 @@ def _cluster(base: _Base, authentication: Authentication, device: LocalDevice) -
 def _ha(
     base: _Base,
     node_guests: NodeGuests,
+    shutdown: NodeShutdown,
     followers: Followers,
     notifications: _Notifications,
 ) -> Part:
@@ -514,7 +522,7 @@ def _ha(
         followers,
         cluster_log=lambda text, severity: base.cluster_log.note(ROOT, text, severity),
     )
-    return ha_service.running(agent, gaps)
+    return ha_service.running(agent, gaps, shutdown)
 
 
 def _node(

@@ -12,7 +12,7 @@ from guests_daemons import ROOT, ROUTER, SMALL, USER, Daemons, two_daemons
 
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
 from kvorum.guests.gate import Operation
-from kvorum.guests.methods import cluster_bulk
+from kvorum.tasks import remote
 
 pytestmark = pytest.mark.skipif(not shutil.which(guests_world.QEMU), reason="no qemu-system-x86_64 here")
 
@@ -86,7 +86,7 @@ async def test_a_guest_under_ha_is_suspended_and_resumed_without_ha(daemons: Dae
 async def test_a_failing_guest_or_an_offline_node_gives_a_warning(
     daemons: Daemons, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(cluster_bulk, "RETRY_DELAY_S", 0.0)
+    monkeypatch.setattr(remote, "RETRY_DELAY_S", 0.0)
     daemons.away.add("n2")
     status, _ = await daemons.bulk("start", {"vms": "100,101"})
     assert status == "WARNINGS: 1" and daemons.states()[100] == "running"

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator
+from contextlib import nullcontext
 from pathlib import Path
 from typing import Any
 
@@ -66,7 +67,7 @@ class World:
         self.ended: list[int] = []
 
     def daemon(self) -> HostGuests:
-        return HostGuests(self.manager, self.tasks, self.mark, self.settle)  # type: ignore[arg-type]
+        return HostGuests(self.manager, self.tasks, self.mark, self.settle, nullcontext)  # type: ignore[arg-type]
 
     async def settle(self) -> None:
         await self.node.unfinished.recover_interrupted()

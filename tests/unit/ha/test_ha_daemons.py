@@ -22,15 +22,24 @@ from stream_server import unix_server
 
 from kvorum.cluster.methods.keys import renew
 from kvorum.core.background import cancelled_on_exit
-from kvorum.core.errors import KvorumError, NoQuorum
+from kvorum.core.errors import KvorumError, NoQuorum, OutcomeUnknown
 from kvorum.core.features import Advertised, NodeVersion, NodeVersions
 from kvorum.core.paths import Paths
-from kvorum.ha import status_file, watchdogs
+from kvorum.ha import departure, status_file, watchdogs
 from kvorum.ha.agent import Leaving
 from kvorum.ha.ballots import Ballot
 from kvorum.ha.changes import queue_order, read_status
 from kvorum.ha.daemons import agent as agent_module
-from kvorum.ha.daemons import datagrams, disk_check, late_resets, leaving, run_state, watchdog_devices, wire
+from kvorum.ha.daemons import (
+    datagrams,
+    disk_check,
+    late_resets,
+    leaving,
+    run_state,
+    waivers,
+    watchdog_devices,
+    wire,
+)
 from kvorum.ha.daemons import lrm as lrm_module
 from kvorum.ha.daemons.agent import GuestAgent
 from kvorum.ha.daemons.cluster import Cluster
@@ -65,7 +74,7 @@ class FakeGuests:
         self.is_busy = False
         self.refusals = 0
         """How often HA has found a guest busy with another operation."""
-        self.replicated: list[int] = []
+        self.is_going = False
         self._changed = asyncio.Event()
 
     def running(self) -> frozenset[int]:
@@ -90,10 +99,8 @@ class FakeGuests:
             raise KvorumError("no memory")
         self.change(vmid, True)
 
-    async def replicate(self, vmid: int, log: TaskLog) -> None:
-        assert vmid not in self.started
-        await asyncio.sleep(0.2)  # longer than the LRM needs to see that no guest runs
-        self.replicated.append(vmid)
+    def announce_shutdown(self, *, going: bool) -> None:
+        self.is_going = going
 
     async def stop(self, vmid: int, timeout: int | None, log: TaskLog) -> None:
         self.change(vmid, False)
@@ -385,7 +392,7 @@ async def test_a_start_that_another_operation_overtakes_has_not_failed(
     finish.assert_not_called()
 
 
-async def test_a_node_that_is_switched_off_replicates_its_guests_once_more(
+async def test_a_node_that_is_switched_off_stops_its_guests_and_announces_its_shutdown(
     world: World, monkeypatch: Patch
 ) -> None:
     async def power_off() -> Leaving:
@@ -396,7 +403,40 @@ async def test_a_node_that_is_switched_off_replicates_its_guests_once_more(
         await world.configure("vm: 100\n")
         await until(lambda: world.guests.started == {100})
         await lrm.leave()
-        assert world.guests.replicated == [100]
+        assert world.guests.is_going and not world.guests.started
+        assert not waivers.read(world.store, ["n1"])
+
+
+async def test_without_a_manager_an_lrm_disarms_only_after_the_store_has_its_waiver(
+    world: World, monkeypatch: Patch
+) -> None:
+    transact, refusals, has_quorum = world.store.transact, list[object](), False
+
+    async def without_quorum_for_waivers(operations: Sequence[Operation], *args: Any, **more: Any) -> int:
+        version = await transact(operations, *args, **more)
+        if not has_quorum and any(operation.path == waivers.path("n1") for operation in operations):
+            refusals.append(operations)
+            raise OutcomeUnknown("the node's copy shows the write, but the others may not have it")
+        return version
+
+    monkeypatch.setattr(departure, "FREEZE_WAIT_S", 0.1)
+    monkeypatch.setattr(world.store, "transact", without_quorum_for_waivers)
+    async with world.running() as lrm:
+        await world.configure("vm: 100\n")
+        await until(lambda: world.state() is State.STARTED and world.guests.started == {100})
+        with monkeypatch.context() as patch:
+            patch.setattr(Crm, "_is_leader", lambda self: False)
+            leaving = asyncio.create_task(lrm.leave())
+            await until(lambda: len(refusals) > 3)
+            assert "close" not in world.device.received
+            has_quorum = True
+            await leaving
+            await until(lambda: world.device.received[-1] == "close")
+            assert waivers.read(world.store, ["n1"])["n1"].leavers == ("n1",)
+            assert (world.state(), world.guests.started) == (State.STARTED, {100})
+    async with world.running():
+        await until(lambda: not waivers.read(world.store, ["n1"]) and world.device.received[-1] != "close")
+        assert world.guests.starts == 1
 
 
 async def test_a_restarted_lrm_takes_up_its_guests_and_their_lease(world: World) -> None:

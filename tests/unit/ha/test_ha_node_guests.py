@@ -15,6 +15,7 @@ from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.migration import source
 from kvorum.ha.daemons import node_guests
 from kvorum.ha.daemons.node_guests import NodeGuests
+from kvorum.ha.daemons.node_shutdown import NodeShutdown
 from kvorum.replication.runner import Runner
 from kvorum.store import Member, Membership
 from kvorum.store.memory import MemoryStore
@@ -61,10 +62,12 @@ async def test_a_guest_is_busy_during_an_operation_but_not_by_a_stale_lock(tmp_p
 async def test_the_last_replication_asks_for_one_run_even_during_another(
     status: dict[str, int], tmp_path: Path
 ) -> None:
-    store = MemoryStore("n1")
+    members = tuple(Member(f"n{id}", id, f"192.0.2.{id}", True) for id in (1, 2))
+    store = MemoryStore("n1", Membership("home", members, True, 1))
     services = services_in(tmp_path, store)
+    await store.write(config_path("n1", 100), "memory: 64\n")
     await store.write("replication.cfg", "local: 100-0\n\ttarget n2\n\nlocal: 101-0\n\ttarget n2\n")
     runner = services.get(Runner)
     runner.run, runner.status = AsyncMock(), lambda id: status
-    await services.get(NodeGuests).replicate(100, Lines())
+    await services.get(NodeShutdown).replicate(Lines())
     assert [call.args[0] for call in runner.run.await_args_list] == ["100-0"]

@@ -486,6 +486,7 @@ export const de: Dictionary = {
       clustercreate: "Cluster {id} erstellen",
       clusterjoin: "Cluster {id} beitreten",
       clusterleave: "Cluster {id} verlassen",
+      clustershutdown: "Cluster herunterfahren",
       clustervotes: "Stimmen von {id} ändern",
       clusteradopt: "Ohne verlorene Knoten weitermachen",
       qdevicesetup: "QDevice einrichten",

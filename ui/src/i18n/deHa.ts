@@ -68,6 +68,7 @@ export const deHa: Shape<typeof enHa> = {
         rules: "einen Knoten, den ihre Regeln erlauben",
         "too-old": "ihren Knoten, weil ihr Replikat zu alt ist",
         replica: "einen Knoten mit einem vollständigen Replikat ihrer Festplatten",
+        intact: "ihren Knoten, der heruntergefahren wurde und neuere Daten hat als das Replikat",
         maintenance: "einen Knoten, auf dem sie während der Wartung laufen darf",
         immovable: "Sie: Die VM kann nicht migrieren und bleibt auf ihrem Knoten",
       },

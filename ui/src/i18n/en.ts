@@ -469,6 +469,7 @@ export const en = {
       clustercreate: "Create cluster",
       clusterjoin: "Join cluster",
       clusterleave: "Leave cluster",
+      clustershutdown: "Shut down cluster",
       clustervotes: "Change votes of",
       clusteradopt: "Continue without lost nodes",
       qdevicesetup: "Set up QDevice",

@@ -63,6 +63,7 @@ export const enHa = {
         rules: "a node that its rules allow",
         "too-old": "its node, because its replica is too old",
         replica: "a node with a complete replica of its disks",
+        intact: "its node, which was shut down and has newer data than the replica",
         fit: "a node that has everything that it needs to start",
         maintenance: "a node that may run it during the maintenance",
         immovable: "you: it can't migrate, so it stays on its node",

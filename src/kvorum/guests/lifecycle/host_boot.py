@@ -47,7 +47,10 @@ class HostGuests:
         tasks: TaskRunner,
         marker: Path,
         settle: Callable[[], Awaitable[None]],
+        around_shutdown: Callable[[TaskLog], contextlib.AbstractAsyncContextManager[None]],
     ) -> None:
+        """``around_shutdown`` surrounds the guests' shutdown, for example with a last replication run."""
+        self._around_shutdown = around_shutdown
         self._manager = manager
         self._tasks = tasks
         self._marker = marker
@@ -141,5 +144,6 @@ class HostGuests:
             with contextlib.suppress(KvorumError, DeadlineExceeded):
                 await self._tasks.stop(self._start_upid, USER)
         self._marker.unlink(missing_ok=True)
-        vmids = [guest.vmid for guest in self._manager.all_running() if not guest.record.incoming]
-        await shut_down_in_order(self._manager, vmids, Origin.HOST, USER, task_log)
+        async with self._around_shutdown(task_log):
+            vmids = [guest.vmid for guest in self._manager.all_running() if not guest.record.incoming]
+            await shut_down_in_order(self._manager, vmids, Origin.HOST, USER, task_log)

@@ -7,7 +7,6 @@ it starts no further tasks, but the running ones continue.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Mapping
 from dataclasses import replace
 from functools import partial
@@ -44,20 +43,12 @@ from kvorum.interface import (
     method,
 )
 from kvorum.tasks import OK, TaskRunner
+from kvorum.tasks.remote import ASK_TIMEOUT_S, WAIT_S, wait_for_task
 
 Action = Literal["start", "shutdown", "suspend", "migrate"]
 _BASE = "/cluster/bulk-action/guest"
 _PART = "/kvorum/nodes/{node}/bulk/{vmid}"
 _END = "/kvorum/nodes/{node}/ended/{upid}"
-ASK_TIMEOUT_S = 20.0
-WAIT_S = 30.0
-"""How long one request waits for a guest's task to end. After that, the request is repeated."""
-MAX_FAILURES = 10
-"""How many status requests in a row may fail before the bulk task gives up on a guest's task.
-
-A few failures are tolerated, because the guest's node may be restarting.
-"""
-RETRY_DELAY_S = 2.0
 
 
 class _Bulk(SelectedGuests):
@@ -260,33 +251,12 @@ def _work(
         path = f"/kvorum/nodes/{node}/bulk/{vmid}"
         upid = str(await peers.call(node, "POST", path, request, timeout=ASK_TIMEOUT_S))
         log.line(f"VM {vmid}: {action} on node '{node}': {upid}")
-        status = await _wait_for_task(peers, node, upid)
+        status = await wait_for_task(peers, node, upid)
         if status != OK:
             raise KvorumError(status)
 
     max_workers = p.max_workers or p.maxworkers or workers
     return Work(f"bulk{action}", "", lambda log: walk(vmids, max_workers, guest, log))
-
-
-async def _wait_for_task(peers: Peers, node: str, upid: str) -> str:
-    """Wait for a guest's task to end, and return its exit status.
-
-    Raises ``KvorumError`` if the request to the task's node fails ``MAX_FAILURES`` times in a row.
-    """
-    failures = 0
-    while True:
-        try:
-            path = f"/kvorum/nodes/{node}/ended/{upid}"
-            status = await peers.call(node, "GET", path, timeout=WAIT_S + ASK_TIMEOUT_S)
-        except KvorumError:
-            failures += 1
-            if failures == MAX_FAILURES:
-                raise
-            await asyncio.sleep(RETRY_DELAY_S)
-            continue
-        failures = 0
-        if status is not None:
-            return str(status)
 
 
 def _should_include(record: GuestRecord | None, wanted_status: str) -> bool:

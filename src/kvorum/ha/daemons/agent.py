@@ -22,13 +22,13 @@ import psutil
 from kvorum.core.errors import Failure, KvorumError
 from kvorum.core.waiting import until_first
 from kvorum.ha import agent as decisions
-from kvorum.ha import reports
-from kvorum.ha.agent import Action, Agent, Job
+from kvorum.ha import closing, reports
+from kvorum.ha.agent import Action, Agent, Job, Leaving
 from kvorum.ha.changes import read_status
 from kvorum.ha.daemons.facts import GuestFacts
 from kvorum.ha.daemons.link import Grant, Link, LogText, Need, connected
 from kvorum.ha.followers import Followers, SharedLog
-from kvorum.ha.model import ManagerStatus, Mode, Request, Resource, State, Usage, sid_of, vmid_of
+from kvorum.ha.model import ManagerStatus, Request, Resource, State, Usage, sid_of, vmid_of
 from kvorum.ha.reports import FailedJob, LrmReport
 from kvorum.ha.start_queue import StartQueue, advance, started
 from kvorum.ha.status_file import FILE as MANAGER_STATUS
@@ -74,8 +74,8 @@ class Guests(Protocol):
     async def migrate(self, vmid: int, target: str, log: TaskLog) -> None:
         """Move a running or stopped guest to another node."""
 
-    async def replicate(self, vmid: int, log: TaskLog) -> None:
-        """Bring the guest's replicas up to date, as far as that is possible."""
+    def announce_shutdown(self, *, going: bool) -> None:
+        """Note whether the node is shutting down or rebooting. Tasks that would delay it are cancelled."""
 
 
 class GuestAgent:
@@ -132,6 +132,8 @@ class GuestAgent:
 
     async def _serve_link(self, link: Link) -> None:
         # The LRM may have restarted, so forget its previous grant and its reason for exiting.
+        if self._agent.leaving is not None:
+            self._guests.announce_shutdown(going=False)
         self._agent, self._grant, self._released = Agent(self._store.node), Grant(0.0), False
         listening = asyncio.create_task(self._listen(link))
         try:
@@ -140,7 +142,9 @@ class GuestAgent:
                 await self._step(link)
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(
-                        RETRY_S if self._retry_at or self._starts.holds_back else REPORT_S
+                        RETRY_S
+                        if self._retry_at or self._starts.holds_back or self._agent.is_paused
+                        else REPORT_S
                     ):
                         await self._changed.wait()
         finally:
@@ -172,10 +176,9 @@ class GuestAgent:
             return
         resources = self._facts.resources(placed=False)
         running = {sid_of(vmid) for vmid in self._guests.running()}
-        if self._agent.leaving is not None:
-            running |= self._jobs.keys()  # a guest that has stopped may still be replicating
-        if self._grant.leaving and self._agent.leaving is None:
-            self._agent = decisions.leave(self._agent, self._grant.leaving, self._facts.shutdown_policy())
+        self._note_departures()
+        if self._agent.leaving is not None or self._agent.is_paused:
+            running |= self._jobs.keys()  # a job that has begun may still start or move its guest
         self._agent = decisions.with_mode(self._agent, status)  # the mode decides whether a lease is needed
         needed = decisions.needs_lease(self._agent, status, running)
         frozen = self._agent.leaving is not None and decisions.may_end(self._agent, status, running)
@@ -188,7 +191,7 @@ class GuestAgent:
         link.send(Need(needed, runs, self._version, frozen, may_disarm=self._released))
         self._retry_at = {sid: at for sid, at in self._retry_at.items() if at > time.monotonic()}
         # A node that needs a lease must wait for its grant, because its copy of the store may be outdated.
-        if not needed or self._has_grant():
+        if not needed or self._has_grant() or self._agent.has_waiver:
             self._agent, jobs = decisions.plan(self._agent, status, resources, running)
             jobs = self._in_start_order(jobs)
             for job in jobs + _stop_jobs_for_strays(self._store.node, status, resources, running):
@@ -205,6 +208,19 @@ class GuestAgent:
         queue = advance(self._starts, self._facts.startups(wanted), time.monotonic(), START_SLOTS)
         self._starts = queue
         return [job for job in jobs if job.sid in queue.admitted or job.sid not in queue.waiting]
+
+    def _note_departures(self) -> None:
+        """Note whether this node, its LRM or the whole cluster is going down."""
+        is_paused = bool(closing.cluster_closers(self._store))
+        self._agent = replace(self._agent, has_waiver=self._grant.has_waiver, is_paused=is_paused)
+        if self._agent.leaving is not None:
+            return
+        if self._grant.leaving:
+            self._agent = decisions.leave(self._agent, self._grant.leaving, self._facts.shutdown_policy())
+            if self._grant.leaving is not Leaving.RESTART:
+                self._guests.announce_shutdown(going=True)
+        elif is_paused:
+            self._agent = replace(self._agent, policy=self._facts.shutdown_policy())
 
     def _is_final(self) -> bool:
         """Returns whether this node's copy of ha/manager_status is known to be final.
@@ -311,8 +327,6 @@ class GuestAgent:
 
         async def stop(log: TaskLog) -> None:
             await self._stop(job, log)
-            if self._agent.leaving is not None and self._agent.mode is Mode.SHUTDOWN:
-                await guests.replicate(vmid, log)  # so that its next node has its latest data
 
         async def migrate(log: TaskLog) -> None:
             await self._wait_until_protected(job.target)

@@ -21,12 +21,12 @@ from pathlib import Path
 from kvorum.core.errors import Conflict, KvorumError
 from kvorum.core.memo import Memo
 from kvorum.guests.registry import missing_folders
-from kvorum.ha import changes, reports
+from kvorum.ha import changes, closing, reports
 from kvorum.ha.ballots import Ballots
 from kvorum.ha.changes import COMMANDS, parse_record
 from kvorum.ha.config import FENCING, RESOURCES, nodes_requiring_agent
 from kvorum.ha.crm import Owner, StoredState, Transaction, observe_node, write
-from kvorum.ha.daemons import late_resets, records, takeover, wire
+from kvorum.ha.daemons import late_resets, records, takeover, waivers, wire
 from kvorum.ha.daemons.cluster import DeviceVote, read_cluster
 from kvorum.ha.daemons.facts import GuestFacts
 from kvorum.ha.daemons.link import Counting, Link, LogText, SeenHeartbeat, Subscribe, connected
@@ -283,6 +283,11 @@ class Crm:
             {sid: Owner(node, config.version) for sid, (node, config) in configs.items()},
             self._late_resets(),
             self._needs_agent(),
+            {
+                node: waiver.version
+                for node in self._store.membership.nodes
+                if (waiver := self._store.read(waivers.path(node))) is not None
+            },
         )
 
     def _nodes(self, stored: StoredState) -> dict[str, Node]:
@@ -305,12 +310,13 @@ class Crm:
                 results=report.results,
                 powered_off=self._power.off.get(name, 0),
             )
+            is_closing = report.mode is Mode.SHUTDOWN or bool(closing.cluster_closers(self._store))
             nodes[name] = replace(
                 node,
                 member=node.member and has_lrm,
                 capacity=report.capacity,
                 unmanaged_usage=report.unmanaged_usage,
-                has_watchdog=not report.watchdog.problem,
+                has_watchdog=not (report.watchdog.problem or node.has_waiver or is_closing),
             )
         return nodes
 
@@ -333,6 +339,12 @@ class Crm:
             Write(records.path(node), records.encode(boot)) for node, boot in transaction.fence.items()
         ]
         operations += [Delete(records.path(node)) for node in transaction.release]
+        for node in {
+            str(event.facts["node"]) for event in decisions.events if event.kind == "fence_confirmed"
+        }:
+            paths = (waivers.path(node), closing.record_path(node))  # the guests no longer wait for the node
+            operations += [Delete(path) for path in paths if store.read(path) is not None]
+            expected.update(paths)
         if orders is not None and orders.data:
             operations.append(Write(COMMANDS, b""))
             expected.add(COMMANDS)

@@ -15,11 +15,11 @@ from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.hardware import Startup
 from kvorum.guests.registry import config_path, lock_of, owners
 from kvorum.guests.status.statistics import read_records
-from kvorum.ha import config, replica_age
+from kvorum.ha import closing, config, replica_age
 from kvorum.ha.agent import Policy
 from kvorum.ha.changes import read_file
 from kvorum.ha.config import GROUPS, RESOURCES
-from kvorum.ha.daemons import records
+from kvorum.ha.daemons import records, waivers
 from kvorum.ha.daemons.fit import FitFacts
 from kvorum.ha.daemons.replicas import ReplicaFacts
 from kvorum.ha.model import NOTHING, Request, Resource, Usage, sid_of, vmid_of
@@ -75,6 +75,9 @@ class GuestFacts:
                 fit=fit,
                 revision=file.version,
             )
+            if copies and self._has_left_in_order(node):
+                lagging = frozenset(self.replicas.lags(vmid_of(sid), node, lost_at))
+                resources[sid] = replace(resources[sid], outdated=lagging)
         for guests in read_records(self._store).values() if measured else ():
             for record in guests:
                 if record.status == "running" and (sid := sid_of(record.vmid)) in resources:
@@ -94,6 +97,13 @@ class GuestFacts:
         """
         record, last_heartbeat = self._store.read(records.path(node)), time.time() - silent_s
         return last_heartbeat if record is None else min(last_heartbeat, record.mtime + Timing().fenced)
+
+    def _has_left_in_order(self, node: str) -> bool:
+        """Returns whether a node has a shutdown record, or a waiver.
+
+        A node that is the last to shut down has no quorum to write the record, but has written a waiver.
+        """
+        return any(self._store.read(path) for path in (closing.record_path(node), waivers.path(node)))
 
     def scheduler(self) -> Scheduler:
         """Returns the scheduler's options in datacenter.cfg."""

@@ -138,7 +138,7 @@ class Guard:
             self._left_armed = {driver.path for driver in self.armed}
             self._close_all(disarm=False)  # so that a later call can open the devices again
 
-    def release(self) -> None:
+    def release(self, reason: str = "this node runs no HA resource") -> None:
         """Disarm the watchdogs, and pause the system disk's write test."""
         self.disk.pause()
         while self._left_armed:
@@ -146,7 +146,7 @@ class Guard:
                 open_watchdog(self._left_armed.pop()).close()
         if self.armed:
             self.disarm()
-            log.info("disarmed the watchdog, because this node runs no HA resource")
+            log.info("disarmed the watchdog, because %s", reason)
 
     def disarm(self) -> None:
         """Close the watchdogs, so that they don't reset the node."""

@@ -68,6 +68,8 @@ class Grant(msgspec.Struct, frozen=True, tag="grant"):
     slow_reason: str = msgspec.field(default="", name="slow")
     """Why this node can't use the short timeouts of ``timing=fast``, as a sentence (otherwise empty)."""
     watchdog: WatchdogReport = WatchdogReport()
+    has_waiver: bool = False
+    """Whether the watchdog is disarmed, and the store has acknowledged a waiver (``Agent.has_waiver``)."""
 
 
 class SeenHeartbeat(msgspec.Struct, frozen=True, tag="heard"):

@@ -9,6 +9,8 @@ The lease protects a node that runs HA guests, or is about to:
   reset before its guests start elsewhere.
 - pvedaemon needs a time-limited ``link.Grant`` from this daemon to start or stop HA guests.
 
+If other nodes leave in an orderly way, this node may disarm its watchdog instead (see ``ha.departure``).
+
 If the cluster has no HA guests, this daemon sends no heartbeats, and only looks at the watchdog devices
 now and then.
 """
@@ -29,13 +31,15 @@ from msgspec.structs import replace
 
 from kvorum.cluster.heartbeat_key import CONFIRMATION, KEY, NEXT_KEY, key_digest, stored_key
 from kvorum.core.errors import KvorumError
+from kvorum.core.features import ORDERLY_SHUTDOWN
 from kvorum.core.memo import Memo
 from kvorum.core.paths import Paths
+from kvorum.ha import departure
 from kvorum.ha.agent import Leaving
 from kvorum.ha.ballots import Ballot
 from kvorum.ha.changes import parse_record
 from kvorum.ha.config import RESOURCES
-from kvorum.ha.daemons import late_resets, records, run_state, wire
+from kvorum.ha.daemons import late_resets, records, run_state, waivers, wire
 from kvorum.ha.daemons.cluster import Cluster, ensure_key, read_cluster, wants_short_times
 from kvorum.ha.daemons.datagrams import Datagrams
 from kvorum.ha.daemons.guard import SURVEY_S, Guard
@@ -53,13 +57,14 @@ from kvorum.ha.daemons.link import (
 )
 from kvorum.ha.daemons.measurements import Measurements
 from kvorum.ha.daemons.watchdog_devices import Devices
-from kvorum.ha.heartbeat import Beat
+from kvorum.ha.heartbeat import Beat, Going
 from kvorum.ha.jitter import Jitter
 from kvorum.ha.liveness import Liveness
 from kvorum.ha.reports import LateReset, WatchdogReport
 from kvorum.ha.status_file import FILE as MANAGER_STATUS
 from kvorum.ha.timing import FAST, Timing, announced_timing
 from kvorum.store import Expect, Store
+from kvorum.store.node_versions import node_versions
 from kvorum.systemd.descriptors import DescriptorStore
 
 log = logging.getLogger(__name__)
@@ -110,14 +115,18 @@ class Lrm:
         self._links: set[Link] = set()
         self._crm_links: set[Link] = set()
         self._changed = asyncio.Event()
-        self._need_received = asyncio.Event()
-        """Set when pvedaemon has sent a ``Need`` message."""
+        self._progressed = asyncio.Event()
+        """Set by each call of ``_protect``. An exiting daemon then checks what it waits for."""
         self._background: dict[str, asyncio.Task[None]] = {}
         self._record = Memo(parse_record)
         self._received = deque[bytes](maxlen=128)
         """The most recently received heartbeats. Used to skip duplicates that arrive on a second path."""
         self._leaving: Leaving | None = None
-        self._ended = False
+        self._is_ending = self._ended = False
+        self._going = Going.STAYS
+        self._waiver = waivers.OwnWaiver(store)
+        self._has_need = False
+        """Whether pvedaemon has told this run of the daemon what the node needs."""
 
     async def run(self) -> None:
         """Work until cancelled."""
@@ -142,22 +151,31 @@ class Lrm:
             await self._guard.disk.close()
 
     async def leave(self) -> None:
-        """Disarm the watchdog before this daemon exits.
+        """Disarm the watchdog before this daemon exits, and let the other nodes disarm theirs if they must.
 
         First waits until each HA guest has stopped, has moved away, or has reached the state ``freeze``.
-        HA leaves frozen guests alone.
+        HA leaves frozen guests alone. If that does not happen, the node writes a waiver.
 
-        If the wait times out, HA may start the remaining guests on another node. So the watchdog stays armed,
-        and resets this node unless pve-ha-lrm restarts in time.
+        If the store does not acknowledge the waiver either, HA may start the remaining guests on another
+        node. So the watchdog stays armed, and resets this node unless pve-ha-lrm restarts in time.
         """
-        self._leaving = await detect_exit_reason()
+        self._leaving = leaving = await detect_exit_reason()
         self._changed.set()
         self._send_grants()
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(LEAVE_S[self._leaving]):
-                while self._guard.armed and not self._released:
-                    self._need_received.clear()
-                    await self._need_received.wait()
+        is_orderly = node_versions(self._store).all_have(ORDERLY_SHUTDOWN)
+
+        def is_free() -> bool:
+            return self._released or not (self._guard.armed or self._waiver.acknowledged)
+
+        if not is_orderly:
+            await self._wait_until(is_free, LEAVE_S[leaving])
+        else:
+            if leaving is not Leaving.RESTART:
+                await self._wait_until(lambda: is_free() or not self._runs_guests, LEAVE_S[leaving])
+            await self._wait_until(lambda: is_free() or not self._can_be_frozen(), departure.FREEZE_WAIT_S)
+            self._is_ending = True
+            await self._wait_until(self._is_waiver_settled, LEAVE_S[Leaving.RESTART])
+            await self._linger(Going.DAEMON if leaving is Leaving.RESTART else Going.NODE)
         if not self._guard.armed:
             return
         if self._guard.is_resetting or not self._released:
@@ -165,6 +183,37 @@ class Lrm:
             self._guard.leave_armed()
         else:
             self._guard.disarm()
+
+    def _can_be_frozen(self) -> bool:
+        """Returns whether a leaving node has reason to wait for the HA manager."""
+        return self._store.membership.quorate or bool(self._guard.armed)
+
+    def _is_waiver_settled(self) -> bool:
+        """Returns whether the watchdog is disarmed, and no needless waiver could still be deleted."""
+        can_delete = self._released and self._waiver.stored and self._store.membership.quorate
+        return self._guard.is_resetting or not (self._guard.armed or can_delete)
+
+    async def _linger(self, going: Going) -> None:
+        """Announce that this node leaves, and keep sending heartbeats until no other node needs them."""
+
+        def waits_for() -> list[str]:
+            return self._liveness.departures.waits_for(self._clock()) if self._liveness is not None else []
+
+        self._going = going
+        if self._liveness is not None:
+            self._liveness.departures.going = going
+            self._save_run(self._liveness)
+        await self._wait_until(lambda: not waits_for(), departure.LINGER_S)
+        if nodes := ", ".join(waits_for()):
+            log.error("this node leaves, although the watchdog may then reset these nodes: %s", nodes)
+
+    async def _wait_until(self, condition: Callable[[], bool], timeout_s: float) -> None:
+        """Wait until ``condition`` holds, but no longer than ``timeout_s``."""
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(timeout_s):
+                while not condition():
+                    self._progressed.clear()
+                    await self._progressed.wait()
 
     async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         """Serve one client until it disconnects. The client is pvedaemon or pve-ha-crm.
@@ -178,8 +227,7 @@ class Lrm:
                 if isinstance(message, Need):
                     self._needs_lease, self._runs_guests = message.lease, message.runs_resources
                     self._may_exit, self._may_disarm = message.frozen, message.may_disarm
-                    self._version = message.version
-                    self._need_received.set()
+                    self._version, self._has_need = message.version, True
                     self._protect()
                     self._send_grants()
                     self._changed.set()
@@ -219,7 +267,11 @@ class Lrm:
         timing = announced_timing(
             self._timing, fast=self._fast, armed=armed, stored_s=self._late_reset.acknowledged_s
         )
-        beat = liveness.beat(self._clock(), idle=not self._runs_guests, timing=timing)
+        liveness.departures.going = self._going
+        liveness.departures.apply_members(self._store.membership.online, self._clock())
+        beat = liveness.beat(
+            self._clock(), idle=not self._runs_guests, timing=timing, armed=bool(self._guard.armed)
+        )
         data = wire.encode(beat)
         self._datagrams.send(data, self._routes)
         self._run_in_background("publish", lambda: self._store.publish(BEAT, data, BEAT_TTL_S))
@@ -229,13 +281,16 @@ class Lrm:
                 self._receive(published)
         self._protect()
         self._send_grants()
+        self._save_run(liveness)
+
+    def _save_run(self, liveness: Liveness) -> None:
         with contextlib.suppress(OSError):  # if /run is full, a restarted daemon just needs a new lease
             run_state.save_run(
                 self._paths.run,
                 run_state.Run(
                     self._run.boot,
                     self._run.start,
-                    liveness.lease.until,
+                    liveness.lease_to_save(self._clock(), armed=bool(self._guard.armed)),
                     self._needs_lease or not self._may_disarm,
                     liveness.lease.watchdog,
                 ),
@@ -340,14 +395,52 @@ class Lrm:
 
     def _protect(self) -> None:
         """Feed the watchdog while the lease is valid, or disarm the watchdog if no guest needs it."""
+        self._progressed.set()
         if self._guard.is_resetting:
             return
+        leavers, waiver = self._leavers(), self._waiver
         if self._released:
             self._guard.release()
-            return
-        lease = self._liveness.lease if self._liveness is not None and not self._ended else None
-        self._guard.protect(lease, needed=self._needs_lease, stored_s=self._late_reset.acknowledged_s)
-        self._needs_lease |= self._guard.is_resetting
+        elif departure.may_waive(
+            must_disarm=bool(leavers), stored=waiver.stored, acknowledged=waiver.acknowledged
+        ):
+            self._guard.release(f"HA ends on {', '.join(leavers)}; this node's guests are unprotected")
+        else:
+            lease = self._liveness.lease if self._liveness is not None and not self._ended else None
+            needed = self._needs_lease and not leavers
+            self._guard.protect(lease, needed=needed, stored_s=self._late_reset.acknowledged_s)
+            self._needs_lease |= self._guard.is_resetting
+        if self._waiver_step() is not None and not self._ended:
+            self._run_in_background("waiver", self._update_waiver)
+
+    def _leavers(self) -> list[str]:
+        """Returns the nodes whose leaving forces this node to disarm its watchdog. It may be one of them."""
+        if self._is_ending:
+            return [self._store.node]
+        leavers = self._liveness.endangered_by(self._clock()) if self._liveness is not None else []
+        return leavers if leavers and node_versions(self._store).all_have(ORDERLY_SHUTDOWN) else []
+
+    def _waiver_step(self) -> departure.Step | None:
+        is_armed = bool(self._guard.armed)
+        if self._guard.is_resetting or not (self._has_need or is_armed):
+            return None  # guests of an earlier run may still rely on the waiver
+        return departure.waiver_step(
+            stored=self._waiver.stored,
+            acknowledged=self._waiver.acknowledged,
+            armed=is_armed,
+            must_disarm=bool(self._leavers()),
+            is_idle=self._released,
+        )
+
+    async def _update_waiver(self) -> None:
+        match self._waiver_step():  # decided anew, because the watchdog may have been disarmed meanwhile
+            case departure.Step.WRITE:
+                await self._waiver.write(self._leavers())
+            case departure.Step.DELETE:
+                await self._waiver.delete()
+        if not self._ended:
+            self._protect()
+            self._send_grants()
 
     def _store_reset_time(self) -> None:
         """Tell the HA managers through the store whether this node's watchdog resets later than usual."""
@@ -402,10 +495,12 @@ class Lrm:
         until = liveness.lease.until if ready and liveness is not None else 0.0
         watchdog = self._watchdog_report()
         reason = "" if ready else self._refusal(watchdog)
+        has_waiver = self._waiver.acknowledged and not self._guard.armed
+        grant = Grant(
+            until, version if ready else 0, self._leaving, reason, self._slow_reason, watchdog, has_waiver
+        )
         for link in self._links - self._crm_links:
-            link.send(
-                Grant(until, version if ready else 0, self._leaving, reason, self._slow_reason, watchdog)
-            )
+            link.send(grant)
         if liveness is not None and liveness.question is not None:
             self._run_in_background("question", self._confirm_with_store)
 
@@ -415,6 +510,8 @@ class Lrm:
             return "This node is being reset."
         if watchdog.problem:
             return f"This node can't arm a watchdog. {watchdog.problem}"
+        if self._waiver.acknowledged:
+            return "HA runs on too few other nodes."
         if not self._guard.disk.has_succeeded:
             return "The system disk does not complete writes."
         return "This node has no lease yet."

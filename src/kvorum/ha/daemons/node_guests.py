@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 from collections.abc import AsyncIterator
 
@@ -15,16 +14,12 @@ from kvorum.guests.migration.departure import until_gone
 from kvorum.guests.migration.migrations import MigrationRequest, Migrations
 from kvorum.guests.registry import SUSPENDED
 from kvorum.ha.daemons import takeover
+from kvorum.ha.daemons.node_shutdown import NodeShutdown
 from kvorum.interface import TaskLog
 from kvorum.replication.failover_disks import Failovers
-from kvorum.replication.jobs import jobs
-from kvorum.replication.runner import Runner
 
 STOP_S = 60
 """The shutdown timeout in seconds for guests whose ``startup`` option has no ``down`` value."""
-
-REPLICATE_S = 300.0
-"""The timeout in seconds for each replication job that HA runs during a node's shutdown."""
 
 
 class NodeGuests:
@@ -35,13 +30,13 @@ class NodeGuests:
         manager: GuestManager,
         migrations: Migrations,
         host: HostGuests,
-        runner: Runner,
+        shutdown: NodeShutdown,
         failovers: Failovers,
     ) -> None:
         self._manager = manager
         self._migrations = migrations
         self._host = host
-        self._runner = runner
+        self._shutdown = shutdown
         self._failovers = failovers
         self._permits: dict[int, int] = {}
 
@@ -87,19 +82,15 @@ class NodeGuests:
         if timeout == 0:
             operation = Operation(Kind.STOP, vmid, Origin.HA, without_quorum=True)
         else:
-            operation = Operation(Kind.SHUTDOWN, vmid, Origin.HA, skiplock=True, timeout=timeout, force=True)
+            operation = Operation(
+                Kind.SHUTDOWN, vmid, Origin.HA, skiplock=True, timeout=timeout, force=True,
+                without_quorum=not self._manager.store.membership.quorate,
+            )  # fmt: skip
         await power.submit(self._manager, operation).run(log)
 
-    async def replicate(self, vmid: int, log: TaskLog) -> None:
-        """Run the guest's replication jobs once more. An unreachable target only causes a warning."""
-        for job in jobs(self._manager.store).values():
-            if job.vmid != vmid or job.disabled or job.removing:
-                continue
-            try:
-                async with asyncio.timeout(REPLICATE_S):
-                    await self._runner.run(job.id, log.line)
-            except (KvorumError, TimeoutError) as error:
-                log.warn(f"The replica of VM {vmid} on node '{job.target}' is not up to date: {error}")
+    def announce_shutdown(self, *, going: bool) -> None:
+        """Note whether the node is shutting down or rebooting. Tasks that would delay it are cancelled."""
+        self._shutdown.announce(going=going)
 
     async def migrate(self, vmid: int, target: str, log: TaskLog) -> None:
         """Move a running or stopped guest to another node, and wait until its QEMU here has exited."""

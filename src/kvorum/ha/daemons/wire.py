@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 import msgspec
 
-from kvorum.ha.heartbeat import Beat, Incarnation, Report
+from kvorum.ha.heartbeat import Beat, Going, Incarnation, Report
 
 
 class WireBeat(msgspec.Struct, frozen=True, array_like=True):
@@ -32,6 +32,8 @@ class WireBeat(msgspec.Struct, frozen=True, array_like=True):
     This assumes that the peer gets no more echoes (confirmations of its heartbeats). See
     ``Report.reset_in_s``.
     """
+    going: int = 0
+    spares: Mapping[str, tuple[int, int]] = msgspec.field(default_factory=dict)
 
 
 def packed(beat: Beat) -> WireBeat:
@@ -61,6 +63,8 @@ def packed(beat: Beat) -> WireBeat:
             for node, report in beat.reports.items()
             if report.reset_in_s is not None
         },
+        int(beat.going),
+        {node: (incarnation.boot, incarnation.start) for node, incarnation in beat.spares.items()},
     )
 
 
@@ -75,6 +79,8 @@ def unpacked(beat: WireBeat) -> Beat:
         beat.ballot,
         beat.idle,
         beat.fenced,
+        Going(beat.going) if beat.going in list(Going) else Going.NODE,
+        {node: Incarnation(*incarnation) for node, incarnation in beat.spares.items()},
     )
 
 

@@ -13,11 +13,11 @@ from pydantic import Field
 from kvorum.cluster.current import present_shape
 from kvorum.core import property_string
 from kvorum.guests import owners
-from kvorum.ha import config, status_file
+from kvorum.ha import closing, config, status_file
 from kvorum.ha.admission import Cause
 from kvorum.ha.changes import read_file, read_status
 from kvorum.ha.config import RESOURCES
-from kvorum.ha.daemons import late_resets
+from kvorum.ha.daemons import late_resets, waivers
 from kvorum.ha.methods.models import AUDIT, Row
 from kvorum.ha.model import sid_of
 from kvorum.ha.node_loss import Consequence, OnShutdown
@@ -64,6 +64,8 @@ async def current(ctx: Context, p: StatusQuestion) -> list[Row]:
             ctx.service(Prospects).failover_shortages(),
             {sid_of(entry.vmid): entry for entry in failover.completed(store)},
             late_resets.read(store, store.membership.nodes),
+            waivers=waivers.read(store, store.membership.nodes),
+            closers=closing.cluster_closers(store),
             quorum_reason=store.membership.reason,
             gaps=[gap for gap in Gaps(store, ctx.service(Prospects)).find() if gap.kind in _IN_STATUS],
         )

@@ -65,6 +65,11 @@ def ha() -> None:
     is_flag=True,
     help="With --faults, let some nodes lack what a guest needs, such as a bridge.",
 )
+@click.option(
+    "--shutdowns",
+    is_flag=True,
+    help="With --faults, also shut nodes down and stop their HA daemons, alone or together.",
+)
 def simulate(
     file: Path | None,
     faults: str | None,
@@ -76,6 +81,7 @@ def simulate(
     replicas: bool,
     watchdogs: bool,
     obstacles: bool,
+    shutdowns: bool,
 ) -> None:
     """Simulate random failures or the scenario in FILE. Print each event as a line of JSON.
 
@@ -89,7 +95,7 @@ def simulate(
     try:
         shape = Shape(
             nodes, 2 * nodes, device=qdevice, agents=fence_agents, replicas=replicas, watchdogs=watchdogs,
-            obstacles=obstacles,
+            obstacles=obstacles, shutdowns=shutdowns,
         )  # fmt: skip
         world = walk(seed, hours * 3600, shape)
     except Violation as error:

@@ -7,10 +7,11 @@ import random
 from collections.abc import Callable
 from functools import partial
 
+from kvorum.ha.agent import Leaving, Policy
 from kvorum.ha.ballots import Ballot
 from kvorum.ha.model import Disarm, Move, State
 from kvorum.ha.orders import ArmOrder, MaintenanceOrder, ResourceOrder
-from kvorum.ha.simulate.host import Host
+from kvorum.ha.simulate.host import Exit, Host
 from kvorum.ha.simulate.walk import Shape, World
 from kvorum.ha.timing import Timing
 
@@ -30,6 +31,7 @@ def walk(seed: int, seconds: float, shape: Shape, timing: Timing | None = None) 
     end = world.now + seconds
     faults = FAULTS + (WATCHDOG_FAULTS if shape.watchdogs else ()) + ((suspend,) * 3 if shape.virtual else ())
     faults += (missing_bridge,) * 4 if shape.obstacles else ()
+    faults = ORDERLY_ENDS if shape.calm else faults + (SHUTDOWN_FAULTS if shape.shutdowns else ())
     pauses = (*PAUSES, 60.0) if shape.watchdogs else PAUSES  # slow watchdogs delay the recovery
     while world.now < end:
         fault = rng.choice(faults)
@@ -276,6 +278,39 @@ def maintenance(world: World, host: Host) -> None:
     _later(world, lambda: order(on=False), 5, 120)
 
 
+def shutdown(world: World, host: Host) -> None:
+    """The node shuts down or reboots. Its guests may take minutes."""
+    rng = world.rng
+    stops_at = world.now + rng.choice((0.1, 0.1, 8.0, 120.0))
+    exit = Exit(rng.choice((Leaving.REBOOT, Leaving.POWER_OFF)), stops_at, rng.uniform(5, 90))
+    host.begin_exit(exit, rng.choice(list(Policy)))
+
+
+def shutdown_of_several(world: World, host: Host) -> None:
+    """A UPS shuts all other nodes down, at once or one by one. The node itself may follow."""
+    spread = world.rng.choice((0.0, 3.0, 20.0))
+    for other in world.hosts.values():
+        if other is not host or world.rng.random() < 0.5:
+            _later(world, partial(shutdown, world, other), 0, spread)
+
+
+def stop_services(world: World, host: Host) -> None:
+    """An administrator stops the HA daemons of some nodes, and starts them again later."""
+    spread = world.rng.choice((0.0, 10.0))
+    for other in world.hosts.values():
+        if other is host or world.rng.random() < 0.6:
+            exit = Exit(Leaving.RESTART, 0.0, world.rng.choice((0.5, 8.0, 60.0)))
+            _later(world, partial(other.begin_exit, exit, Policy.CONDITIONAL), 0, spread)
+
+
+def cut_off_while_others_leave(world: World, host: Host) -> None:
+    """The other nodes' daemons restart in order, and the node is cut off while it writes its waiver."""
+    for other in world.hosts.values():
+        if other is not host:
+            other.begin_exit(Exit(Leaving.RESTART, 0.0, world.rng.choice((0.5, 4.0))), Policy.CONDITIONAL)
+    _later(world, partial(_isolate, world, host), 0, 6)
+
+
 def missing_bridge(world: World, host: Host) -> None:
     """The node loses the bridge of a guest that is on another node, and gets it back later."""
     sid = world.rng.choice(list(world.resources))
@@ -310,4 +345,6 @@ FAULTS = (
     disarm,
     maintenance,
 )
+ORDERLY_ENDS = (shutdown, shutdown_of_several, stop_services)
+SHUTDOWN_FAULTS = (*ORDERLY_ENDS, cut_off_while_others_leave) * 3
 WATCHDOG_FAULTS = (killed_before_reset, cut_off_and_forgotten) * 2

@@ -8,11 +8,11 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from kvorum.ha import agent as lrm
-from kvorum.ha import watchdogs
+from kvorum.ha import departure, watchdogs
 from kvorum.ha.agent import Action, Agent, Job, Leaving, Policy
 from kvorum.ha.ballots import Ballot
 from kvorum.ha.crm import EMPTY, StoredState, Transaction, observe_node, write
-from kvorum.ha.heartbeat import Beat, Incarnation
+from kvorum.ha.heartbeat import Beat, Going, Incarnation
 from kvorum.ha.liveness import Liveness, Question
 from kvorum.ha.manager import decide
 from kvorum.ha.model import ManagerStatus, Mode, Node, NodeState, Resource, Result
@@ -33,6 +33,22 @@ START_SECONDS = (0.0, 0.0, 15.0)
 Each boot picks one limit at random, and then a random delay up to that limit. Corosync and the store start
 without a delay.
 """
+
+
+@dataclass(slots=True)
+class Exit:
+    """The progress of an LRM that ends in an orderly way. All times are simulation times."""
+
+    reason: Leaving
+    stops_at: float
+    """The time until which the node's guests take to shut down."""
+    down_s: float
+    """How long the node, or only its HA daemons, stay off afterwards."""
+    waits_since: float | None = None
+    """Since when the LRM has waited for the CRM to freeze the guests."""
+    lingers_since: float | None = None
+    is_ending: bool = False
+    """Whether the LRM has stopped waiting for the CRM."""
 
 
 @dataclass(slots=True, eq=False)
@@ -75,6 +91,12 @@ class Host:
     """The simulation time at which the armed watchdog resets the node."""
     reports: tuple[Mode, Mapping[str, Result]] = (Mode.ACTIVE, {})
     """The LRM's last report: its mode, and the results of the CRM's orders."""
+    exit: Exit | None = None
+    is_stopped: bool = False
+    """Whether the HA daemons have ended in an orderly way, while the node is still on."""
+    _waived: bool = False
+    """Whether the store has acknowledged this node's waiver to the running LRM."""
+    _waiving: bool = False
     _lease: tuple[float, float] = (0.0, 0.0)
     """The pair (end of the lease, watchdog timeout). A real LRM saves both values in /run."""
     _confirmed_status: object = None
@@ -145,14 +167,18 @@ class Host:
 
     def cut_power(self) -> None:
         """Switch the node off without a warning."""
-        self.power = self.armed = False
+        self.power = self.armed = self.is_stopped = False
         self.running.clear()
         self.stop_daemons()
 
     def begin_reboot(self) -> None:
         """Begin an orderly reboot. The node shuts down when its LRM has nothing left to do."""
+        self.begin_exit(Exit(Leaving.REBOOT, 0.0, self.world.rng.uniform(5, 40)), Policy.CONDITIONAL)
+
+    def begin_exit(self, exit: Exit, policy: Policy) -> None:
+        """Tell the LRM to end, alone or together with its node."""
         if self.agent is not None and self.agent.leaving is None:
-            self.agent = lrm.leave(self.agent, Leaving.REBOOT, Policy.CONDITIONAL)
+            self.agent, self.exit = lrm.leave(self.agent, exit.reason, policy), exit
             self._status, self.world.changed_at = None, self.world.now
 
     def thaw(self) -> None:
@@ -181,6 +207,7 @@ class Host:
             self._crm_inputs
         ) = None
         self._asking = self._confirming = self._deciding = self._storing = False
+        self._waived = self._waiving = self.is_stopped = False
         self.stored_s = min(self._lease[1], self.files().late_resets.get(self.name, 0.0))
 
     def stop_daemons(self) -> None:
@@ -189,8 +216,9 @@ class Host:
             self.resets_at = self.world.now + self.real_timeout
         self.is_open = False
         if self.liveness is not None:
-            self._lease = (self.liveness.lease.until, self.liveness.lease.watchdog)
-        self.liveness = self.agent = None
+            until = self.liveness.lease_to_save(self.clock(), armed=self.armed)
+            self._lease = (until, self.liveness.lease.watchdog)
+        self.liveness = self.agent = self.exit = None
 
     def _records(self) -> dict[str, int]:
         return {node: record.version for node, record in self.files().records.items()}
@@ -212,11 +240,13 @@ class Host:
         self._store_reset_time()
         armed = self.timeout if self.armed else None
         timing = announced_timing(self.world.timing, fast=self.fast, armed=armed, stored_s=self.stored_s)
+        view, idle = self.world.store.views[self.name], not self.guests_with_process()
+        liveness.departures.apply_members(view.members if view is not None else (), self.clock())
         self.world.broadcast_beat(
-            self, liveness.beat(self.clock(), idle=not self.guests_with_process(), timing=timing)
+            self, liveness.beat(self.clock(), idle=idle, timing=timing, armed=self.armed)
         )
         self._guard(liveness, agent)
-        if not self.power:
+        if self.liveness is None:
             return
         self._manage(liveness)
         self._act(liveness, agent)
@@ -249,13 +279,53 @@ class Host:
         if not needed and self.armed and not lrm.may_disarm(present, final=status is self._confirmed_status):
             needed = True
             self._confirm(status)
-        if ends and not needed:
-            self.world.log_event("reboot", node=self.name)
-            self.world.reboot(self)
-        elif not needed:
+        exit, stored = self.exit, self.name in self.files().waivers
+        must_disarm = bool(liveness.endangered_by(self.clock())) or (exit is not None and exit.is_ending)
+        if not needed or departure.may_waive(
+            must_disarm=must_disarm, stored=stored, acknowledged=self._waived
+        ):
             self.armed = False
-        elif liveness.lease.holds(self.clock()):
+        elif liveness.lease.holds(self.clock()) and (self.armed or not must_disarm):
             self.feed()
+        if not self.power:
+            return
+        step = departure.waiver_step(
+            stored=stored,
+            acknowledged=self._waived,
+            armed=self.armed,
+            must_disarm=must_disarm,
+            is_idle=not needed,
+        )
+        if step is not None and not self._waiving:
+            self._change_waiver(step)
+        if exit is not None:
+            self._go_on_leaving(exit, liveness, is_free=not needed or not (self.armed or self._waived))
+
+    def _change_waiver(self, step: departure.Step) -> None:
+        writes, incarnation = step is departure.Step.WRITE, self.incarnation
+        version = None if writes else self.files().waivers.get(self.name, 0)
+        self._waiving, self._waived = True, self._waived and writes
+
+        def answered(committed: bool) -> None:
+            if self.incarnation == incarnation:
+                self._waiving, self._waived = False, self._waived or (committed and writes)
+                self.world.counts["waiver"] += committed and writes
+
+        self._send(Transaction(waivers={self.name: version}, record_versions={self.name: None}), answered)
+
+    def _go_on_leaving(self, exit: Exit, liveness: Liveness, *, is_free: bool) -> None:
+        """Take the next step of ``Lrm.leave``. ``is_free`` is whether the guests need no more care."""
+        now = self.world.now
+        if exit.waits_since is None and (is_free or exit.reason is Leaving.RESTART or not self.running):
+            exit.waits_since = now
+        if exit.waits_since is not None and (is_free or now > exit.waits_since + departure.FREEZE_WAIT_S):
+            exit.is_ending = True
+        if exit.lingers_since is None:
+            if exit.is_ending and not self.armed:
+                exit.lingers_since = now
+                liveness.departures.going = Going.DAEMON if exit.reason is Leaving.RESTART else Going.NODE
+        elif not liveness.departures.waits_for(self.clock()) or now > exit.lingers_since + departure.LINGER_S:
+            self.world.end_daemons(self, exit)
 
     def _store_reset_time(self) -> None:
         """Write the watchdog's reset time into the store if it is longer than usual, or else remove it."""
@@ -315,8 +385,12 @@ class Host:
             self._status = files.status
             agent = replace(agent, mode=lrm.plan(agent, files.status, {}, ())[0].mode)
             self.agent, self.reports = agent, (agent.mode, self.reports[1])
+        if agent.has_waiver != (has_waiver := self._waived and not self.armed):
+            self.agent = agent = replace(agent, has_waiver=has_waiver)
         inputs = (files.version, frozenset(self.running), agent)
-        if not self.armed or inputs == self._lrm_inputs or not liveness.may_act(self.clock(), files.version):
+        if inputs == self._lrm_inputs or (self.exit is not None and self.world.now < self.exit.stops_at):
+            return
+        if not (has_waiver or (self.armed and liveness.may_act(self.clock(), files.version))):
             return
         resources = self._resources(files)
         agent, jobs = lrm.plan(agent, files.status, resources, self.guests_with_process())
@@ -394,10 +468,13 @@ class Host:
     def _manage(self, liveness: Liveness) -> None:
         """Let the CRM decide what to do with the resources.
 
-        The CRM acts only if this node has quorum and its name sorts first among the members.
+        The CRM acts only if this node has quorum and its name sorts first among the members whose HA
+        daemons have not been stopped.
         """
         view, files = self.world.store.views[self.name], self.files()
-        if view is None or not view.quorate or min(view.members) != self.name or self._deciding:
+        if view is None or not view.quorate or self._deciding:
+            return
+        if min(name for name in view.members if not self.world.hosts[name].is_stopped) != self.name:
             return
         if self.world.shape.agents:
             self._switch_off_lost(files)

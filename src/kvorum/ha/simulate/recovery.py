@@ -32,11 +32,13 @@ def check_recovery(world: World) -> None:
         works = host.power and not host.frozen and host.liveness is not None
         if view is not None and view.quorate and name not in world.store.broken and works:
             members = view.members
-    if world.store.files.status.disarm is not None or world.orders:
+    is_going = any(host.is_stopped or (host.exit and host.exit.stops_at) for host in world.hosts.values())
+    if world.store.files.status.disarm is not None or world.orders or is_going:
         return
     if not members or any(len(world.hosts[name].ballots) > 1 for name in members):
         return  # no quorum, or an absent node does not know the latest votes yet
     world.counts["checked"] += 1
+    _check_protection(world, members)
     running = Counter(sid for host in world.hosts.values() for sid in host.running)
     leaving = {name for name in members if (agent := world.hosts[name].agent) and agent.leaving}
     in_maintenance = members & world.store.files.status.maintenance
@@ -50,13 +52,21 @@ def check_recovery(world: World) -> None:
                 world.fail(f"{sid} stays on {status.node}, which is in maintenance: {status}")
         elif running[sid] == 0 and not can_run:
             continue
-        if running[sid] == 0 and status and not status.seen and status.node not in members:
-            continue  # its node was lost while HA was disarmed, so the guest may still run there
+        is_unprotected = status and (not status.seen or status.node in world.store.files.waivers)
+        if running[sid] == 0 and status and is_unprotected and status.node not in members:
+            continue  # its node was lost with a disarmed watchdog, so the guest may still run there
         if running[sid] == 0 and world.shape.virtual and status and status.state is State.FENCE:
             continue  # its node requires a fence agent, which may fail again and again
         if running[sid] != 1 and not (status and _may_keep_guests(world, status.node, members)):
             problem = f"{sid} runs {running[sid]} times after {RECOVERY_DEADLINE_SECONDS:g} s"
             world.fail(f"{problem}: {status}")
+
+
+def _check_protection(world: World, members: frozenset[str]) -> None:
+    """Raise ``Violation`` if a member still has its waiver, although the other nodes are back."""
+    for name in sorted(members & world.store.files.waivers.keys()):
+        if world.hosts[name].exit is None:
+            world.fail(f"{name} still has a waiver, so its guests are unprotected")
 
 
 def _may_keep_guests(world: World, node: str, members: frozenset[str]) -> bool:

@@ -28,6 +28,8 @@ def carry_out(change: Transaction, state: StoredState, version: int) -> StoredSt
     versions = {node: record.version for node, record in state.records.items()}
     if any(versions.get(node) != expected for node, expected in change.record_versions.items()):
         return None
+    if any(old not in (None, state.waivers.get(node)) for node, old in change.waivers.items()):
+        return None
     if replace(change, status_version=None, record_versions={}) == EMPTY:
         return state
     records = {node: record for node, record in state.records.items() if node not in change.release}
@@ -38,6 +40,10 @@ def carry_out(change: Transaction, state: StoredState, version: int) -> StoredSt
         changed = replace(changed, owners={**state.owners, **moved})
     if change.late_resets:
         changed = replace(changed, late_resets={**state.late_resets, **change.late_resets})
+    if change.waivers:
+        kept = {node: old for node, old in state.waivers.items() if node not in change.waivers}
+        written = {node: version for node, old in change.waivers.items() if old is None}
+        changed = replace(changed, waivers=kept | written)
     if change.status is not None:
         changed = replace(changed, status=change.status, status_version=version)
     return changed

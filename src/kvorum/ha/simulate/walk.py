@@ -19,6 +19,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import NoReturn
 
+from kvorum.ha.agent import Leaving
 from kvorum.ha.ballots import Ballot
 from kvorum.ha.crm import Owner, StoredState, Transaction
 from kvorum.ha.heartbeat import Beat
@@ -27,7 +28,7 @@ from kvorum.ha.orders import Order
 from kvorum.ha.rules import Constraints
 from kvorum.ha.simulate.corosync import Corosync
 from kvorum.ha.simulate.disks import Disks
-from kvorum.ha.simulate.host import Host
+from kvorum.ha.simulate.host import Exit, Host
 from kvorum.ha.simulate.obstacles import Obstacles
 from kvorum.ha.simulate.recovery import check_recovery
 from kvorum.ha.simulate.store import Answer, Store
@@ -72,6 +73,10 @@ class Shape:
     """Whether the nodes are VMs that the hypervisor may pause, and require their agents. Needs ``agents``."""
     obstacles: bool = False
     """Whether some nodes lack what a guest needs, such as a bridge."""
+    shutdowns: bool = False
+    """Whether nodes and their HA daemons also end in an orderly way, alone or together."""
+    calm: bool = False
+    """Whether nothing else happens than these orderly ends. Every reset is then a ``Violation``."""
 
 
 class World:
@@ -266,6 +271,8 @@ class World:
 
     def reset(self, host: Host, reason: str) -> None:
         """Reset a node, which then boots again."""
+        if self.shape.calm:
+            raise Violation(self, f"{host.name} is reset, although all nodes left in order: {reason}")
         if self.now - self._last_unhealthy_at[host.name] > RESET_SECONDS + max(
             0.0, host.real_timeout - self.timing.watchdog
         ):
@@ -278,6 +285,25 @@ class World:
         self.power_off(host)
         self._off_since.clear()
         self.at(self.rng.uniform(5, 40), partial(self.power_on, host))
+
+    def end_daemons(self, host: Host, exit: Exit) -> None:
+        """End a node's HA daemons in an orderly way. A node that shuts down goes off a little later."""
+        host.stop_daemons()
+        host.is_stopped, self.changed_at, incarnation = True, self.now, host.incarnation
+
+        def go_on() -> None:
+            if not host.is_stopped or host.incarnation != incarnation:
+                return
+            if exit.reason is Leaving.RESTART:
+                host.start_daemons()
+                self.changed_at = self.now
+            else:
+                self.log_event(str(exit.reason), node=host.name)
+                self.power_off(host)
+                self._off_since.clear()
+                self.at(exit.down_s, partial(self.power_on, host))
+
+        self.at(exit.down_s if exit.reason is Leaving.RESTART else self.rng.choice((0.0, 2.0, 15.0)), go_on)
 
     def run_fence_agent(self, source: Host, name: str, version: int, on_end: Callable[[bool], None]) -> None:
         """Simulate a fence agent that runs on ``source``. The agent takes some time and may fail.

@@ -1,0 +1,194 @@
+"""Does what a node's shutdown needs besides stopping the guests, so that no write is lost.
+
+    await shutdown.begin(log)            # as early as possible; cancels backups
+    ...                                  # the guests shut down
+    await shutdown.replicate(log)        # the last runs
+
+``around_guests`` takes these steps for pve-guests, and then waits for the nodes that still need this one.
+
+While the node's shutdown record exists, HA starts the node's guests only from replicas that have everything.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+import time
+from collections.abc import AsyncIterator
+
+from kvorum.core.errors import KvorumError
+from kvorum.core.features import ORDERLY_SHUTDOWN
+from kvorum.guests.lifecycle.ordered import WORKERS, walk
+from kvorum.guests.registry import owners
+from kvorum.ha import closing
+from kvorum.ha.agent import Leaving
+from kvorum.ha.changes import read_file, read_status
+from kvorum.ha.closing import Closing
+from kvorum.ha.config import RESOURCES
+from kvorum.ha.daemons.cluster import read_cluster
+from kvorum.ha.daemons.leaving import detect_exit_reason
+from kvorum.ha.model import State
+from kvorum.interface import TaskLog
+from kvorum.replication.freshness_reader import FreshnessReader
+from kvorum.replication.jobs import Job, jobs
+from kvorum.replication.runner import Runner
+from kvorum.store import Delete, Store, Write
+from kvorum.store.node_versions import node_versions
+from kvorum.tasks import TaskRunner
+
+LONG_TASKS = frozenset(
+    {"vzdump", "qmclone", "qmmove", "qmimport", "qmrestore", "restoretest", "replicatest", "replicaclone"}
+)
+"""The types of the tasks that a shutdown cancels. They can keep a guest or its disks busy for hours."""
+REPLICATE_S = 300.0
+"""The time limit for each last run, in seconds."""
+GRACE_S = 3.0
+"""How long a node waits for other nodes to say that they shut down too. A UPS doesn't reach all at once."""
+WAIT_S = 600.0
+"""How long a node waits for other nodes that shut down at the same time."""
+POLL_S = 0.25
+
+
+class NodeShutdown:
+    """This node's shutdown or reboot."""
+
+    def __init__(self, store: Store, state: Closing, tasks: TaskRunner, runner: Runner) -> None:
+        self._store, self._closing, self._tasks, self._runner = store, state, tasks, runner
+        self._freshness = FreshnessReader(store)
+        self._woken = asyncio.Event()
+        self._published = closing.NOTHING
+
+    def announce(self, *, going: bool) -> None:
+        """Note that systemd is shutting this node down, or that it no longer is. ``run`` does the rest."""
+        self._closing.state = (self._closing.state or closing.BUSY) if going else closing.NOTHING
+        self._woken.set()
+
+    async def run(self) -> None:
+        """Keep the published state and the shutdown record true, and cancel long tasks. Never returns."""
+        path = closing.record_path(self._store.node)
+        while True:
+            self._woken.clear()
+            with contextlib.suppress(KvorumError):
+                await self._publish()
+            await asyncio.gather(self._update_record(), self._cancel_long_tasks())
+            is_over = not (self._closing.is_under_way or self._published or self._store.read(path))
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(None if is_over else closing.REFRESH_S):
+                    await self._woken.wait()
+
+    @contextlib.asynccontextmanager
+    async def around_guests(self, log: TaskLog) -> AsyncIterator[None]:
+        """Surrounds the shutdown of all guests by pve-guests. Does nothing if only that service stops."""
+        if not self._closing.state and await detect_exit_reason() is Leaving.RESTART:
+            yield
+            return
+        self.announce(going=True)
+        grace_ends = time.monotonic() + GRACE_S
+        await self.begin(log)
+        yield
+        await self.replicate(log)
+        self._closing.state = closing.DONE
+        self._woken.set()
+        await self._wait_for_others(log, grace_ends)
+
+    async def begin(self, log: TaskLog) -> None:
+        """Write the shutdown record, and cancel the long tasks."""
+        self._woken.set()
+        await self._update_record()
+        for upid in await self._cancel_long_tasks():
+            log.line(f"cancelled the task {upid}")
+
+    async def replicate(self, log: TaskLog) -> None:
+        """Run each job of this node's guests whose replica lacks something. A failure is a warning."""
+        nodes = owners(self._store.guests())
+        own = [job for job in jobs(self._store).values() if nodes.get(job.vmid) == self._store.node]
+
+        async def run_jobs(vmid: int, log: TaskLog) -> None:
+            for job in own:
+                if job.vmid == vmid and not job.removing and (reason := await self._catch_up(job, log)):
+                    log.warn(f"The replica of VM {vmid} on node '{job.target}' is not up to date: {reason}")
+
+        await walk(sorted({job.vmid for job in own}), WORKERS, run_jobs, log)
+
+    async def _catch_up(self, job: Job, log: TaskLog) -> str:
+        """Bring a job's replica up to date. Returns why that failed, or ""."""
+        state, membership = self._freshness.of_job(job), self._store.membership
+        if state is None or state.has_everything:
+            return ""
+        if job.disabled:
+            return f"job {job.id} is disabled"
+        if not membership.is_online(job.target):
+            return "that node is offline"
+        if not membership.quorate:
+            return "the cluster has no quorum"
+        try:
+            async with asyncio.timeout(REPLICATE_S):
+                try:
+                    await self._runner.run(job.id, log.line)
+                except KvorumError:
+                    await asyncio.sleep(closing.REFRESH_S)  # a cancelled task may still be cleaning up
+                    await self._runner.run(job.id, log.line)
+        except TimeoutError:
+            return f"the last run took longer than {REPLICATE_S:g} s"
+        except KvorumError as error:
+            return str(error)
+        return ""
+
+    async def _wait_for_others(self, log: TaskLog, grace_ends: float) -> None:
+        store, deadline = self._store, time.monotonic() + WAIT_S
+        named: list[str] = []
+        while store.membership.quorate and len(store.membership.online) > 1:
+            nodes, all_jobs = owners(store.guests()), jobs(store).values()
+            if not all_jobs and not self._has_resources():
+                return
+            sources = {nodes.get(job.vmid, "") for job in all_jobs if job.target == store.node}
+            states, ballot = store.published(closing.NODE_KEY), read_cluster(store).ballot
+            waiting = closing.must_wait_for(store.node, states, store.membership.online, sources, ballot)
+            if not waiting and time.monotonic() > grace_ends:
+                return
+            if time.monotonic() > deadline:
+                log.warn(f"This node goes off, although these nodes still need it: {', '.join(waiting)}")
+                return
+            if waiting and waiting != named:
+                log.line(f"waiting until these nodes have shut their guests down: {', '.join(waiting)}")
+                named = waiting
+            await asyncio.sleep(POLL_S)  # poll, because the store signals no change of published values
+
+    async def _publish(self) -> None:
+        state = self._closing.state
+        if state or self._published:
+            await self._store.publish(closing.NODE_KEY, state, closing.TTL_S)
+            self._published = state
+
+    async def _update_record(self) -> None:
+        """Write or delete the shutdown record. ``run`` tries again after a failure."""
+        store, path = self._store, closing.record_path(self._store.node)
+        exists = store.read(path) is not None
+        if not store.membership.quorate or exists == self._closing.is_under_way:
+            return
+        with contextlib.suppress(KvorumError):
+            if not exists:
+                if self._has_resources() and node_versions(store).all_have(ORDERLY_SHUTDOWN):
+                    record = Write.of(path, json.dumps({"since": int(time.time())}))
+                    await store.transact([record], who="root@pam")
+            elif not self._is_being_recovered():
+                await store.transact([Delete(path)], who="root@pam")
+
+    def _has_resources(self) -> bool:
+        return bool(read_file(self._store, RESOURCES).file.sections)
+
+    def _is_being_recovered(self) -> bool:
+        """Returns whether HA has yet to notice that this node is back, and may still choose a replica."""
+        return any(
+            status.node == self._store.node and status.state in (State.FENCE, State.RECOVERY)
+            for status in read_status(self._store).resources.values()
+        )
+
+    async def _cancel_long_tasks(self) -> list[str]:
+        """Cancel the long tasks if the node shuts down, and return their UPIDs."""
+        running = self._tasks.running() if self._closing.is_under_way else []
+        upids = [str(record.upid) for record in running if record.upid.type in LONG_TASKS]
+        stops = (self._tasks.stop(upid, "the node's shutdown") for upid in upids)
+        await asyncio.gather(*stops, return_exceptions=True)  # a slow clean-up must not hold the guests up
+        return upids

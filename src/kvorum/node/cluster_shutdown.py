@@ -1,0 +1,179 @@
+"""Shuts the whole cluster down: the guests in reverse start order, the last replication runs, the nodes.
+
+The task changes no setting. It publishes a value that pauses HA on all nodes (``ha.closing``). If the task
+fails or its node dies, the value expires, and HA starts its guests again.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Awaitable, Callable, Iterable, Mapping
+from enum import StrEnum
+
+from kvorum.core.background import cancelled_on_exit
+from kvorum.core.errors import KvorumError
+from kvorum.guests import GuestConfig, config_path, owners
+from kvorum.guests.config.hardware import Startup
+from kvorum.guests.lifecycle.start_order import backwards
+from kvorum.guests.status.statistics import read_records
+from kvorum.ha import closing
+from kvorum.interface import Peers, TaskLog
+from kvorum.replication.freshness_reader import FreshnessReader
+from kvorum.replication.jobs import jobs
+from kvorum.store import Store
+from kvorum.tasks import OK
+from kvorum.tasks.remote import ASK_TIMEOUT_S, wait_for_task
+
+STEP_PATH = "/kvorum/nodes/{node}/shutdown-step"
+OFF_PATH = "/kvorum/nodes/{node}/shutdown-step/off"
+OFF_S = 180.0
+"""How long the task waits for the other nodes to leave the cluster, before its own node goes off."""
+TIE_S = 1.0
+"""How long the task waits to see whether another node has begun at the same moment."""
+
+
+class Step(StrEnum):
+    """A node's part in the shutdown. Each runs as a task on that node."""
+
+    BEGIN = "begin"
+    GUESTS = "guests"
+    FINISH = "finish"
+    """Shuts the remaining guests down, and replicates."""
+
+
+class ClusterShutdown:
+    """One run of the task."""
+
+    def __init__(self, store: Store, peers: Peers, user: str, timeout_s: int) -> None:
+        """``timeout_s`` is the time limit for a guest whose ``startup`` setting has no ``down`` value."""
+        self._store, self._peers = store, peers
+        self._parameters = {"user": user, "timeout": timeout_s}
+        self._nodes: list[str] = []
+        """The nodes that take part."""
+
+    async def run(self, log: TaskLog) -> None:
+        """Shut the cluster down, or wait for the node that already does so. Raises ``KvorumError``."""
+        store = self._store
+        if closing.cluster_closers(store):
+            await self._follow(log)
+            return
+        try:
+            await store.publish(closing.CLUSTER_KEY, closing.BUSY, closing.TTL_S)
+            await asyncio.sleep(TIE_S)
+            if min([store.node, *closing.cluster_closers(store)]) == store.node:
+                async with cancelled_on_exit(asyncio.create_task(self._keep_published())):
+                    await self._stop_guests(log)
+                    await self._switch_off(log)
+                return
+        except BaseException:
+            log.line("The shutdown ends here. HA starts its guests again; other guests stay off.")
+            await self._withdraw()
+            raise
+        await self._withdraw()
+        await self._follow(log)
+
+    async def _withdraw(self) -> None:
+        with contextlib.suppress(KvorumError):
+            await self._store.publish(closing.CLUSTER_KEY, closing.NOTHING, closing.TTL_S)
+
+    async def _keep_published(self) -> None:
+        while True:
+            await asyncio.sleep(closing.REFRESH_S)
+            with contextlib.suppress(KvorumError):
+                await self._store.publish(closing.CLUSTER_KEY, closing.BUSY, closing.TTL_S)
+
+    async def _follow(self, log: TaskLog) -> None:
+        """Wait until another task shuts this node down."""
+        store = self._store
+        log.line("Another task is already shutting the cluster down; waiting for it.")
+        while not store.published(closing.NODE_KEY).get(store.node):
+            if not closing.cluster_closers(store):
+                raise KvorumError("The other task has ended without shutting this node down; try again.")
+            await asyncio.sleep(TIE_S)  # poll, because the store signals no change of published values
+
+    async def _stop_guests(self, log: TaskLog) -> None:
+        store = self._store
+        self._nodes = sorted(store.membership.online)
+        for node in sorted(set(store.membership.nodes) - set(self._nodes)):
+            log.warn(f"Node '{node}' is offline. If it still runs, shut it down yourself.")
+        log.progress(0.0, "cancelling backups")
+        await self._on_nodes(Step.BEGIN, {node: [] for node in self._nodes}, log)
+        nodes = owners(store.guests())
+        running = {
+            guest.vmid: _startup(store, node, guest.vmid)
+            for node, guests in read_records(store).items()
+            for guest in guests
+            if guest.status != "stopped" and node in self._nodes and nodes.get(guest.vmid) == node
+        }
+        done = 0
+        for group in backwards(running):
+            text = f"shutting down VM {', '.join(map(str, group.vmids))}"
+            log.line(text)
+            log.progress(0.8 * done / len(running), text)
+            by_node: dict[str, list[int]] = {}
+            for vmid in group.vmids:
+                by_node.setdefault(nodes[vmid], []).append(vmid)
+            await self._on_nodes(Step.GUESTS, by_node, log)
+            done += len(group.vmids)
+        log.line("replicating once more")
+        log.progress(0.8, "replicating once more")
+        await self._on_nodes(Step.FINISH, {node: [] for node in self._nodes}, log)
+        reader = FreshnessReader(store)
+        for job in jobs(store).values():
+            state = reader.of_job(job) if nodes.get(job.vmid) in self._nodes else None
+            if state is not None and not state.has_everything:
+                log.warn(
+                    f"The replica of VM {job.vmid} on node '{job.target}' is not up to date, so only node "
+                    f"'{nodes[job.vmid]}' has all of the VM's data."
+                )
+
+    async def _on_nodes(self, step: Step, vmids: Mapping[str, list[int]], log: TaskLog) -> None:
+        """Run a step on the nodes in ``vmids`` at the same time."""
+
+        async def run(node: str) -> None:
+            request = {**self._parameters, "step": str(step), "vms": ",".join(map(str, vmids[node]))}
+            path = STEP_PATH.format(node=node)
+            upid = str(await self._peers.call(node, "POST", path, request, timeout=ASK_TIMEOUT_S))
+            if (status := await wait_for_task(self._peers, node, upid)) != OK:
+                raise KvorumError(f"{status}; see the task {upid}")
+
+        await _each(vmids, run, log)
+
+    async def _switch_off(self, log: TaskLog) -> None:
+        store, going = self._store, set[str]()
+
+        async def switch_off(node: str) -> None:
+            await self._peers.call(node, "POST", OFF_PATH.format(node=node), timeout=ASK_TIMEOUT_S)
+            log.line(f"node '{node}' is shutting down")
+            going.add(node)
+
+        log.progress(0.9, "shutting the nodes down")
+        await _each((node for node in self._nodes if node != store.node), switch_off, log)
+        try:
+            async with asyncio.timeout(OFF_S):
+                async for membership in store.watch_membership():
+                    if going.isdisjoint(membership.online):
+                        break
+        except TimeoutError:
+            log.warn(f"These nodes are still on: {', '.join(sorted(going & set(store.membership.online)))}")
+        await switch_off(store.node)
+
+
+async def _each(nodes: Iterable[str], action: Callable[[str], Awaitable[None]], log: TaskLog) -> None:
+    """Run ``action`` for all nodes at once. A failure is a warning, because a battery may be running out."""
+
+    async def run(node: str) -> None:
+        try:
+            await action(node)
+        except KvorumError as error:
+            log.warn(f"node '{node}': {error}")
+
+    await asyncio.gather(*map(run, nodes))
+
+
+def _startup(store: Store, node: str, vmid: int) -> Startup:
+    file = store.read(config_path(node, vmid))
+    with contextlib.suppress(KvorumError):
+        return GuestConfig.parse(vmid, file.text if file is not None else "").startup
+    return Startup(None, None, None)
