@@ -67,7 +67,7 @@ async def _add_earlier_points(replicas: Replicas, job: str, config: GuestConfig)
     replica = await replicas.current(job)
     assert replica is not None
     renamed = {config.disks[key].file: volume for key, (volume, _) in replica.volumes.items()}
-    snapshots = sorted(tree.restore_points(config).values(), key=lambda snapshot: snapshot.taken_at)
+    snapshots = _oldest_first(tree.restore_points(config))
     points = tuple(
         _point(snapshot, renamed)
         for snapshot in snapshots
@@ -76,6 +76,18 @@ async def _add_earlier_points(replicas: Replicas, job: str, config: GuestConfig)
     if points:
         await durable.in_thread(replicas.register, msgspec.structs.replace(replica, points=points))
     return points
+
+
+def _oldest_first(snapshots: Mapping[str, tree.Snapshot]) -> list[tree.Snapshot]:
+    """Sorts snapshots by their times. Within one second, a parent comes before its child."""
+
+    def age(snapshot: tree.Snapshot) -> tuple[int, int]:
+        ancestors, parent = 0, snapshot.parent
+        while parent in snapshots and ancestors < len(snapshots):
+            ancestors, parent = ancestors + 1, snapshots[parent].parent
+        return snapshot.taken_at, ancestors
+
+    return sorted(snapshots.values(), key=age)
 
 
 def _point(snapshot: tree.Snapshot, renamed: Mapping[str, str]) -> Point:
