@@ -232,11 +232,12 @@ class LastStates(Keeper):
             job=job, vmid=record.vmid, guest=request.guest, uuid=request.uuid, source=request.source
         )
         sizes = {disk.key: disk.size for disk in request.disks}
-        reusable = await self._reusable_disks(record, sizes)
+        aside = await self._moved_aside(record)
+        reusable = [disk for disk in await self._reusable_disks(record, sizes) if disk[0] not in aside]
         to_snapshot = {key for key, old, _ in reusable if self._supports_snapshots(old)}
         unchanged = {
             key: name for key, name in (await self._old_disks(record)).items() if key not in to_snapshot
-        }
+        } | aside
         # An earlier attempt may have renamed some disks. Their snapshots must stay in the record.
         snapshotted = {
             key: str(new) for key, old, new in reusable if key in to_snapshot and not await self._exists(old)
@@ -257,6 +258,16 @@ class LastStates(Keeper):
                 replica, volumes=sized_volumes, all_volumes=tuple(volumes.values())
             )
             await asyncio.to_thread(replicas.register, replica)
+
+    async def _moved_aside(self, record: Failover) -> dict[str, str]:
+        """Returns the new names of the old disks that have made room for a migration, by key."""
+        return {
+            key: name
+            for state in await self.of(record.vmid)
+            if state.snapshot == _snapshot(record)
+            for key, name in state.unchanged_volumes.items()
+            if name != record.volumes.get(key)
+        }
 
     async def _reusable_disks(
         self, record: Failover, sizes: Mapping[str, int]

@@ -20,7 +20,7 @@ import msgspec
 
 from kvorum.core.errors import Failure, KvorumError
 from kvorum.core.ids import VolumeId
-from kvorum.guests import GuestConfig, GuestManager, config_path
+from kvorum.guests import GuestConfig, GuestManager, config_path, disk_ids
 from kvorum.guests.config import Disk
 from kvorum.guests.fit import ReplicaDisk
 from kvorum.guests.gate import Kind, Operation, Origin, Participant
@@ -138,11 +138,15 @@ class Takeovers(Participant):
             yield LocalCopy.of_replica(replica)
             return
         async with self._unfinished.operation(vmid, "start from a copy", log=log) as operation:
-            disks = {}
+            disks, config = {}, self._inventory.config(vmid)
+            named = config.disks if config is not None and disk_ids.are_used(self._store) else {}
             for key, (name, snapshot) in copy.volumes.items():
                 volume = VolumeId.parse(name)
                 if snapshot:
-                    volume = await copy_volume(self._storages, key, volume, snapshot, vmid, operation, log)
+                    like = named[key].volume if key in named else None
+                    volume = await copy_volume(
+                        self._storages, key, volume, snapshot, vmid, operation, log, like
+                    )
                 disks[key] = ReplicaDisk(str(volume), await self._storages.of(volume).size(volume))
             yield LocalCopy(copy.at or time.time(), disks)
 

@@ -8,10 +8,13 @@ import pytest
 from three_nodes import TaskFailed, ThreeNodes, until
 
 from kvorum.core.errors import KvorumError
+from kvorum.core.recovery import DaemonLog
 from kvorum.guests import disk_ids
 from kvorum.guests.migration.source import Migration
 from kvorum.replication import failover, target
 from kvorum.replication.jobs import jobs
+from kvorum.replication.last_state import LastStates
+from kvorum.replication.takeover import Takeovers
 from kvorum.storage import Storages
 
 LOCAL = "local:0.01,format=qcow2"
@@ -162,3 +165,34 @@ async def test_disks_get_no_ids_and_replicas_no_names_while_a_node_is_old(
     assert disk_ids.read(three_nodes.store, 100) and holders(three_nodes) == {"n1"}
     await migrate(three_nodes, "n1")
     assert names_of(three_nodes) == names
+
+
+async def test_a_last_state_that_made_room_stays_protected_and_gives_its_disks_their_names(
+    three_nodes: ThreeNodes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await three_nodes.create(100, scsi0=LOCAL, scsi1=LOCAL, scsi2=LOCAL)
+    await three_nodes.call("PUT", f"{three_nodes.vm(100)}/unlink", {"idlist": "scsi0", "force": True})
+    await three_nodes.replicate(100, "n2")
+    await three_nodes.call("PUT", "/cluster/replication/100-0", {"disable": True})
+    names, n1 = names_of(three_nodes), three_nodes["n1"]
+    await n1.kill()
+    await three_nodes.run("POST", "/kvorum/nodes/n2/replicas/100-0/take-over", {"source-is-off": True})
+    await n1.boot()
+    await until(lambda: list(n1.paths.state.glob("last-states/*.json")))
+
+    # A migration fails after it has moved one of the old disks aside.
+    with monkeypatch.context() as patch:
+        storage = type(n1.service(Storages).get("local"))
+        patch.setattr(storage, "allocate", AsyncMock(side_effect=KvorumError("no disk")))
+        with pytest.raises(TaskFailed, match="no disk"):
+            await migrate(three_nodes, "n1")
+    (aside,) = (name for name in n1.images() if name.startswith("vm-100-old-"))
+    await three_nodes.call("PUT", "/cluster/replication/100-0", {"delete": "disable"})
+    await three_nodes.run_replication(100)
+    (state,) = await n1.service(LastStates).of(100)
+    assert state.unchanged_volumes == {"scsi1": f"local:100/{aside}"} and list(state.volumes) == ["scsi2"]
+
+    await three_nodes["n2"].kill()
+    copy = await n1.service(Takeovers).find(100, state.snapshot)
+    await n1.service(Takeovers).use(100, copy, confirmed=True, who="root@pam", log=DaemonLog())
+    assert names_of(three_nodes)["scsi2"] == names["scsi2"]
