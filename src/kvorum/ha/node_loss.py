@@ -50,7 +50,7 @@ _STAYS_OFF = {
     "daemons": "HA does not run in the cluster, so it stays off until {node} is back.",
     "agents": "Too few of the other nodes run HA's services, so it stays off until {node} is back.",
     "unprotected": (
-        "HA does not protect it yet, so it stays off until {node} is back or is confirmed to be off."
+        "No watchdog protects it at present, so it stays off until {node} is back or is confirmed to be off."
     ),
     "disabled": "It is disabled in HA, so it stays on {node}.",
     "disarmed": "HA is disarmed, so it stays off until {node} is back.",

@@ -119,7 +119,7 @@ class Prospects:
             disarmed=status.disarm is not None,
             lrms=frozenset(lrms),
             crms=frozenset(reports.crm_reports(self._store)),
-            armed=frozenset(armed),
+            armed=frozenset(armed).difference(waived),
             running=self._running(),
         )
 

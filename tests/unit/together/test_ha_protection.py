@@ -8,6 +8,7 @@ import pytest
 from three_nodes import TaskFailed, ThreeNodes, until
 
 from kvorum.core.errors import KvorumError
+from kvorum.core.features import Advertised, render_version_file, version_file_path
 from kvorum.guests import config_path
 from kvorum.ha import gap_watch, reports
 from kvorum.ha.changes import read_status
@@ -95,6 +96,9 @@ async def test_each_change_that_ends_the_protection_warns_and_the_outlook_follow
 
     await cluster["n3"].kill()
     assert (await outlook(cluster, "n2"))["resets"][0]["node"] == "n1"
+    assert not (await outlook(cluster, "n2"))["shutdown_resets"]
+    await cluster.store.write(version_file_path("n3"), render_version_file(Advertised("0.2.0", ())))
+    assert (await outlook(cluster, "n2"))["shutdown_resets"], "one node with Kvorum 0.2 is enough"
     assert not (await outlook(cluster, "n3"))["online"]
     assert "n1 is reset" in (await status(cluster, "lrm:n2"))["kvorum-trouble"]
     assert "ha-no-majority" in await problems(cluster)

@@ -129,7 +129,7 @@ export const deHa: Shape<typeof enHa> = {
         quorum: "die anderen Knoten haben keine Mehrheit",
         daemons: "HA läuft nicht",
         agents: "HA läuft auf zu wenigen der anderen Knoten",
-        unprotected: "HA schützt sie noch nicht",
+        unprotected: "derzeit schützt sie kein Watchdog",
         disarmed: "HA ist deaktiviert",
         frozen: "HA lässt sie zurzeit in Ruhe",
       },

@@ -125,7 +125,7 @@ export const enHa = {
         quorum: "the other nodes have no majority",
         daemons: "HA does not run",
         agents: "too few of the other nodes run HA",
-        unprotected: "HA does not protect it yet",
+        unprotected: "no watchdog protects it at the moment",
         disarmed: "HA is disarmed",
         frozen: "HA does not touch it at the moment",
       },
