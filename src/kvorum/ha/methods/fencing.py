@@ -280,8 +280,7 @@ async def confirm_off(ctx: Context, p: LostNode) -> None:
         raise KvorumError(f"Node '{p.node}' is online. Only a lost node can be confirmed to be off.")
     statuses = read_status(ctx.store).resources.values()
     if not statuses and (record := off_nodes.writes(ctx.store, p.node, whole=True, guests=())):
-        await ctx.store.transact(record, who=ctx.identity.name)  # an idle manager would refuse the order
-        return
+        await ctx.store.transact(record, who=ctx.identity.name)  # an idle manager can't tell who is lost
     if not any(status.node == p.node and status.state is State.FENCE for status in statuses):
         # A disarmed HA starts no new fencing.
         require_armed(ctx.store, f"confirm that node '{p.node}' is off")
