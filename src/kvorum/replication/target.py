@@ -396,11 +396,11 @@ class Receiver:
         Raises ``ReplicationError`` if the guest has failed over to the replica, because the volumes are then
         the guest's disks.
         """
-        replica, vmid = await self.replicas.current(job), int(job.partition("-")[0])
-        file = self._store.read(config_path(self._store.node, vmid))
-        if file and (replica is None or any(volume in file.text for volume in replica.all_volumes)):
+        replica = await self.replicas.current(job)
+        file = self._store.read(config_path(self._store.node, replica.vmid)) if replica else None
+        if replica and file and any(volume in file.text for volume in replica.all_volumes):
             raise ReplicationError(
-                f"VM {vmid} now runs from this replica on node '{self._store.node}', so the "
+                f"VM {replica.vmid} now runs from this replica on node '{self._store.node}', so the "
                 "replica is no longer updated"
             )
         return replica
