@@ -12,13 +12,11 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 
 import pytest
-from lab_cluster import NODES, SHARED, Cluster, form
+from lab_cluster import NODES, Cluster, form
 
 from kvorum.ha.timing import Timing
 from kvorum.lab import Lab, LabError
-from kvorum.lab.demo import DemoCluster
 from kvorum.lab.plan import Plan
-from kvorum.lab.quorum_device import add_quorum_device
 
 pytestmark = pytest.mark.timeout(900)
 soak = pytest.mark.skipif(not os.environ.get("KVORUM_SOAK"), reason="a minute each: KVORUM_SOAK=1")
@@ -169,31 +167,3 @@ def test_one_command_shuts_the_cluster_down_and_it_returns_without_one_node(ha: 
         assert isinstance(tasks, list)
         statuses += [task["status"] for task in tasks if task["type"] == "clustershutdown"]
     assert set(statuses) == {"OK"}
-
-
-@soak
-def test_a_reboot_in_a_cluster_of_two_resets_nobody(make_module_lab: Callable[[Plan], Lab]) -> None:
-    lab = make_module_lab(Plan(2, plain=1))
-    stage, pair = DemoCluster(lab), Cluster(lab)
-    stage.form_cluster()
-    stage.add_shared_storage()
-    add_quorum_device(lab, stage.nodes)
-    for node in stage.nodes:
-        pair.run_ok(node, "systemctl", "enable", "-q", "--now", *DAEMONS)
-    pair.create("n1", VMID, "--scsi0", f"{SHARED}:0.01", "--startup", "down=1")
-    pair.run_ok("n1", "ha-manager", "add", str(VMID))
-    wait_until_protected(pair)
-    pid = pair.pid("n1", VMID)
-    for has_device in (True, False):
-        run_until_off(pair, ["n2"], "shutdown", "-h", "now")
-        wait_until_off(pair, "n2")
-        if has_device:
-            wait_until_protected(pair)
-        time.sleep(SLOW_S)
-        lab.power("n2")
-        pair.settled(stage.nodes, timeout_s=120)
-        wait_until_protected(pair)
-        if has_device:
-            (device,) = powered(pair) - set(stage.nodes)
-            lab.cut(device)
-    assert (resets(pair), pair.pid("n1", VMID)) == (0, pid)

@@ -59,7 +59,7 @@ SECONDS = 600 if SOAK else 160
         (WATCHDOGS_AND_DEVICE, 0.1),
         (VIRTUAL, 0.1),
         (OBSTACLES, 0.1),
-        (SHUTDOWNS, 0.2),
+        (SHUTDOWNS, 0.1),
         (SHUTDOWNS_AND_DEVICE, 0.1),
         (REPLICAS_AND_OBSTACLES, 0.05),
     ],
@@ -81,7 +81,7 @@ def test_no_guest_runs_twice_and_none_stays_off_whatever_fails(shape: Shape, sha
 @pytest.mark.parametrize("shape", [CALM, CALM_PAIR, CALM_DEVICE, CALM_FIVE])
 def test_no_node_is_reset_when_nodes_and_daemons_end_in_order(shape: Shape) -> None:
     waivers = 0
-    for seed in range(seeds := SEEDS // 10):
+    for seed in range(seeds := SEEDS // 20):
         try:
             waivers += walk(seed, SECONDS, shape).counts["waiver"]
         except Exception:

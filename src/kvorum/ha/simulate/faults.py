@@ -21,6 +21,8 @@ PAUSES = (1.0, 4.0, 12.0, 45.0)
 The longest pause must exceed ``recovery.RECOVERY_DEADLINE_SECONDS``. Shorter pauses end before the recovery
 is checked.
 """
+SETTLE_SECONDS = 200.0
+"""The rest at the end of a walk with shutdowns. They outlast the pauses, and so delay the checks."""
 
 
 def walk(seed: int, seconds: float, shape: Shape, timing: Timing | None = None) -> World:
@@ -38,6 +40,8 @@ def walk(seed: int, seconds: float, shape: Shape, timing: Timing | None = None) 
         world.log_event("fault", what=fault.__name__.replace("_", " "))
         fault(world, rng.choice(list(world.hosts.values())))
         world.run(rng.choice(pauses))
+    if shape.shutdowns or shape.calm:
+        world.run(SETTLE_SECONDS)
     return world
 
 
