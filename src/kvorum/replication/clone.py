@@ -21,7 +21,7 @@ from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.volumes.unfinished import Unfinished, VolumeOperation
 from kvorum.interface import TaskLog
 from kvorum.replication.replicas import Replicas
-from kvorum.storage import Storages, convert, names
+from kvorum.storage import Storages, convert
 
 _OMITTED_KEYS = re.compile(r"(ipconfig|unused)\d+|watchdog")
 
@@ -114,18 +114,15 @@ async def copy_volume(
     vmid: int,
     operation: VolumeOperation,
     log: TaskLog,
-    like: VolumeId | None = None,
+    name: str | None = None,
 ) -> VolumeId:
     """Copy a snapshot of the disk ``key`` to a new volume of the guest ``vmid``, and return that volume.
 
-    An empty ``snapshot`` copies the volume's present content. The new volume is named ``like`` that disk, if
-    the name is free.
+    An empty ``snapshot`` copies the volume's present content. The new volume gets the ``name``, or else the
+    first free number.
     """
     kind = storages.of(source)
     format = "raw" if key == "tpmstate0" else kind.format(source)
-    name = f"vm-{vmid}-{names.rest(like)}" if like is not None else None
-    if name is not None and await kind.exists(kind.volume_for(vmid, name, format)):
-        name = None
     volume = await kind.allocate(vmid, await kind.size(source), format, name, operation.record_volume)
     log.line(f"{key}: copying '{source}' to '{volume}'")
     async with (

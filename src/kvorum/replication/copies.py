@@ -17,13 +17,13 @@ from kvorum.guests.config.devices import STATE_DISKS
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.migration.copies import Copies, Copy, Departure
 from kvorum.guests.point_in_time import PointsInTime
-from kvorum.guests.snapshots.disks import Disks
 from kvorum.interface import TaskLog
 from kvorum.replication.inventory import Inventory
 from kvorum.replication.jobs import Job, jobs
 from kvorum.replication.old_disks import keep_as_replica
 from kvorum.replication.replica import Replica
 from kvorum.replication.source import MIB, Sender, bitmap_prefix
+from kvorum.replication.switch import delete_point_snapshots
 from kvorum.replication.target import Lent, Receiver
 from kvorum.storage import Storages
 
@@ -149,25 +149,25 @@ async def clean_up_arrived(
     This removes the replica's restore points, and the ``Replica`` record that lists them. The replica's
     volumes stay, because they are now the guest's disks. After a ``KvorumError``, the call can safely be
     repeated. Raises ``DisksElsewhere`` and removes nothing if the guest's disks are not on this node.
+    A replica that the guest does not use is set aside instead, if the guest's former node is offline.
     """
     await inventory.check_disks_are_here(job.vmid)
     if job.target != manager.store.node:
         return
-    replica, vmid = receiver.replicas.read(job.id), job.vmid
-    if replica is not None:
-        operation = Operation(Kind.CLEAN_UP, vmid, Origin.REPLICATION, "remove restore points")
-        async with manager.gate.hold(operation):
-            config = manager.registry.config(vmid)
-            replica_disks = {
-                key: disk for key, disk in config.disks.items() if disk.file in replica.all_volumes
-            }
-            snapshots = Disks(storages, vmid, manager.running(vmid))
-            for point in replica.points:
-                point_disks = {
-                    key: disk for key, disk in replica_disks.items() if disk.file in point.disks.values()
-                }
-                await snapshots.delete(point_disks, point.snapshot, _NullLog())
-    await receiver.remove(job.id)
+    vmid, replicas, membership = job.vmid, receiver.replicas, manager.store.membership
+    if await replicas.current(job.id) is None:
+        return
+    async with manager.gate.hold(Operation(Kind.CLEAN_UP, vmid, Origin.REPLICATION, "remove restore points")):
+        if (replica := await replicas.current(job.id)) is None:
+            return  # a switch to the replica has removed it meanwhile
+        config = manager.registry.config(vmid)
+        is_used = any(disk.file in replica.all_volumes for disk in config.disks.values())
+        if not is_used and job.source in {*membership.nodes} - {*membership.online}:
+            # The volumes here may only have the disks' names, like those of an interrupted migration.
+            async with receiver.exclusive(job.id):
+                await replicas.set_aside(job.id)
+        await delete_point_snapshots(manager, storages, replica, _NullLog())
+        await receiver.remove(job.id)
 
 
 class _NullLog:

@@ -71,7 +71,7 @@ class Copy(msgspec.Struct, frozen=True, kw_only=True):
 class Failover(msgspec.Struct, frozen=True, kw_only=True):
     """The record of a guest's failover to a replica.
 
-    Other versions of Kvorum read it, so fields may only be added.
+    Other versions of Kvorum read it, so fields may only be added, and only at the end (``fingerprint``).
     """
 
     vmid: int
@@ -83,8 +83,6 @@ class Failover(msgspec.Struct, frozen=True, kw_only=True):
     """The time of the restore point, in Unix seconds."""
     lost_s: float
     """The seconds of writes that the restore point may lack, up to the lost node's last heartbeat."""
-    lost_at: float = 0.0
-    """The time of that heartbeat in Unix seconds, or 0 if it is not known."""
     settled: bool = False
     """Whether the guest has been switched to the replica's disks."""
     lock: str = ""
@@ -100,6 +98,8 @@ class Failover(msgspec.Struct, frozen=True, kw_only=True):
     """The guest's SMBIOS UUID."""
     untidy: bool = False
     """Whether the guest's new node still has to clean up after the switch."""
+    lost_at: float = 0.0
+    """The time of the lost node's last heartbeat in Unix seconds, or 0 if it is not known."""
     stale_snapshots: tuple[str, ...] = ()
     """The snapshots that the guest has lost, but that its shared disks may still contain."""
     earlier: tuple[Failover, ...] = ()
@@ -222,7 +222,7 @@ def copy_of(replica: Replica) -> Copy | None:
 def encode(copies: Iterable[Copy]) -> bytes:
     """Serialize and compress a node's newest restore points, so that the node can publish them in the store.
 
-    The size of a published value is limited, but is enough for thousands of entries. If the entries don't
+    The size of a published value is limited to about 350 entries with two disks each. If the entries don't
     fit, the oldest ones are left out.
     """
     entries = sorted(copies, key=lambda copy: -copy.at)
@@ -255,7 +255,7 @@ def read(store: Store, vmid: int) -> Failover | None:
     file = store.read(path(vmid))
     try:
         return msgspec.json.decode(file.data, type=Failover) if file is not None else None
-    except msgspec.MsgspecError:
+    except (msgspec.MsgspecError, UnicodeDecodeError):
         return None
 
 

@@ -17,6 +17,7 @@ import time
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
+from typing import Annotated
 
 import msgspec
 
@@ -76,7 +77,7 @@ class Mark(msgspec.Struct, frozen=True, kw_only=True):
     """The node that has the disks."""
     points: Mapping[str, float]
     """Maps each job's id to the time of its restore point, as in ``Copy.at``."""
-    until: float | None = None
+    until: Annotated[float, msgspec.Meta(ge=0, le=1e11)] | None = None
     """When the mark was withdrawn, in Unix seconds; ``None`` while it stands."""
 
 

@@ -13,7 +13,7 @@ from collections.abc import Collection
 import msgspec
 
 from kvorum.core.features import OFF_RECORDS
-from kvorum.store import Delete, Store, Write
+from kvorum.store import Edit, Store, Write, edit_files
 from kvorum.store.node_versions import node_versions
 
 FOLDER = "ha/off"
@@ -63,5 +63,9 @@ def may_run(store: Store, vmid: int) -> list[str]:
 
 async def forget(store: Store, nodes: Collection[str]) -> None:
     """Delete the records of nodes that are members again. Raises ``KvorumError``."""
-    for node in set(store.names(FOLDER)).intersection(nodes):
-        await store.transact([Delete(path(node))], who="root@pam")
+
+    def change(edit: Edit) -> None:
+        for node in nodes:
+            edit.delete(path(node))
+
+    await edit_files(store, change, who="root@pam")

@@ -156,12 +156,14 @@ def grown(replica: Replica, sizes: Mapping[str, int]) -> set[str]:
 def completed(replica: Replica, point: Point, keep: int, held: Collection[str] = ()) -> Replica:
     """Returns the replica's record with ``point`` added, keeping only the newest ``keep`` restore points.
 
-    An extra point does not count, so a stop never displaces the point that the user wants to roll back to.
+    An extra point displaces only extra points. So a stop never displaces the point that the user wants to
+    roll back to, nor the one that undoes a rollback.
     Older points whose ids are in ``held`` are kept too, because they are being read.
     """
     disks = {key: volume for key, (volume, _) in replica.volumes.items()}
     points = (*replica.points, msgspec.structs.replace(point, disks=disks))
-    newest = [*[each for each in points if not each.extra][-max(1, keep) :], points[-1]]
+    regular = [each for each in points if not each.extra]
+    newest = [*regular, points[-1]] if point.extra else regular[-max(1, keep) :]
     retained = tuple(candidate for candidate in points if candidate in newest or candidate.id in held)
     return msgspec.structs.replace(replica, points=retained)
 

@@ -38,6 +38,7 @@ from kvorum.replication.disk_names import TPM
 from kvorum.replication.failover import Failover
 from kvorum.replication.jobs import FILE, changed, jobs
 from kvorum.replication.replica import Point, Replica
+from kvorum.replication.replicas import ReplicationError
 from kvorum.replication.target import Receiver
 from kvorum.storage import Storages, convert
 from kvorum.store import Edit, File, Rename, Store, Write, edit_files
@@ -72,12 +73,15 @@ class Switch:
         self._committing = asyncio.Lock()
         """Every commit edits replication.cfg. Without turns, n guests would need n²/2 transactions."""
 
-    async def run(self, file: File, copy: LocalCopy, record: Failover, *, who: str, log: TaskLog) -> Failover:
+    async def run(
+        self, file: File, copy: LocalCopy, record: Failover, *, who: str, log: TaskLog, offline: str = ""
+    ) -> Failover:
         """Give a guest the disks of ``copy``, and return the record that was written with the commit.
 
         ``file`` is the guest's configuration, on any node. ``record`` names the job, the lost node and the
         guest's volumes there. The caller holds the guest's mutex and the job's replica, and has made sure
-        that the guest runs nowhere. Raises ``KvorumError``. After an error, it is safe to call this again.
+        that the guest runs nowhere. ``offline`` is a node that could start the guest if it came back; the
+        commit then fails. Raises ``KvorumError``. After an error, it is safe to call this again.
         """
         vmid, store = record.vmid, self._store
         if (begun := failover.unfinished(store, vmid)) is not None and begun.source != store.node:
@@ -112,7 +116,7 @@ class Switch:
                 after = replaced(after, state.volume, raw, state.size_bytes or 0)
             record = msgspec.structs.replace(record, settled=True, at=copy.at, guest=failover.identity(after))
             async with self._committing:
-                await commit(store, record, file, after, who)
+                await commit(store, record, file, after, who, offline)
         moment = time.strftime("%F %T", time.localtime(copy.at))
         what = "the disks of its replica" if replica is not None else "the copy of its disks"
         log.line(f"VM {vmid} uses {what} on node '{store.node}', as they were at {moment}")
@@ -181,30 +185,44 @@ class Switch:
 
         Returns ``False`` and removes nothing while one of the replica's restore points is being read.
         """
-        vmid, replicas = record.vmid, self._replicas
+        replicas = self._replicas
         replica = await replicas.current(record.job)
         if replica is None:
             return True
         if replicas.is_held(record.job):
             return False
-        config = self._manager.registry.config(vmid)
-        snapshots = Disks(self._storages, vmid, self._manager.running(vmid))
-        for point in replica.points:
-            if point.snapshot not in tree.snapshots(config):
-                point_disks = {
-                    key: disk for key, disk in config.disks.items() if disk.file in point.disks.values()
-                }
-                await snapshots.delete(point_disks, point.snapshot, log)
+        await delete_point_snapshots(self._manager, self._storages, replica, log)
         await replicas.remove(record.job)
         return True
 
 
-async def commit(store: Store, record: Failover, file: File, after: GuestConfig, who: str) -> None:
-    """Write the transaction that completes a switch. ``file`` is the guest's old configuration."""
+async def delete_point_snapshots(
+    manager: GuestManager, storages: Storages, replica: Replica, log: TaskLog
+) -> None:
+    """Delete a replica's restore points from the disks of its guest, unless the guest has them as snapshots.
+
+    The caller holds the guest's mutex. Raises ``KvorumError``.
+    """
+    config = manager.registry.config(replica.vmid)
+    snapshots = Disks(storages, replica.vmid, manager.running(replica.vmid))
+    for point in replica.points:
+        if point.snapshot not in tree.snapshots(config):
+            disks = {key: disk for key, disk in config.disks.items() if disk.file in point.disks.values()}
+            await snapshots.delete(disks, point.snapshot, log)
+
+
+async def commit(
+    store: Store, record: Failover, file: File, after: GuestConfig, who: str, offline: str = ""
+) -> None:
+    """Write the transaction that completes a switch. For ``file`` and ``offline``, see ``Switch.run``."""
     path, text = config_path(store.node, record.vmid), after.document.render()
 
     def change(edit: Edit) -> None:
         edit.check_unchanged(file)
+        if offline and store.membership.is_online(offline):
+            raise ReplicationError(
+                f"node '{offline}' has come back and may have started VM {record.vmid}, so the VM stays there"
+            )
         if file.path != path:
             edit.add(*missing_folders(store, store.node), Rename(file.path, path))
         edit.add(Write.of(path, text), *disk_ids.renewed(store, record.vmid))

@@ -14,10 +14,12 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import Callable, Mapping
+from dataclasses import replace
 
 import msgspec
 
+from kvorum.core import durable
 from kvorum.core.errors import Failure, KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.guests import GuestConfig, GuestManager, config_path, disk_ids
@@ -26,7 +28,7 @@ from kvorum.guests.fit import ReplicaDisk
 from kvorum.guests.gate import Kind, Operation, Origin, Participant
 from kvorum.guests.registry import missing_folders
 from kvorum.guests.snapshots import tree
-from kvorum.guests.volumes.unfinished import Unfinished
+from kvorum.guests.volumes.unfinished import Unfinished, VolumeOperation
 from kvorum.interface import TaskLog
 from kvorum.replication import failover, off_nodes
 from kvorum.replication.clone import Original, copy_volume
@@ -36,11 +38,11 @@ from kvorum.replication.freshness_reader import FreshnessReader
 from kvorum.replication.inventory import Inventory
 from kvorum.replication.jobs import FILE, changed, jobs
 from kvorum.replication.last_state import LastStates
-from kvorum.replication.replicas import DisksElsewhere, ReplicationError
+from kvorum.replication.replicas import DisksElsewhere, ReplicationError, name_suffix
 from kvorum.replication.survey import KeptCopy, Survey
 from kvorum.replication.switch import LocalCopy, Switch
 from kvorum.replication.target import Receiver
-from kvorum.storage import StorageError, Storages
+from kvorum.storage import StorageError, Storages, names
 from kvorum.store import Edit, Expect, File, Rename, edit_files
 
 
@@ -120,38 +122,58 @@ class Takeovers(Participant):
                 await self._move_here(file, vmid, who)
                 log.line(f"VM {vmid} is on node '{copy.node}' again, which has its disks")
                 return
-            async with self._volumes_of(vmid, copy, log) as local:
+            async with self._unfinished.operation(vmid, "start from a copy", log=log) as operation:
+                local = await self._volumes_of(vmid, copy, operation, log)
                 if local.replica is None:  # the old node may have come back while the disks were copied
                     survey = await self.permit(vmid, copy, confirmed=confirmed)
-                await self._switch_to(file, survey, copy, local, who, log)
+                await self._switch_to(file, survey, copy, local, operation, who, log)
 
     async def _move_here(self, file: File, vmid: int, who: str) -> None:
         store = self._store
         move = Rename(file.path, config_path(store.node, vmid))
         await store.transact([*missing_folders(store, store.node), move], [Expect.of(file)], who=who)
 
-    @contextlib.asynccontextmanager
-    async def _volumes_of(self, vmid: int, copy: KeptCopy, log: TaskLog) -> AsyncIterator[LocalCopy]:
-        """Yields volumes with a copy's data. New ones are removed afterwards, unless the guest has them."""
+    async def _volumes_of(
+        self, vmid: int, copy: KeptCopy, operation: VolumeOperation, log: TaskLog
+    ) -> LocalCopy:
+        """Returns volumes with a copy's data. New ones are removed afterwards, unless the guest has them."""
         if copy.kind == "replica":
             replica, _ = await asyncio.to_thread(self._receiver.replicas.point, copy.job, copy.id)
-            yield LocalCopy.of_replica(replica)
-            return
-        async with self._unfinished.operation(vmid, "start from a copy", log=log) as operation:
-            disks, config = {}, self._inventory.config(vmid)
-            named = config.disks if config is not None and disk_ids.are_used(self._store) else {}
-            for key, (name, snapshot) in copy.volumes.items():
-                volume = VolumeId.parse(name)
-                if snapshot:
-                    like = named[key].volume if key in named else None
-                    volume = await copy_volume(
-                        self._storages, key, volume, snapshot, vmid, operation, log, like
-                    )
-                disks[key] = ReplicaDisk(str(volume), await self._storages.of(volume).size(volume))
-            yield LocalCopy(copy.at or time.time(), disks)
+            return LocalCopy.of_replica(replica)
+        disks = {}
+        for key, (name, snapshot) in copy.volumes.items():
+            volume = VolumeId.parse(name)
+            if snapshot:
+                # With a name that the configuration has, a half-written volume would pass for the disk.
+                stem = f"vm-{vmid}-{name_suffix(copy.job or f'{vmid}-0', key)}"
+                volume = await copy_volume(self._storages, key, volume, snapshot, vmid, operation, log, stem)
+            disks[key] = ReplicaDisk(str(volume), await self._storages.of(volume).size(volume))
+        return LocalCopy(copy.at or time.time(), disks)
+
+    async def _named(self, local: LocalCopy, config: GuestConfig, operation: VolumeOperation) -> LocalCopy:
+        """Give each new volume the name of its disk, if that name is free."""
+        disks, made = dict(local.disks), operation.note.volumes
+        for key in disks.keys() & config.disks.keys() if disk_ids.are_used(self._store) else ():
+            volume, disk = VolumeId.parse(disks[key].volume), config.disks[key].volume
+            if disk is None or str(volume) not in made:
+                continue
+            kind = self._storages.of(volume)
+            name = kind.reassigned_name(volume, config.vmid, names.rest(disk))
+            if not await kind.exists(name):
+                await durable.in_thread(operation.record_volume, name)
+                await kind.hand_over(volume, config.vmid, names.rest(disk))
+                disks[key] = ReplicaDisk(str(name), await kind.size(name))
+        return replace(local, disks=disks)
 
     async def _switch_to(
-        self, file: File, survey: Survey, copy: KeptCopy, local: LocalCopy, who: str, log: TaskLog
+        self,
+        file: File,
+        survey: Survey,
+        copy: KeptCopy,
+        local: LocalCopy,
+        operation: VolumeOperation,
+        who: str,
+        log: TaskLog,
     ) -> None:
         vmid, node = survey.vmid, self._store.node
         before = GuestConfig.parse(vmid, file.text, file.path)
@@ -167,7 +189,9 @@ class Takeovers(Participant):
         for id in sorted({job, *incoming} - {"", copy.job if local.replica is not None else ""}):
             await self._set_aside(id, locked=id == copy.job, log=log)
         await self._disable(survey.endangered_jobs(copy), who, log)
-        record = await self._switch.run(file, local, record, who=who, log=log)
+        local = await self._named(local, before, operation)  # only now are the other copies safe
+        offline = survey.owner if survey.owner in survey.offline else ""
+        record = await self._switch.run(file, local, record, who=who, log=log, offline=offline)
         if copy.kind == "last-state":
             await self._last_states.release_used(vmid, copy.id)
         if survey.owner == node:

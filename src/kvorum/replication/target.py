@@ -299,8 +299,10 @@ class Receiver:
             return Lent(volumes=point.disks if point is not None else {}, warnings=tuple(warnings))
 
     async def remove(self, job: str) -> None:
-        """Remove a job's replica. Raises ``KvorumError``."""
+        """Remove a job's replica. One of an earlier job with this id stays. Raises ``KvorumError``."""
         async with self.exclusive(job):
+            if (replica := await self.replicas.current(job)) is not None and replica.abandoned:
+                await self.replicas.set_aside(job)
             await self.replicas.remove(job)
 
     async def watch_volumes(self) -> None:

@@ -8,7 +8,13 @@ import pytest
 from kvorum.guests import GuestConfig, config_path
 from kvorum.replication import failover
 from kvorum.replication.freshness import Freshness, Mark, Neglect, Unusable
-from kvorum.replication.freshness_reader import ERRORS_KEY, FreshnessReader, encode_errors, mark_path
+from kvorum.replication.freshness_reader import (
+    ERRORS_KEY,
+    FreshnessReader,
+    encode_errors,
+    mark_path,
+    read_mark,
+)
 from kvorum.replication.replica import Point, Replica
 from kvorum.store import Member, Membership, Write
 from kvorum.store.memory import MemoryStore
@@ -132,3 +138,16 @@ async def test_every_node_knows_that_a_job_fails() -> None:
     await store.publish(ERRORS_KEY, encode_errors({"100-0": "No space left."}))
     (state,) = FreshnessReader(store).of(100)
     assert (state.neglect, state.neglect_text) == (Neglect.FAILING, "job 100-0 fails: No space left")
+
+
+@pytest.mark.parametrize("until", ["1e300", "-1e300", str(AT * 1000)])
+async def test_a_mark_with_an_impossible_time_counts_for_nothing(until: str) -> None:
+    (state,) = await states(mark=MARK.replace("null", until))
+    assert (state.state, state.behind_s(AT + 30)) == ("behind", 30)
+
+
+async def test_records_that_are_not_utf8_count_as_missing() -> None:
+    store = MemoryStore("n1")
+    for path in (mark_path(100), failover.path(100)):
+        await store.transact([Write(path, b'{"node": "\xe4", "job": "\xe4"}')])
+    assert read_mark(store, 100) is None and failover.read(store, 100) is None

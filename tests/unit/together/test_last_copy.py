@@ -11,11 +11,13 @@ from three_nodes import DEADLINE_S, Task, ThreeNodes, until
 from kvorum.core.errors import KvorumError, PermissionDenied
 from kvorum.guests import config_path
 from kvorum.ha import reports
-from kvorum.replication import failover, off_nodes
+from kvorum.replication import clone, failover, off_nodes
 from kvorum.replication.jobs import FILE, jobs
 from kvorum.replication.runner import Runner
+from kvorum.replication.switch import Switch
 from kvorum.replication.target import Receiver
 from kvorum.store import Delete, Rename
+from kvorum.store.memory import MemoryStore
 
 LOCAL = "local:0.01,format=qcow2"
 OFF = {"source-is-off": 1}
@@ -254,3 +256,113 @@ async def test_a_configuration_that_is_moved_back_does_not_start_from_the_last_s
     assert "on node 'n2' has newer data, and stays" in (await recover(three_nodes, state)).log
     assert (three_nodes.runs_on(100), three_nodes.read(100)) == ("n1", 8)
     await copies(three_nodes, ("last-state", "n2"))
+
+
+async def test_a_recovery_that_fails_leaves_no_volume_that_passes_for_the_guests_disk(
+    three_nodes: ThreeNodes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def fail(*arguments: object, **options: object) -> None:
+        raise KvorumError("no space left")
+
+    await replicated(three_nodes)
+    await three_nodes.call("PUT", "/cluster/replication/100-0", {"points": 2})
+    await three_nodes.run_replication(100)
+    disk, images = three_nodes.config(100).disks["scsi0"].file, three_nodes["n2"].images()
+    await three_nodes["n1"].kill()
+    await mv(three_nodes, "n2")
+    _, older = await copies(three_nodes, ("replica", "n2"), ("restore-point", "n2"))
+    with monkeypatch.context() as patch, pytest.raises(KvorumError, match="no space left"):
+        patch.setattr(clone, "convert", fail)
+        await recover(three_nodes, older, **OFF)
+    await reconcile(three_nodes)
+    assert three_nodes["n2"].images() == images
+    await recover(three_nodes, older, **OFF)
+    assert (three_nodes.read(100), three_nodes.config(100).disks["scsi0"].file) == (7, disk)
+
+
+async def test_a_stray_volume_with_the_name_of_a_disk_does_not_cost_the_replica_of_a_lost_node(
+    three_nodes: ThreeNodes,
+) -> None:
+    await replicated(three_nodes)
+    await three_nodes["n1"].kill()
+    stray = {"vmid": 100, "filename": "vm-100-disk-0.qcow2", "size": "10M"}  # as a migration may leave
+    await three_nodes.call("POST", "/nodes/n2/storage/local/content", stray)
+    await mv(three_nodes, "n2")
+    (replica,) = await copies(three_nodes, ("replica", "n2"))
+    await recover(three_nodes, replica, **OFF)
+    assert three_nodes.read(100) == 7
+
+
+async def test_the_removal_of_a_new_guests_job_leaves_the_replica_of_an_earlier_guest(
+    three_nodes: ThreeNodes,
+) -> None:
+    await replicated(three_nodes)
+    await three_nodes["n1"].kill()
+    await three_nodes.store.transact([Delete(FILE), Delete(config_path("n1", 100))])  # as delnode does
+    await until(lambda: three_nodes["n2"].service(Receiver).replicas.all()[0].abandoned)
+    await three_nodes.create(100, "n3", scsi0=LOCAL)
+    job = {"id": "100-0", "type": "local", "target": "n2", "disable": 1}
+    await three_nodes.call("POST", "/cluster/replication", job)
+    await three_nodes.call("DELETE", "/cluster/replication/100-0")
+    await until(lambda: not jobs(three_nodes.store))
+    assert len(three_nodes["n2"].images()) == 1 and "pvesr clone" in await advice(three_nodes, "n2")
+
+
+async def test_a_take_over_gives_up_if_the_guests_node_returns_before_the_commit(
+    three_nodes: ThreeNodes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await replicated(three_nodes)
+    await three_nodes["n1"].kill()
+    replicas = three_nodes["n2"].service(Receiver).replicas
+    roll_back = replicas.roll_back_volume
+
+    async def slowly(*arguments: Any) -> None:
+        await roll_back(*arguments)
+        await three_nodes["n1"].boot()
+        await power(three_nodes, "start")
+
+    monkeypatch.setattr(replicas, "roll_back_volume", slowly)
+    with pytest.raises(KvorumError, match="node 'n1' has come back"):
+        await three_nodes.run("POST", "/kvorum/nodes/n2/replicas/100-0/take-over", OFF)
+    assert (three_nodes.node_of(100), three_nodes.runs_on(100), three_nodes.read(100)) == ("n1", "n1", 8)
+
+
+async def test_the_clean_up_of_an_arrived_replica_leaves_the_snapshots_that_a_switch_has_kept(
+    three_nodes: ThreeNodes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def crash(*arguments: object) -> bool:
+        raise KvorumError("interrupted")
+
+    await replicated(three_nodes)
+    await three_nodes.call("PUT", "/cluster/replication/100-0", {"points": 2})
+    await three_nodes.run_replication(100)
+    await three_nodes["n1"].kill()
+    job, (replica, _) = (
+        jobs(three_nodes.store)["100-0"],
+        await copies(three_nodes, ("replica", "n2"), ("restore-point", "n2")),
+    )
+    with monkeypatch.context() as patch:
+        patch.setattr(Switch, "release_replica", crash)
+        with pytest.raises(KvorumError, match="interrupted"):
+            await recover(three_nodes, replica, **OFF)
+        await three_nodes["n2"].service(Runner)._on_arrived(job)  # it has read the job before the commit
+    earlier = three_nodes.config(100).text("parent")
+    await three_nodes.run("POST", f"/nodes/n2/qemu/100/snapshot/{earlier}/rollback")
+    assert three_nodes.read(100) == 7
+
+
+async def test_a_start_does_not_fail_because_another_node_deletes_the_same_record(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    store = MemoryStore("n1")
+    await store.write(off_nodes.path("n1"), "{}")
+    transact = store.transact
+
+    async def after_another_node(*arguments: Any, **options: Any) -> int:
+        monkeypatch.undo()
+        await transact([Delete(off_nodes.path("n1"))])
+        return await transact(*arguments, **options)
+
+    monkeypatch.setattr(store, "transact", after_another_node)
+    await off_nodes.forget(store, ["n1"])
+    assert not store.names(off_nodes.FOLDER)
