@@ -91,9 +91,9 @@ class Guests:
         assert isinstance(rows, list)
         return rows
 
-    def tasks(self, node: str, type: str, since: float) -> list[dict[str, Any]]:
+    def tasks(self, node: str, type: str, since: float, source: str = "archive") -> list[dict[str, Any]]:
         """Returns the guests' tasks of one type that have begun after ``since``, in Unix seconds."""
-        options = ("--typefilter", type, "--limit", "5000", "--output-format", "json")
+        options = ("--typefilter", type, "--source", source, "--limit", "5000", "--output-format", "json")
         rows = json.loads(self.cluster.run(node, "pvesh", "get", f"/nodes/{node}/tasks", *options))
         return [row for row in rows if row["starttime"] >= int(since) and int(row["id"]) in self.vmids]
 
@@ -186,8 +186,12 @@ def emptying(cluster: DemoCluster, count: int) -> Figures:
 
 
 def _without_replica(guests: Guests) -> set[int]:
-    """Returns the guests that have no restore point on another node. A migrating guest has its old disks."""
+    """Returns the guests that have no restore point on another node.
+
+    A guest whose migration task still runs has its old disks. The task ends by giving them a restore point.
+    """
     before = guests.states()
+    migrating = {int(task["id"]) for task in guests.tasks(guests.source, "qmigrate", 0, source="active")}
     holders = {
         (row["guest"], node)
         for node in guests.cluster.nodes
@@ -197,6 +201,6 @@ def _without_replica(guests: Guests) -> set[int]:
     return {
         vmid
         for vmid, state in guests.states().items()
-        if state == before[vmid] and state["state"] == "started"
+        if state == before[vmid] and state["state"] == "started" and vmid not in migrating
         if not any((vmid, node) in holders for node in guests.cluster.nodes if node != state["node"])
     }
