@@ -48,10 +48,18 @@ class _Look(NamedTuple):
     """The guest's entry in ``Marks.writes`` if nothing can write to its disks now, or else ``None``."""
 
 
+class _Traces(NamedTuple):
+    """What tools outside Kvorum leave changed."""
+
+    settings: Mapping[str, str]
+    times: object
+    """When each image was last written."""
+
+
 class _Checked(NamedTuple):
     """The last comparison of a stopped guest's disks with its replica."""
 
-    traces: object
+    traces: _Traces
     at: float
     """The time by the monotonic clock."""
 
@@ -103,12 +111,14 @@ class Follower:
         if not forced and self._is_idle(job, traces):
             log.line(f"VM {job.vmid} is stopped, and its replica has everything")
             return Sent(time.time(), 0)
-        self._checked.pop(job.id, None)
+        checked = self._checked.pop(job.id, None)
+        if checked and traces and checked.traces.times != traces.times and self._has_everything(job):
+            await self._marks.revoke(job.vmid)  # the mark is false, and this run may fail
         sent = await self._sender.run(job, log, extra=extra)
         marked = False
         if look.stopped is not None and self._manager.running(job.vmid) is None:
             marked = await self._marks.set(job.vmid, job.id, sent.at, look.stopped)
-        if marked:
+        if marked and traces is not None:
             self._checked[job.id] = _Checked(traces, time.monotonic())
         # A run waits only if the state changes its kind, because frequent runs and migrations can't wait.
         if marked or not self._is_usable(job):
@@ -146,11 +156,14 @@ class Follower:
     def _is_usable(self, job: Job) -> bool:
         return (state := self._reader.of_job(job)) is not None and state.usable
 
-    def _is_idle(self, job: Job, traces: object) -> bool:
-        checked, state = self._checked.get(job.id), self._reader.of_job(job)
+    def _has_everything(self, job: Job) -> bool:
+        return (state := self._reader.of_job(job)) is not None and state.has_everything
+
+    def _is_idle(self, job: Job, traces: _Traces | None) -> bool:
+        checked = self._checked.get(job.id)
         if checked is None or checked.traces != traces or time.monotonic() - checked.at > RECHECK_S:
             return False
-        return state is not None and state.has_everything
+        return self._has_everything(job)
 
     def _look(self, vmid: int) -> _Look:
         config, busy = self._manager.registry.config(vmid), self._manager.gate.busy(vmid)
@@ -164,14 +177,12 @@ class Follower:
         sizes = {key: disk.size_bytes for key, disk in replicated(config, self._storages).items()}
         return failover.needs(config, failover.read_shared_storages(self._manager.store)), sizes
 
-    async def _traces(self, vmid: int) -> object:
-        """Returns what tools outside Kvorum leave changed: the guest's settings, and its images' times."""
+    async def _traces(self, vmid: int) -> _Traces:
         config, paths = self._manager.registry.config(vmid), []
         for disk in replicated(config, self._storages).values():
             if disk.volume is not None and (storage := self._storages.of(disk.volume)).capabilities.files:
                 paths.append(storage.file(disk.volume))
         with contextlib.suppress(OSError):  # the run reports a missing image
-            return config.settings, await asyncio.to_thread(
-                lambda: [path.stat().st_mtime_ns for path in paths]
-            )
-        return object()
+            times = await asyncio.to_thread(lambda: [path.stat().st_mtime_ns for path in paths])
+            return _Traces(config.settings, times)
+        return _Traces(config.settings, object())

@@ -150,7 +150,7 @@ class Inventory:
         present = {}
         for key, volume in disks.items():
             with contextlib.suppress(StorageError):
-                if await self._has(vmid, key, volume, states):
+                if await self._has(vmid, volume, states):
                     present[key] = (volume, "")
         if present:
             copies.append(KeptCopy(id=DISKS, kind="disks", node=node, source=node, volumes=present))
@@ -163,16 +163,16 @@ class Inventory:
     async def check_disks_are_here(self, vmid: int) -> None:
         """Raise ``DisksElsewhere`` unless this node has a guest's local disks. Also ``StorageError``."""
         disks, states = self._local_disks(self.config(vmid)), await self._last_states.of(vmid)
-        if missing := [key for key, name in disks.items() if not await self._has(vmid, key, name, states)]:
+        if missing := [key for key, name in disks.items() if not await self._has(vmid, name, states)]:
             raise DisksElsewhere(
                 f"VM {vmid} is on node '{self._store.node}' without its present disks ({', '.join(missing)})"
             )
 
-    async def _has(self, vmid: int, key: str, name: str, states: list[LastState]) -> bool:
+    async def _has(self, vmid: int, name: str, states: list[LastState]) -> bool:
         """Returns whether this node has a disk. A last state may have the same name, but has older data."""
         node, homes, record = self._store.node, self.homes(vmid), failover.read(self._store, vmid)
         has_left = node not in homes if homes else record is not None and record.source == node
-        if has_left and any(state.unchanged_volumes.get(key) == name for state in states):
+        if has_left and any(name in state.unchanged_volumes.values() for state in states):
             return False
         volume = VolumeId.parse(name)
         return await self._storages.of(volume).exists(volume)

@@ -250,6 +250,11 @@ async def test_a_configuration_that_is_moved_back_does_not_start_from_the_last_s
     await three_nodes["n1"].boot()
     await copies(three_nodes, ("last-state", "n1"))
     await mv(three_nodes, "n1")  # the last state has the name that the configuration gives the disk
+    path, text = config_path("n1", 100), three_nodes.config(100).document.render()
+    await three_nodes.store.write(path, text.replace("scsi0", "virtio0"))
+    with pytest.raises(KvorumError, match=r"without its present disks \(virtio0\)"):
+        await power(three_nodes, "start")
+    await three_nodes.store.write(path, text)
     with pytest.raises(KvorumError, match=r"(?s)Node 'n2' has the VM's disks.*the last state on node 'n1'"):
         await power(three_nodes, "start")
     _, state = await copies(three_nodes, ("disks", "n2"), ("last-state", "n1"))

@@ -6,6 +6,7 @@ import os
 import signal
 import subprocess
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 from three_nodes import ThreeNodes, until
@@ -78,7 +79,9 @@ async def test_a_stop_a_crash_and_a_change_of_disks_each_start_a_run(three_nodes
     assert state(cluster).has_everything
 
 
-async def test_a_stopped_vm_is_compared_again_only_after_a_change(three_nodes: ThreeNodes) -> None:
+async def test_a_stopped_vm_is_compared_again_only_after_a_change(
+    three_nodes: ThreeNodes, monkeypatch: pytest.MonkeyPatch
+) -> None:
     cluster, runner = three_nodes, three_nodes["n1"].service(Runner)
     await cluster.create(100, scsi0=LOCAL)
     await cluster.replicate(100, "n2")
@@ -88,7 +91,14 @@ async def test_a_stopped_vm_is_compared_again_only_after_a_change(three_nodes: T
     assert (point_ids(cluster), cluster.store.read(mark_path(100))) == (points, mark)
 
     (image,) = cluster["n1"].paths.state.glob("vz/images/100/*")
-    subprocess.run(["qemu-io", "-c", "write -P 7 64k 64k", image], check=True, capture_output=True)
+    with monkeypatch.context() as patch:
+        patch.setattr(
+            cluster["n2"].service(Receiver), "begin", AsyncMock(side_effect=KvorumError("no space"))
+        )
+        subprocess.run(["qemu-io", "-c", "write -P 7 64k 64k", image], check=True, capture_output=True)
+        await until(lambda: runner.status("100-0")["fail_count"])
+        assert not state(cluster).has_everything, "the run has seen the change, although it has failed"
+    runner.run_now("100-0")
     await until(lambda: point_ids(cluster) != points and state(cluster).has_everything)
 
     await cluster.call("PUT", "/cluster/replication/100-0", {"schedule": "2099-1-1"})
