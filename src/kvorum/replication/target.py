@@ -161,12 +161,13 @@ class Receiver:
 
         Raises ``KvorumError``.
         """
-        if job in self._served or job not in self._server_stacks:
-            await self._stop_serving(job)
-            stack = self._server_stacks[job] = contextlib.AsyncExitStack()
-            sources = await self._open_volumes(stack, await self._replica(job))
-            nodes = {key: storage_daemon.node(source) for key, source in sources.items()}
-            await serve_locally(stack, self._folder / f"{job}.nbd", nodes)
+        async with self._lock(job):
+            if job in self._served or job not in self._server_stacks:
+                await self._stop_serving(job)
+                stack = self._server_stacks[job] = contextlib.AsyncExitStack()
+                sources = await self._open_volumes(stack, await self._replica(job))
+                nodes = {key: storage_daemon.node(source) for key, source in sources.items()}
+                await serve_locally(stack, self._folder / f"{job}.nbd", nodes)
 
         def read() -> bytes:
             with NbdClient(self._folder / f"{job}.nbd", key) as source:

@@ -335,3 +335,14 @@ async def test_the_option_for_replication_overrides_that_for_migration_part_by_p
     await replication.run()
     endpoint = await replication.receiver.open("100-0")
     assert (bool(endpoint.key), endpoint.address) == (encrypted, address)
+
+
+async def test_a_comparison_opens_no_volume_while_another_operation_has_the_replica(
+    replication: Replication,
+) -> None:
+    await replication.run()
+    async with replication.receiver.exclusive("100-0"):
+        comparison = asyncio.create_task(replication.receiver.digests("100-0", KEYS[0], 0, MIB))
+        finished, _ = await asyncio.wait([comparison], timeout=1)
+        assert not finished
+    assert await comparison
