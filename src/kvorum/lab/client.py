@@ -340,6 +340,11 @@ class Lab:
         finally:
             os.close(init)
 
+    def root_of(self, machine: str) -> Path:
+        """Returns the path under which the host sees a container's files, until the container goes down."""
+        with self._open_init(machine) as (init, _):
+            return enter.root_of(init)
+
     def socket(self, family: int = socket.AF_INET, kind: int = socket.SOCK_STREAM) -> socket.socket:
         """Returns a new socket in the lab's own network. It reaches every machine and every guest."""
         _, descriptors = self._request("socket", family=family, type=kind)

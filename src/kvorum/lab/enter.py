@@ -108,6 +108,11 @@ def can_enter(init: int) -> bool:
     return True
 
 
+def root_of(init: int) -> Path:
+    """Returns the machine's root directory with all its mounts. ``init`` is a pidfd of the machine's init."""
+    return Path(f"/proc/{_pid_of_pidfd(init)}/root")
+
+
 @contextlib.contextmanager
 def _open_proc_directory(init: int) -> Iterator[int]:
     """Yields a descriptor of the directory /proc/PID of the machine's init.

@@ -84,6 +84,8 @@ class MachineRuntime:
         )
         self._write_files(password_hash)
         if not self.machine.plain:
+            if self._lab.local_mib:
+                kernel.mount("none", places.vz, "tmpfs", options=f"size={self._lab.local_mib}m,mode=755")
             await self._make_disks()
             await self.watchdog.open()
 
@@ -243,7 +245,7 @@ class MachineRuntime:
 
     async def unmount_filesystems(self) -> None:
         """Unmount the machine's file systems. The machine must be off."""
-        for target in (self._machine_places.btrfs, self._machine_places.root):
+        for target in (self._machine_places.btrfs, self._machine_places.vz, self._machine_places.root):
             with suppress(OSError):
                 kernel.unmount(target)
 

@@ -123,6 +123,8 @@ class Plan:
 
     ``servers`` is the number of test servers with Kvorum (s1, s2, …), and ``fresh`` the number of test
     servers without it (d1, d2, …). They get their addresses by DHCP, unless ``static`` is set.
+
+    With ``local_mib``, each node's storage ``local`` is a file system of that size, which a test can fill.
     """
 
     nodes: int = 3
@@ -131,6 +133,7 @@ class Plan:
     servers: int = 0
     fresh: int = 0
     static: bool = False
+    local_mib: int = 0
 
     def __post_init__(self) -> None:
         if not 0 <= self.nodes <= NODES_MAX or not 0 <= self.plain <= PLAIN_MAX:
