@@ -109,8 +109,9 @@ bench: build/packages build/venv $(DEB)
 	@$(LAB) status >/dev/null 2>&1 || $(LAB) up --page-port $(PAGE_PORT)
 	@for name in $(BENCHES); do echo "bench/$$name.py" >&2; $(BIN)/python "bench/$$name.py"; done
 
+CROSSING_WALK := tests/unit/together/test_crossing_walk.py
 soak: build/packages build/venv $(PAGE) $(DEB)
-	KVORUM_SOAK=1 $(BIN)/pytest tests/sim tests/lab tests/unit/described --timeout=14400
+	KVORUM_SOAK=1 $(BIN)/pytest tests/sim tests/lab tests/unit/described $(CROSSING_WALK) --timeout=14400
 
 # The store alone: its simulation (SEEDS=, FIRST=), then real nodes (KVORUM_FAULTS_SEED= replays a walk).
 SEEDS ?= 100000
@@ -119,9 +120,12 @@ soak-store: build/packages build/venv $(PAGE) $(DEB)
 	$(BIN)/python bench/soak_store.py --seeds $(SEEDS) --first $(FIRST)
 	KVORUM_SOAK=1 $(BIN)/pytest -s tests/lab/test_store_faults.py tests/lab/test_store_readers.py tests/lab/test_store_full.py
 
-# HA's simulation: 100,000 walks of ten simulated minutes (SEEDS=, FIRST=).
+# HA's simulation: 100,000 walks of ten simulated minutes (SEEDS=, FIRST=). Then the crossing walk with real
+# daemons and guests in one process (WALKS=).
+WALKS ?= 20
 soak-ha: build/venv
 	$(BIN)/python bench/soak_ha.py --seeds $(SEEDS) --first $(FIRST)
+	KVORUM_SOAK=1 KVORUM_WALK_SEED=$(FIRST) KVORUM_WALK_SEEDS=$(WALKS) $(BIN)/pytest $(CROSSING_WALK)
 
 clean:
 	rm -rf build dist src/kvorum/server/page ui/node_modules .mypy_cache .ruff_cache .pytest_cache .import_linter_cache

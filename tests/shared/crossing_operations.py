@@ -1,0 +1,233 @@
+"""Carries out the administrator's part of the crossing walk (``crossing_walk.py``), through the API."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+import subprocess
+from collections.abc import Awaitable, Callable
+
+from counting_guest import DISK_BYTES, read_ring, write_image
+from crossing_judge import Judge, judge_backup
+from crossing_plan import GUESTS, HOMEBOUND, Guest, Step
+from crossing_site import Client, Row
+
+SPARE = 779
+"""The id under which backups are restored."""
+SNAPSHOT = "walk"
+
+
+class Administrator:
+    """Creates the walk's guests, and runs operations on them. The methods raise ``KvorumError``."""
+
+    def __init__(self, client: Client, judge: Judge) -> None:
+        self._api, self._site, self._judge = client, client.site, judge
+        self.knows_counts = True
+        """False while a guest may have lost writes that the judge doesn't know of yet."""
+
+    async def create_guests(self) -> None:
+        """Create the guests with their replication jobs, and put them under HA."""
+        await asyncio.gather(*map(self._create, GUESTS))
+        rule = {"rule": "home", "type": "node-affinity", "nodes": self._site.nodes[HOMEBOUND.node]}
+        await self._api.call("POST", "/cluster/ha/rules", {**rule, "resources": f"vm:{HOMEBOUND.vmid}"})
+
+    async def _create(self, guest: Guest) -> None:
+        site, image, node = self._site, f"counting-{guest.vmid}.raw", self._site.nodes[guest.node]
+        write_image(site.shared / image, len(guest.formats))
+        contents = (f"0,import-from={site.shared_on_nodes / image}", f"{DISK_BYTES / (1 << 30)}")
+        disks = {
+            key: f"{guest.storage}:{content},format={format},cache=writethrough"
+            for key, content, format in zip(guest.keys, contents, guest.formats, strict=False)
+        }
+        settings = {"memory": 32, "vga": "none", "scsihw": "virtio-scsi-pci", "startup": "down=20", **disks}
+        boot = f"order={';'.join(guest.keys)}"
+        await self._api.run("POST", f"/nodes/{node}/qemu", {"vmid": guest.vmid, "boot": boot, **settings})
+        for id, target in self._first_targets(guest).items():
+            await self._create_job(guest, id, target)
+            await self._api.run("POST", f"/kvorum/nodes/{node}/replication/{id}/run")
+        if guest.managed:
+            await self._api.call("POST", "/cluster/ha/resources", {"sid": f"vm:{guest.vmid}"})
+
+    def _first_targets(self, guest: Guest) -> dict[str, str]:
+        targets = dict.fromkeys(self._site.nodes[index] for index in guest.targets)
+        return {f"{guest.vmid}-{number}": target for number, target in enumerate(targets)}
+
+    async def _create_job(self, guest: Guest, id: str, target: str) -> None:
+        job = {"id": id, "type": "local", "schedule": self._site.schedule, "points": guest.points}
+        await self._api.call("POST", "/cluster/replication", {**job, "target": target})
+
+    async def operate(self, step: Step) -> None:
+        """Run an operation. Some leave a state behind, such as a stopped guest, which ``revert`` ends."""
+        operation: Callable[[Guest, random.Random], Awaitable[None]]
+        operation = getattr(self, f"_{step.name.replace('-', '_')}")
+        await operation(step.guest, random.Random(step.dice))
+
+    async def revert(self, *, resume: bool) -> list[str]:
+        """Take back what the operations have ordered, and return what that was. This repairs nothing.
+
+        With ``resume``, guests that a full storage has paused are resumed, as the manual says.
+        """
+        api, reverted = self._api, []
+        record = (await api.get("/cluster/ha/status/manager_status"))["manager_status"]
+        for node in record.get("node_request", {}):
+            reverted.append(f"{node} is in maintenance")
+            await api.call("POST", "/kvorum/cluster/ha/maintenance", {"node": node, "enable": False})
+        owners, services = await api.owners(), await api.services()
+        if SPARE in owners:
+            reverted.append(f"VM {SPARE} exists")
+            await api.run("DELETE", await api.vm(SPARE))
+        for guest in GUESTS:
+            vmid, vm = guest.vmid, await api.vm(guest.vmid)
+            reverted += await self._revert_jobs(guest, owners[vmid])
+            status = await api.get(f"{vm}/status/current")
+            if guest.managed and services[vmid]["request_state"] != "started":
+                reverted.append(f"VM {vmid} shall be stopped")
+                await api.call("PUT", f"/cluster/ha/resources/vm:{vmid}", {"state": "started"})
+            elif not guest.managed and status["status"] == "stopped":
+                reverted.append(f"VM {vmid} is stopped")
+                await api.run("POST", f"{vm}/status/start")
+            elif resume and status.get("qmpstatus") == "io-error":
+                reverted.append(f"VM {vmid} is paused")
+                await api.run("POST", f"{vm}/status/resume")
+            elif any(row["name"] == SNAPSHOT for row in await api.get(f"{vm}/snapshot")):
+                reverted.append(f"VM {vmid} has the snapshot")
+                await api.run("DELETE", f"{vm}/snapshot/{SNAPSHOT}")
+        return reverted
+
+    async def _revert_jobs(self, guest: Guest, owner: str) -> list[str]:
+        reverted = []
+        for id in self._first_targets(guest):
+            jobs = await self._jobs_of(guest)
+            if id not in jobs:
+                reverted.append(f"job {id} is missing")
+                used = {owner, *(job["target"] for job in jobs.values())}
+                await self._create_job(guest, id, min(set(self._site.nodes) - used))
+            elif jobs[id].get("remove_job"):
+                reverted.append(f"job {id} is being removed")
+            elif jobs[id].get("disable"):
+                reverted.append(f"job {id} is disabled")
+                await self._api.call("PUT", f"/cluster/replication/{id}", {"disable": False})
+        return reverted
+
+    async def _jobs_of(self, guest: Guest) -> dict[str, Row]:
+        return {
+            job["id"]: job
+            for job in await self._api.get("/cluster/replication")
+            if job["guest"] == guest.vmid
+        }
+
+    async def backups(self, guest: Guest) -> list[Row]:
+        """Returns a guest's backups, the oldest first."""
+        path = f"/nodes/{self._api.healthy_node()}/storage/shared/content"
+        return sorted(
+            await self._api.get(path, content="backup", vmid=guest.vmid), key=lambda row: row["volid"]
+        )
+
+    async def back_up(self, guest: Guest, **options: object) -> None:
+        """Make a backup, whose notes say which number it must contain."""
+        node = await self._api.owner(guest.vmid)
+        flushed = self._judge.flushed(guest.vmid) if self.knows_counts else 0
+        options |= {"storage": "shared", "prune-backups": "keep-last=2", "notes-template": f"has {flushed}"}
+        await self._api.run("POST", f"/nodes/{node}/vzdump", {"vmid": guest.vmid, **options})
+
+    async def check_backup(self, guest: Guest, backup: Row, node: str) -> None:
+        """Restore a backup as a new guest, and let the judge look at its disks."""
+        restore = {"vmid": SPARE, "archive": backup["volid"], "storage": "shared", "unique": True}
+        await self._api.run("POST", f"/nodes/{node}/qemu", restore)
+        config, rings = await self._api.get(f"/nodes/{node}/qemu/{SPARE}/config"), []
+        for key in guest.keys:
+            image = self._site.shared / "images" / volume_of(config, key).partition(":")[2]
+            raw = self._site.shared / "restored.raw"
+            await asyncio.to_thread(subprocess.run, ["qemu-img", "convert", image, raw], check=True)
+            rings.append(read_ring(raw))
+        at_least = int(backup.get("notes", "has 0").split()[1])
+        self._judge.find(*judge_backup(backup["volid"], rings, at_least))
+        await self._api.run("DELETE", f"/nodes/{node}/qemu/{SPARE}")
+
+    async def _other_node(self, guest: Guest, rng: random.Random) -> str:
+        owner = await self._api.owner(guest.vmid)
+        return rng.choice([node for node in self._site.nodes if node != owner])
+
+    # The operations of ``crossing_plan.OPERATIONS``
+
+    async def _migrate(self, guest: Guest, rng: random.Random) -> None:
+        move = {"target": await self._other_node(guest, rng), "online": True, "with-local-disks": True}
+        await self._api.run("POST", f"{await self._api.vm(guest.vmid)}/migrate", move)
+
+    async def _relocate(self, guest: Guest, rng: random.Random) -> None:
+        move = {"node": await self._other_node(guest, rng)}
+        await self._api.run("POST", f"/cluster/ha/resources/vm:{guest.vmid}/relocate", move)
+
+    async def _stop(self, guest: Guest, rng: random.Random) -> None:
+        verb = rng.choice(("stop", "shutdown"))
+        await self._api.run("POST", f"{await self._api.vm(guest.vmid)}/status/{verb}")
+
+    async def _restart(self, guest: Guest, rng: random.Random) -> None:
+        await self._stop(guest, rng)
+        await self._api.run("POST", f"{await self._api.vm(guest.vmid)}/status/start")
+
+    async def _snapshot(self, guest: Guest, rng: random.Random) -> None:
+        snapshot = {"snapname": SNAPSHOT, "vmstate": rng.random() < 0.3}
+        await self._api.run("POST", f"{await self._api.vm(guest.vmid)}/snapshot", snapshot)
+
+    async def _backup(self, guest: Guest, rng: random.Random) -> None:
+        await self.back_up(
+            guest, mode=rng.choice(("snapshot", "snapshot", "stop")), bwlimit=rng.choice((0, 4000))
+        )
+
+    async def _restore(self, guest: Guest, rng: random.Random) -> None:
+        if not await self.backups(guest):
+            await self.back_up(guest)
+        for backup in (await self.backups(guest))[-1:]:
+            await self.check_backup(guest, backup, await self._api.owner(guest.vmid))
+
+    async def _restore_over(self, guest: Guest, rng: random.Random) -> None:
+        """Replace the guest's disks by new ones with the same content."""
+        await self._stop(guest, rng)
+        await self.back_up(guest)
+        for backup in (await self.backups(guest))[-1:]:
+            restore = {"vmid": guest.vmid, "archive": backup["volid"], "force": True}
+            await self._api.run("POST", f"/nodes/{await self._api.owner(guest.vmid)}/qemu", restore)
+
+    async def _resize(self, guest: Guest, rng: random.Random) -> None:
+        resize = {"disk": rng.choice(guest.keys), "size": "+1M"}
+        await self._api.run("PUT", f"{await self._api.vm(guest.vmid)}/resize", resize)
+
+    async def _move_disk(self, guest: Guest, rng: random.Random) -> None:
+        vm, key = await self._api.vm(guest.vmid), rng.choice(guest.keys)
+        format = "qcow2" if volume_of(await self._api.get(f"{vm}/config"), key).endswith("raw") else "raw"
+        move = {"disk": key, "storage": guest.storage, "format": format, "delete": True}
+        await self._api.run("POST", f"{vm}/move_disk", move)
+
+    async def _extra_disk(self, guest: Guest, rng: random.Random) -> None:
+        """Add or remove a disk. A SCSI disk is plugged in at once, and an IDE disk stays pending."""
+        vm, key = await self._api.vm(guest.vmid), rng.choice(("scsi5", "scsi5", "ide1"))
+        if key in await self._api.get(f"{vm}/config"):
+            await self._api.run("PUT", f"{vm}/unlink", {"idlist": key, "force": True})
+        else:
+            await self._api.run("POST", f"{vm}/config", {key: f"{guest.storage}:0.001,format=qcow2"})
+
+    async def _replicate(self, guest: Guest, rng: random.Random) -> None:
+        node, id = await self._api.owner(guest.vmid), rng.choice(list(self._first_targets(guest)))
+        await self._api.run("POST", f"/kvorum/nodes/{node}/replication/{id}/run")
+
+    async def _disable_job(self, guest: Guest, rng: random.Random) -> None:
+        id = rng.choice(list(self._first_targets(guest)))
+        await self._api.call("PUT", f"/cluster/replication/{id}", {"disable": True})
+
+    async def _replace_job(self, guest: Guest, rng: random.Random) -> None:
+        """Delete a job. ``revert`` creates it again, perhaps with another target."""
+        await self._api.call("DELETE", f"/cluster/replication/{rng.choice(list(self._first_targets(guest)))}")
+
+    async def _maintenance(self, guest: Guest, rng: random.Random) -> None:
+        node = await self._api.owner(guest.vmid)
+        await self._api.call("POST", "/kvorum/cluster/ha/maintenance", {"node": node, "enable": True})
+
+    async def _policy(self, guest: Guest, rng: random.Random) -> None:
+        policy = rng.choice(("conditional", "freeze", "failover", "migrate"))
+        await self._api.call("PUT", "/cluster/options", {"ha": f"shutdown_policy={policy}"})
+
+
+def volume_of(config: Row, key: str) -> str:
+    """Returns the id of a disk's volume, or "" if the configuration lacks the disk."""
+    return str(config.get(key, "")).partition(",")[0]

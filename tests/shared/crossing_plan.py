@@ -1,0 +1,111 @@
+"""Plans the rounds of a crossing walk (``crossing_walk.py``) from a seed. Does no I/O.
+
+A plan doesn't depend on what happens in the cluster. So a seed repeats the choices, but not the timing.
+"""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Collection, Iterator
+from dataclasses import dataclass
+
+
+@dataclass(frozen=True, slots=True)
+class Guest:
+    """One guest of the walk. Nodes are given as indexes, and -1 is the last node."""
+
+    vmid: int
+    node: int
+    storage: str
+    formats: tuple[str, ...]
+    """The format of each disk that the guest writes to."""
+    targets: tuple[int, ...] = ()
+    """The target of each replication job."""
+    points: int = 1
+    managed: bool = True
+
+    @property
+    def keys(self) -> list[str]:
+        """The keys of the disks that the guest writes to."""
+        return [f"virtio{number}" for number in range(len(self.formats))]
+
+
+HOMEBOUND = Guest(771, 0, "local", ("qcow2",), targets=(1, -1))
+"""A rule makes this guest prefer its first node."""
+UNMANAGED = Guest(774, -1, "local", ("qcow2",), targets=(0,), managed=False)
+GUESTS = (
+    HOMEBOUND,
+    Guest(772, 1, "local", ("raw", "qcow2"), targets=(0,), points=2),
+    Guest(773, -1, "shared", ("qcow2",)),
+    UNMANAGED,
+)
+
+OPERATIONS = {
+    "migrate": 5, "relocate": 2, "stop": 3, "restart": 2, "snapshot": 3, "backup": 3, "restore": 1,
+    "restore-over": 2, "resize": 1, "move-disk": 2, "extra-disk": 3, "replicate": 2, "disable-job": 2,
+    "replace-job": 2, "maintenance": 3, "policy": 1,
+}  # fmt: skip
+"""The weight of each operation."""
+FAULTS = {
+    "cut": 6, "two-cuts": 1, "partition": 3, "daemon": 2, "full": 2, "poweroff": 3, "reboot": 2,
+    "shutdown-all": 2,
+}  # fmt: skip
+"""The weight of each fault."""
+_ONLY_REPLICATED = ("replicate", "disable-job", "replace-job")
+
+
+@dataclass(frozen=True, slots=True)
+class Step:
+    """An operation on a guest, or a fault on the guest's node."""
+
+    name: str
+    guest: Guest
+    dice: int
+    """A random number for the step's own choices."""
+
+    def __str__(self) -> str:
+        return f"{self.name} {self.guest.vmid}"
+
+
+@dataclass(frozen=True, slots=True)
+class Round:
+    """Operations that run at the same time, and perhaps a fault."""
+
+    operations: tuple[Step, ...]
+    fault: Step | None
+    interrupt: float | None
+    """How far into the operations the fault comes, from -1 (before them) to 1. With ``None``, it comes once
+    the cluster is at rest again."""
+
+
+def rounds(seed: int, faults: Collection[str]) -> Iterator[Round]:
+    """Yields rounds without end. They use only the given kinds of faults."""
+    rng = random.Random(seed)
+
+    def step(weights: dict[str, int], guest: Guest) -> Step:
+        return Step(rng.choices(list(weights), list(weights.values()))[0], guest, rng.randrange(1 << 30))
+
+    while True:
+        operations: list[Step] = []
+        for guest in rng.choices(GUESTS, (3, 3, 1, 2), k=rng.randint(1, 3)):
+            new = step({name: w for name, w in OPERATIONS.items() if _applies(name, guest)}, guest)
+            if not any(_exclude_each_other(new, other) for other in operations):
+                operations.append(new)
+        victim = rng.choice([*(operation.guest for operation in operations * 2), *GUESTS])
+        fault = step({name: weight for name, weight in FAULTS.items() if name in faults}, victim)
+        interrupt = rng.choice((*[None] * 5, *[rng.random() ** 2] * 3, -rng.random()))
+        if fault.name in ("two-cuts", "full"):
+            interrupt = None if fault.name == "two-cuts" else rng.uniform(-1, 0.3)
+        yield Round(tuple(operations), fault if rng.random() < 0.85 else None, interrupt)
+
+
+def _applies(operation: str, guest: Guest) -> bool:
+    if operation in _ONLY_REPLICATED:
+        return bool(guest.targets)
+    return guest.managed or operation != "relocate"
+
+
+def _exclude_each_other(one: Step, other: Step) -> bool:
+    if "restore-over" in (one.name, other.name) and one.guest == other.guest:
+        return True  # a start between its backup and its restore would lose writes by right
+    return one.name == other.name and one.name in ("restore", "maintenance")

@@ -1,0 +1,513 @@
+"""Mixes an administrator's operations with faults, where HA, replication, migration and backup cross.
+
+    walk = Walk(site, seed)
+    await walk.run(rounds=10)       # fails with a report if the judge has found something
+
+Each round runs a few operations, and injects a fault after them or in the middle of them. Before the fault,
+the walk reads HA's outlook, and afterwards it compares the outlook with what happened. Then it ends the
+fault, and the cluster must recover without repair. The guests count and flush all the time
+(``counting_guest.py``).
+
+``crossing_plan`` makes the choices, ``crossing_operations`` carries out the operations, and
+``crossing_judge`` judges. A ``Site`` is the cluster: in one process, or in the lab.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import itertools
+import json
+import math
+import random
+import time
+import traceback
+from collections import Counter
+from collections.abc import Collection
+from dataclasses import replace
+
+import pytest
+from counting_guest import Sighting, watch
+from crossing_judge import (
+    Judge,
+    Outcome,
+    Promise,
+    broken_promises,
+    promise_of_crash,
+    promise_of_shutdown,
+    renamed_disks,
+)
+from crossing_operations import Administrator, volume_of
+from crossing_plan import GUESTS, HOMEBOUND, UNMANAGED, Round, Step
+from crossing_plan import rounds as planned_rounds
+from crossing_site import Client, Row, Site, Stuck
+
+from kvorum.core.background import cancelled_on_exit
+from kvorum.core.errors import KvorumError
+
+_ROUNDING_S = 1.0
+"""The API states times in whole seconds."""
+_CRASHES = ("cut", "partition")
+_RENAMING = ("move-disk", "restore-over")
+_CONCERNING_ALL = ("maintenance", "policy")
+_PRESENT = ("online", "maintenance")
+_VMIDS = [guest.vmid for guest in GUESTS]
+
+
+class Walk:
+    """One walk on one cluster."""
+
+    def __init__(self, site: Site, seed: int) -> None:
+        self._site, self._seed, self._began = site, seed, time.time()
+        self._judge, self._api = Judge(), Client(site)
+        self._administrator = Administrator(self._api, self._judge)
+        self._steps: list[str] = []
+        self._counts = Counter[str]()
+        self._volumes: dict[int, dict[str, str]] = {}
+
+    async def run(self, *, rounds: int | None = None, seconds: float = math.inf) -> None:
+        """Walk for some rounds or seconds, and then check the cluster. The first finding ends the walk."""
+        self._note(f"seed {self._seed}")
+        async with cancelled_on_exit(*(asyncio.create_task(self._watch(node)) for node in self._site.nodes)):
+            try:
+                await self._administrator.create_guests()
+                await self._recover(_VMIDS)
+                end = time.monotonic() + seconds
+                for round in itertools.islice(planned_rounds(self._seed, self._site.faults), rounds):
+                    if self._judge.findings or time.monotonic() > end:
+                        break
+                    await self._round(round)
+                for check in (self._check_recovery, self._check_backups, self._check_volumes):
+                    if not self._judge.findings:
+                        await check()
+            except Stuck as error:
+                self._judge.find(str(error))
+            except Exception:
+                self._judge.find(traceback.format_exc())
+            self._judge.find(*self._site.crashes())
+            if self._judge.findings:
+                pytest.fail(await self._report(), pytrace=False)
+        self._note(", ".join(f"{count} {what}" for what, count in sorted(self._counts.items())))
+
+    def _note(self, text: str) -> None:
+        self._steps.append(f"{time.strftime('%T')} {time.time() - self._began:6.1f} {text}")
+        print(self._steps[-1], flush=True)
+
+    # Watching the guests
+
+    async def _watch(self, node: str) -> None:
+        disks = {guest.vmid: len(guest.formats) for guest in GUESTS}
+        watchers: dict[int, asyncio.Task[None]] = {}
+        async with asyncio.TaskGroup() as group:
+            while True:
+                for monitor in self._site.monitors(node):
+                    vmid = int(monitor.stem)
+                    if vmid in disks and (vmid not in watchers or watchers[vmid].done()):
+                        watching = watch(vmid, disks[vmid], node, monitor, self._site.poll_s / 2, self._see)
+                        watchers[vmid] = group.create_task(watching)
+                await asyncio.sleep(self._site.poll_s)
+
+    def _see(self, sighting: Sighting) -> None:
+        if news := self._judge.see(sighting):
+            self._note(f"    {news}")
+
+    def _counts_on(self, vmid: int, since: float) -> str:
+        """Returns the node on which a guest was last seen counting, or "" if that was before ``since``."""
+        latest = self._judge.latest.get(vmid)
+        return latest.node if latest and latest.report and latest.asked >= since else ""
+
+    # A round
+
+    async def _round(self, round: Round) -> None:
+        self._counts["rounds"] += 1
+        self._note(f"round {self._counts['rounds']}: {', '.join(map(str, round.operations))}")
+        resets, jobs = self._site.resets(), await self._api.jobs()
+        lead_s = (round.interrupt or 0) * self._site.operation_s
+        operations = [asyncio.create_task(self._operate(step, -lead_s)) for step in round.operations]
+        async with cancelled_on_exit(*operations):
+            if round.fault is None or round.interrupt is None:
+                await asyncio.gather(*operations)
+                await self._settle()
+                busy = []
+            else:
+                await asyncio.sleep(lead_s)
+                concern_all = any(step.name in _CONCERNING_ALL for step in round.operations)
+                busy = _VMIDS if concern_all else [step.guest.vmid for step in round.operations]
+            self._administrator.knows_counts = round.fault is None
+            may_reset = await self._inject(round.fault, busy, jobs) if round.fault else ()
+            await self._site.recover()
+            await asyncio.gather(*operations)
+        renamed = [step.guest.vmid for step in round.operations if step.name in _RENAMING]
+        await self._recover(renamed, resume=round.fault is not None and round.fault.name == "full")
+        self._judge.find(*(f"{n} was reset" for n in self._reset_since(resets) if n not in may_reset))
+
+    async def _operate(self, step: Step, delay_s: float) -> None:
+        await asyncio.sleep(delay_s)
+        try:
+            await self._administrator.operate(step)
+        except KvorumError as error:
+            self._counts["operations refused or interrupted"] += 1
+            self._note(f"  {step} failed: {error}")
+            if "internal error" in str(error):
+                self._judge.find(f"{step}: {error}")
+        else:
+            self._counts["operations done"] += 1
+            self._note(f"  {step} done")
+
+    async def _unrest(self, since: float) -> list[str]:
+        """Returns what the cluster is still busy with."""
+        api, unrest = self._api, []
+        for node in set(self._site.nodes) - api.away:
+            tasks = await api.get(f"/nodes/{node}/tasks", source="active")
+            unrest += [f"the task {task['upid']} runs" for task in tasks]
+        owners, services = await api.owners(), await api.services()
+        for vmid in (vmid for vmid in _VMIDS if owners.get(vmid) not in api.away):
+            status, service = await api.get(f"{await api.vm(vmid)}/status/current"), services.get(vmid)
+            if service and service["state"] == "error":
+                raise Stuck(f"HA has given up VM {vmid}: {service.get('kvorum-trouble')}")
+            if service and service["state"] != service["request_state"]:
+                unrest.append(f"HA says {service['status']}: {service.get('kvorum-trouble')}")
+            elif lock := status.get("lock"):
+                unrest.append(f"VM {vmid} has the lock '{lock}'")
+            elif (service["state"] == "started" if service else status["status"] == "running") and (
+                self._counts_on(vmid, since) != owners[vmid]
+            ):
+                unrest.append(f"VM {vmid} does not count on {owners[vmid]}")
+        return unrest
+
+    async def _settle(self) -> None:
+        """Wait until the cluster is at rest twice in a row, so that HA has seen the last orders."""
+        for _ in range(2):
+            since = time.time()
+            await asyncio.sleep(self._site.poll_s * 2)
+            await self._api.until_none(lambda since=since: self._unrest(since))
+
+    async def _recover(self, renamed: Collection[int], *, resume: bool = False) -> None:
+        """Wait until all guests run again, and check their disks' names."""
+        api, since = self._api, time.time()
+        api.away.clear()
+
+        async def obstacles() -> list[str]:
+            status = await api.get("/cluster/ha/status/manager_status")
+            online = [
+                node
+                for node, state in status["manager_status"].get("node_status", {}).items()
+                if state in _PRESENT
+            ]
+            absent = [
+                f"HA misses {n}" for n in self._site.nodes if n not in online or n not in status["lrm_status"]
+            ]
+            return absent or await self._administrator.revert(resume=resume) or await self._unrest(since)
+
+        await api.until_none(obstacles)
+        await self._settle()
+        self._judge.end_risks()
+        self._administrator.knows_counts = True
+        await api.until_none(lambda: self._compare_names(renamed))
+
+    async def _compare_names(self, renamed: Collection[int]) -> list[str]:
+        for guest in GUESTS:
+            config = await self._api.get(f"{await self._api.vm(guest.vmid)}/config")
+            volumes = {key: volume_of(config, key) for key in guest.keys}
+            if guest.vmid not in renamed:
+                self._judge.find(*renamed_disks(guest.vmid, self._volumes[guest.vmid], volumes))
+            self._volumes[guest.vmid] = volumes
+        return []
+
+    def _reset_since(self, before: dict[str, int]) -> list[str]:
+        return [node for node, count in self._site.resets().items() if count > before[node]]
+
+    # Faults
+
+    async def _inject(self, fault: Step, busy: Collection[int], old_jobs: list[Row]) -> Collection[str]:
+        """Inject a fault, and judge what happens while it lasts. Returns the nodes that it may reset.
+
+        ``busy`` has the guests that operations are working on. ``old_jobs`` is the jobs' status before these.
+        """
+        site, rng, kind = self._site, random.Random(fault.dice), fault.name
+        self._counts[f"faults '{kind}'"] += 1
+        node = await self._api.owner(fault.guest.vmid)
+        if kind == "shutdown-all":
+            await self._shut_down_all(rng)
+            return ()
+        if kind == "full":
+            node = rng.choice((node, *site.nodes))  # or the target of its replication or migration
+        if kind == "two-cuts":
+            first = site.quorum_device or rng.choice([other for other in site.nodes if other != node])
+            return await self._cut_two(first, node, old_jobs)
+        promise, usable = await self._read_outlook(kind, node, busy, old_jobs)
+        is_brief = kind in _CRASHES and rng.random() < 0.2
+        if is_brief:
+            promise = replace(promise, starts={})
+        daemon = rng.choice(site.daemons) if kind == "daemon" else ""
+        await self._fault(kind, node, promise, daemon=daemon, is_brief=is_brief)
+        if kind == "cut" and not is_brief and usable and UNMANAGED.vmid not in busy:
+            await self._take_over(node, usable, rng)
+        return [node, *promise.resets] if kind == "partition" else promise.resets
+
+    async def _fault(
+        self, kind: str, node: str, promise: Promise, *, daemon: str = "", is_brief: bool = False
+    ) -> None:
+        site, judge = self._site, self._judge
+        began, resets, boots = time.time(), site.resets(), {vmid: judge.boots(vmid) for vmid in _VMIDS}
+        self._api.away.add(node)
+        self._note(f"FAULT {kind} {node} {daemon}{'(brief)' * is_brief}; {promise}")
+        match kind:
+            case "cut":
+                await site.cut(node)
+            case "partition":
+                await site.partition(node)
+            case "daemon":
+                await site.kill_daemon(node, daemon)
+            case "full":
+                await site.fill(node)
+            case _:
+                await site.shut_down(node, reboot=kind == "reboot")
+                await self._until_down([node])
+
+        def outcome() -> Outcome:
+            visits = {vmid: [n for n in judge.nodes_since(vmid, began) if n != node] for vmid in _VMIDS}
+            return Outcome(
+                {vmid: nodes[0] for vmid, nodes in visits.items() if nodes},
+                [vmid for vmid in _VMIDS if judge.boots(vmid) > boots[vmid]],
+                [other for other in self._reset_since(resets) if other != node],
+            )
+
+        async def awaited() -> list[str]:
+            now = outcome()
+            return [*map(str, promise.starts.keys() - now.starts), *(set(promise.resets) - set(now.resets))]
+
+        await asyncio.sleep(site.operation_s if is_brief or kind in ("daemon", "reboot") else site.failover_s)
+        with contextlib.suppress(Stuck):  # the judge says what is missing
+            await self._api.until_none(awaited)
+        judge.find(*broken_promises(promise, outcome()))
+        self._counts["promised starts"] += len(promise.starts)
+        self._note(f"  {outcome()}")
+
+    async def _read_outlook(
+        self, kind: str, node: str, busy: Collection[int], old_jobs: list[Row]
+    ) -> tuple[Promise, Row | None]:
+        """Returns what the outlook promises for a fault, and tells the judge which writes are at risk.
+
+        The second result is the job from which the guest outside HA can be taken over, if there is one.
+        """
+        api = self._api
+        moving = {*busy, *await self._about_to_move()}
+        owners, jobs, asked = await api.owners(), await api.jobs(), time.time()
+        moving |= {
+            job["guest"] for job in jobs if "remove_job" in job
+        }  # the replica may vanish at any moment
+        outlook = await self._outlook(node)
+        self._note(f"  outlook: {json.dumps(outlook)}")
+        # The outlook describes the present. A run that ends before the fault may offer a better replica.
+        changing = {job["guest"] for job in (*jobs, *await api.jobs()) if _runs_about(job, asked, self._site)}
+        bystanders = [vmid for vmid in _VMIDS if vmid not in moving and owners[vmid] != node]
+        if kind in ("daemon", "full"):
+            return Promise(undisturbed=[vmid for vmid in _VMIDS if vmid not in moving]), None
+        if kind not in _CRASHES:
+            return replace(promise_of_shutdown(outlook, kind, moving), undisturbed=bystanders), None
+        promise = promise_of_crash(outlook, moving, changing)
+        for vmid in set(_VMIDS) - set(bystanders):
+            fate = next(
+                (fate for fate in (*outlook["guests"], *outlook["stopped"]) if fate["vmid"] == vmid), {}
+            )
+            if vmid in moving or (vmid in changing and "replica" not in fate):
+                self._risk_by_status(vmid, [*old_jobs, *jobs])
+            elif "replica" in fate:
+                self._judge.put_at_risk(vmid, asked - fate["replica"]["behind"] - _ROUNDING_S)
+        usable = (job for job in jobs if job["guest"] == UNMANAGED.vmid and _is_usable(job))
+        job = next(usable, None) if owners[UNMANAGED.vmid] == node else None
+        return replace(promise, undisturbed=() if promise.resets else bystanders), job
+
+    async def _outlook(self, node: str) -> Row:
+        return next(row for row in await self._api.get("/kvorum/cluster/ha/outlook") if row["node"] == node)
+
+    def _risk_by_status(self, vmid: int, jobs: list[Row]) -> None:
+        """Put the writes at risk that came after the oldest restore point in the jobs' status."""
+        for job in jobs:
+            if job["guest"] == vmid != UNMANAGED.vmid:
+                self._judge.put_at_risk(vmid, job.get("last_sync", 0) - _ROUNDING_S)
+
+    async def _about_to_move(self) -> list[int]:
+        """Returns the guests that HA may move at any moment."""
+        record = (await self._api.get("/cluster/ha/status/manager_status"))["manager_status"]
+        in_maintenance, home = record.get("node_request", {}), self._site.nodes[HOMEBOUND.node]
+        moving = []
+        for sid, status in record["service_status"].items():
+            vmid = int(sid.partition(":")[2])
+            wanted = status.get("maintenance_node") or (home if vmid == HOMEBOUND.vmid else status["node"])
+            is_away = wanted != status["node"] and wanted not in {*in_maintenance, *self._api.away}
+            if is_away or status["node"] in in_maintenance or status["state"] not in ("started", "stopped"):
+                moving.append(vmid)
+        return moving
+
+    async def _cut_two(self, first: str, node: str, old_jobs: list[Row]) -> Collection[str]:
+        """Take a vote away, and then cut a node. The cluster loses its quorum."""
+        api = self._api
+        if first == self._site.quorum_device:
+            self._note(f"FAULT cut {first}")
+            await self._site.cut(first)
+        else:
+            promise, _ = await self._read_outlook("cut", first, (), old_jobs)
+            await self._fault("cut", first, promise)
+
+        async def unnoticed() -> list[str]:
+            return [f"the outlook doesn't notice that {first} is off"] * (await self._outlook(node))[
+                "quorate"
+            ]
+
+        await api.until_none(unnoticed)
+        await self._settle()
+        promise, _ = await self._read_outlook("cut", node, (), old_jobs)
+        for vmid in _VMIDS:  # a node that boots late loses its guests to the others
+            self._risk_by_status(vmid, [*old_jobs, *await api.jobs()])
+        await self._fault("cut", node, promise)
+        return promise.resets
+
+    async def _take_over(self, lost: str, job: Row, rng: random.Random) -> None:
+        """Start the guest outside HA from its replica, in one of the manual's two ways."""
+        api, vmid, node = self._api, UNMANAGED.vmid, job["target"]
+        way = rng.choice(("take-over", "mv"))
+        self._note(f"  {way} {vmid} on {node}")
+        self._counts[way] += 1
+        self._judge.put_at_risk(vmid, job["last_sync"] - _ROUNDING_S)
+        if way == "take-over":
+            await api.run(
+                "POST", f"/kvorum/nodes/{node}/replicas/{job['id']}/take-over", {"source-is-off": True}
+            )
+        else:
+            await self._site.move(node, *(f"nodes/{name}/qemu-server/{vmid}.conf" for name in (lost, node)))
+            await api.call("POST", "/kvorum/cluster/ha/fence-confirm", {"node": lost})
+        await api.run("POST", f"/nodes/{node}/qemu/{vmid}/status/start")
+
+    async def _shut_down_all(self, rng: random.Random) -> None:
+        """Shut all nodes down: with ``pvecm shutdown``, at once, or one after the other."""
+        site, nodes = self._site, rng.sample(self._site.nodes, len(self._site.nodes))
+        if rng.random() < 0.3:
+            self._note(f"FAULT pvecm shutdown on {nodes[0]}")
+            await site.call(nodes[0], "POST", "/kvorum/cluster/shutdown", {})
+        else:
+            pause_s = rng.choice((0, 0, site.operation_s, site.failover_s))
+            self._note(f"FAULT shutdown of {', '.join(nodes)}, every {pause_s:g} s")
+            for node in nodes:
+                self._api.away.add(node)
+                await site.shut_down(node, reboot=False)
+                await asyncio.sleep(pause_s)
+        await self._until_down(nodes)
+
+    async def _until_down(self, nodes: Collection[str]) -> None:
+        remaining = set(nodes)
+
+        async def still_up() -> list[str]:
+            remaining.intersection_update(self._site.up())
+            return [f"{node} has not shut down" for node in remaining]
+
+        await self._api.until_none(still_up, poll_s=0.1)  # a reboot may be over within two seconds
+
+    # The checks at the end
+
+    async def _check_recovery(self) -> None:
+        """Every job must succeed by itself, and HA must protect every guest and be able to move it."""
+        api, since = self._api, time.time()
+        self._note("checking that nothing is stuck")
+
+        async def remains() -> list[str]:
+            jobs, services = await api.jobs(), await api.services()
+            records = await self._site.names(api.healthy_node(), "ha/failover")
+            return [
+                *(
+                    f"job {job} does not succeed"
+                    for job in jobs
+                    if job.get("last_sync", 0) < since or job.get("error")
+                ),
+                *(f"the failover record {name} remains" for name in records),
+                *(
+                    f"HA says: {row['kvorum-trouble']}"
+                    for row in services.values()
+                    if "kvorum-trouble" in row
+                ),
+                *(f"VM {vmid} is not on its node" for vmid in await self._about_to_move()),
+            ]
+
+        await api.until_none(remains)
+        for guest in (guest for guest in GUESTS if guest.managed and guest != HOMEBOUND):
+            await self._administrator.operate(Step("migrate", guest, self._seed))
+        await self._recover(())
+
+    async def _check_backups(self) -> None:
+        """Every listed backup must restore. A new one shows each guest's present disks."""
+        self._note("checking the backups")
+        for guest in GUESTS:
+            await self._administrator.back_up(guest)
+            for backup in await self._administrator.backups(guest):
+                await self._administrator.check_backup(guest, backup, self._site.nodes[0])
+                self._counts["backups restored"] += 1
+        self._judge.find(*(f"a partial backup remains: {path}" for path in self._site.shared.rglob("*.part")))
+
+    async def _check_volumes(self) -> None:
+        """Destroy the guests and their last states. Every volume that remains must have been listed."""
+        api, nodes = self._api, self._site.nodes
+        self._note("checking for stray volumes")
+        for vmid in _VMIDS:  # the list of leftovers skips running guests
+            await api.run("POST", f"{await api.vm(vmid)}/status/stop")
+        leftovers: list[tuple[str, Row]] = []
+
+        async def unfinished() -> list[str]:
+            leftovers[:] = [(n, row) for n in nodes for row in await api.get(f"/kvorum/nodes/{n}/leftovers")]
+            return [f"{node}: {row['why']}" for node, row in leftovers if row["kind"] in ("noted", "lock")]
+
+        await api.until_none(unfinished)
+        for node, row in leftovers:
+            self._note(f"  {node} lists: {row['why']}")
+        for node, vmid in {(node, row["vmid"]) for node, row in leftovers if row["kind"] == "last-state"}:
+            await api.run("POST", f"/kvorum/nodes/{node}/leftovers", {"last-state": vmid})
+        for vmid in _VMIDS:
+            await api.run("DELETE", await api.vm(vmid), {"purge": True})
+        listed = {
+            ("" if row["volume"].startswith("shared:") else node, row["volume"])
+            for node, row in leftovers
+            if row["kind"] != "last-state"
+        }
+
+        async def strays() -> list[str]:
+            return [f"no command has listed {volume}" for volume in set(self._site.volumes()) - listed]
+
+        await api.until_none(strays)
+
+    async def _report(self) -> str:
+        """Returns the findings, the steps, the cluster's status and the logs."""
+        findings = [f"Seed {self._seed} (KVORUM_WALK_SEED) found:", *self._judge.findings]
+        lines, nodes = [*findings, "", "The steps:", *self._steps, "", "The status:"], self._site.up()
+        paths = ["/cluster/ha/status/current", "/kvorum/cluster/ha/outlook", "/cluster/problems"]
+        for node in nodes:
+            paths += [f"/nodes/{node}/replication", f"/kvorum/nodes/{node}/replicas"]
+            paths += [f"/kvorum/nodes/{node}/leftovers"]
+        with contextlib.suppress(KvorumError):
+            paths += [f"/nodes/{n}/qemu/{vmid}/config" for vmid, n in (await self._api.owners()).items()]
+        for path in paths:
+            try:
+                answer = await self._api.get(path)
+            except KvorumError as error:
+                answer = str(error)
+            lines += [
+                path,
+                *(f"    {json.dumps(row)}" for row in (answer if isinstance(answer, list) else [answer])),
+            ]
+        lines += [f"volumes: {sorted(self._site.volumes())}", f"resets: {self._site.resets()}"]
+        lines += ["", "The last tasks that failed:"]
+        for node in nodes:
+            with contextlib.suppress(KvorumError):
+                tasks = await self._api.get(f"/nodes/{node}/tasks", errors=True, limit=5)
+                lines += [await self._api.task_log(task["upid"]) for task in tasks]
+        return "\n".join([*lines, "", "The logs:", self._site.logs(), "", *findings])
+
+
+def _runs_about(job: Row, moment: float, site: Site) -> bool:
+    """Returns whether a job may make a restore point, or lose one, close to a moment."""
+    has_just_run = job.get("last_try", 0) + job.get("duration", 0) > moment - site.operation_s - _ROUNDING_S
+    is_due = job.get("next_sync", math.inf) < time.time() + site.operation_s
+    return has_just_run or is_due or "pid" in job or not (_is_usable(job) or job.get("disable"))
+
+
+def _is_usable(job: Row) -> bool:
+    return bool(job.get("last_sync")) and job.get("replica_state") != "unusable" and "remove_job" not in job

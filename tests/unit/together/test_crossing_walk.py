@@ -1,0 +1,88 @@
+"""Runs the crossing walk (``tests/shared/crossing_walk.py``) on the cluster in one process.
+
+KVORUM_WALK_SEED names the first seed, KVORUM_WALK_SEEDS the number of seeds, and KVORUM_WALK_ROUNDS the
+length of each walk. A chosen seed gets a longer walk, and KVORUM_SOAK gives twenty such walks.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+import pytest
+from crossing_site import Site, files, volumes_in
+from crossing_walk import Walk
+from three_nodes import DEADLINE_S, NAMES, TIMING, ThreeNodes
+
+from kvorum.interface import Identity
+from kvorum.store import Rename
+
+SOAK = bool(os.environ.get("KVORUM_SOAK"))
+SEED = os.environ.get("KVORUM_WALK_SEED")
+FIRST = int(SEED or 456)
+"""The default seed has a power cut for three of the guests in its first five rounds."""
+SEEDS = int(os.environ.get("KVORUM_WALK_SEEDS") or (20 if SOAK and not SEED else 1))
+ROUNDS = int(os.environ.get("KVORUM_WALK_ROUNDS") or (12 if SOAK or SEED else 5))
+
+
+class OneProcess(Site):
+    """Three nodes in this process. They share one store, so the network can't be partitioned."""
+
+    nodes, faults, daemons = NAMES, ("cut", "daemon"), ("pvedaemon",)
+    schedule = "*:*:0/15"
+    poll_s, operation_s, failover_s, deadline_s = 0.25, 1.0, TIMING.fenced + 1, 4 * DEADLINE_S
+
+    def __init__(self, cluster: ThreeNodes, log: pytest.LogCaptureFixture) -> None:
+        self._cluster, self._log = cluster, log
+        self.shared = self.shared_on_nodes = cluster.root / "shared"
+        self.shared.mkdir(exist_ok=True)
+
+    async def call(self, node: str, verb: str, path: str, parameters: Mapping[str, object]) -> Any:
+        return await self._cluster[node].answer(Identity("root@pam"), verb, path, parameters, DEADLINE_S)
+
+    def up(self) -> list[str]:
+        return [name for name in NAMES if self._cluster[name].is_up]
+
+    def resets(self) -> dict[str, int]:
+        return {}
+
+    def monitors(self, node: str) -> list[Path]:
+        return files(self._cluster[node].paths.guests_run, "*.mon")
+
+    def volumes(self) -> list[tuple[str, str]]:
+        return volumes_in({name: self._cluster[name].paths.state / "vz" for name in NAMES}, self.shared)
+
+    async def names(self, node: str, folder: str) -> list[str]:
+        store = self._cluster.store
+        return list(store.names(folder)) if store.read(folder) else []
+
+    async def move(self, node: str, source: str, target: str) -> None:
+        await self._cluster.store.transact([Rename(source, target)])
+
+    def logs(self) -> str:
+        return "\n".join(self._log.text.splitlines()[-150:])
+
+    def crashes(self) -> list[str]:
+        return [logging.Formatter().format(record) for record in self._log.records if record.exc_info]
+
+    async def cut(self, machine: str) -> None:
+        await self._cluster[machine].kill()
+
+    async def kill_daemon(self, node: str, daemon: str) -> None:
+        await self._cluster[node].restart_daemon()
+
+    async def recover(self) -> None:
+        for name in set(NAMES) - set(self.up()):
+            await self._cluster[name].boot()
+
+
+@pytest.mark.timeout(1200 + 120 * ROUNDS)
+@pytest.mark.parametrize("seed", range(FIRST, FIRST + SEEDS))
+async def test_guests_survive_random_operations_and_faults(
+    three_nodes: ThreeNodes, caplog: pytest.LogCaptureFixture, seed: int
+) -> None:
+    caplog.handler.setFormatter(logging.Formatter("%(asctime)s.%(msecs)03d %(message)s", "%T"))
+    await Walk(OneProcess(three_nodes, caplog), seed).run(rounds=ROUNDS)
