@@ -235,8 +235,17 @@ def may_disarm(running: Collection[str], *, final: bool) -> bool:
     return final or not running
 
 
-def may_end(agent: Agent, status: ManagerStatus, running: Collection[str]) -> bool:
-    """Returns whether an exiting LRM has finished its work, so that its process may end now."""
+def may_end(
+    agent: Agent, status: ManagerStatus, running: Collection[str], arriving: Collection[str] = ()
+) -> bool:
+    """Returns whether an exiting LRM has finished its work, so that its process may end now.
+
+    ``arriving`` are the guests whose migration to this node has begun. A guest stays protected when it moves,
+    so its target must not disarm. A node that shuts down doesn't wait for moves that may never begin.
+    """
+    is_target = any(entry.target == agent.node for entry in status.resources.values())
+    if arriving or (is_target and agent.leaving is Leaving.RESTART):
+        return False
     local = {sid: entry for sid, entry in status.resources.items() if entry.node == agent.node}
     if agent.leaving is not Leaving.RESTART and any(sid in running for sid in status.resources):
         return False

@@ -5,8 +5,10 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import re
 import time
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 
 from kvorum.cluster.current import configuration_of, present_shape
 from kvorum.core.errors import KvorumError
@@ -55,9 +57,15 @@ class GapWatch:
                 return context.allowed("/", "Sys.Audit")
             return gap.vmid in managed and context.allowed(f"/vms/{gap.vmid}", "VM.Audit")
 
+        def sentence(gap: Gap) -> str:
+            """The reason may describe another guest, with which a rule keeps this one together."""
+            others = re.findall(r"\bvm:(\d+)", gap.reason)
+            is_hidden = not all(context.allowed(f"/vms/{vmid}", "VM.Audit") for vmid in others)
+            return (replace(gap, reason="The cause is another guest.") if is_hidden else gap).sentence
+
         def compare() -> list[str]:
             known = set(before)
-            new = [gap.sentence for gap in self._find(named) or () if gap not in known and may_see(gap)]
+            new = [sentence(gap) for gap in self._find(named) or () if gap not in known and may_see(gap)]
             if len(new) > MAX_WARNINGS:
                 new[MAX_WARNINGS:] = [f"'ha-manager status' has {len(new) - MAX_WARNINGS} more warnings."]
             return new

@@ -159,11 +159,8 @@ class Resource:
     """How many seconds of writes a failover may lose, or ``None`` for no limit."""
     lags: Mapping[str, float] = field(default_factory=dict)
     """Maps each node whose replica does not have everything to the seconds of writes that it may lack."""
-    outdated: frozenset[str] = frozenset()
-    """The nodes in ``copies`` whose replica lacks writes, if the guest's node was shut down in order.
-
-    That node's disks are intact, so HA waits for the node instead of using these replicas.
-    """
+    is_intact: bool = False
+    """Whether the guest's node leaves or has left in order, so that its disks are intact."""
     fit: Fit = Fit()
     revision: int = field(default=1, compare=False)
     """The version of the guest's configuration in the store."""
@@ -177,8 +174,9 @@ class Resource:
         """The nodes whose replica HA must not use for a failover.
 
         A guest that shall stay off gains nothing from an older state, so it accepts no loss at all.
+        Neither does a guest whose own disks are intact.
         """
-        if self.request is not Request.STARTED:
+        if self.is_intact or self.request is not Request.STARTED:
             return frozenset(self.lags)
         limit = self.max_replica_age
         return frozenset(node for node, lag in self.lags.items() if limit is not None and lag >= limit)

@@ -313,6 +313,11 @@ class Board:
                 f"It shall stay off, and its replica on {node} may lack data, so HA leaves it on "
                 f"{resource.node} until somebody starts it."
             )
+        if resource.is_intact:
+            return (
+                f"Its replica on {node} lacks writes. After an orderly shutdown, it waits for "
+                f"{resource.node}, unless you accept the loss with 'pvesr take-over' on {node}."
+            )
         return (
             f"Its replica on {node} is {span(lag)} behind, and max_replica_age allows "
             f"{span(resource.max_replica_age or 0)}. It waits for {resource.node}, unless you accept the "

@@ -150,6 +150,10 @@ class Prospects:
             for name in self._store.membership.nodes
         ]
 
+    def is_leaving(self, node: str) -> bool:
+        """Returns whether an online node is shutting down, or has a waiver because other nodes leave."""
+        return self._store.membership.is_online(node) and self._guests.has_left_in_order(node)
+
     def replicas(self, vmid: int) -> tuple[Freshness, ...]:
         """Returns the state of each of a guest's replicas."""
         return self._freshness.of(vmid)
@@ -201,7 +205,7 @@ class Prospects:
                     mode=report.mode,
                     capacity=report.capacity,
                     unmanaged_usage=report.unmanaged_usage,
-                    has_watchdog=not (report.watchdog.problem or self._store.read(waivers.path(member.name))),
+                    has_watchdog=self._guests.can_arm(member.name, report),
                 )
             nodes[member.name] = node
         return nodes

@@ -92,7 +92,9 @@ class Gaps:
 
     def _of_guests(self, outlook: Outlook) -> Iterator[Gap]:
         node = outlook.node
-        for sid, (cause, message) in (*outlook.shortages.items(), *outlook.left_behind.items()):
+        is_passing = self._prospects.is_leaving(node)
+        shortages = {} if is_passing else {**outlook.shortages, **outlook.left_behind}
+        for sid, (cause, message) in shortages.items():
             if cause is Cause.TOO_OLD and sid in outlook.left_behind:
                 continue  # after each stop, this lasts until the replication run that follows
             kind = Kind.NO_ROOM if cause is Cause.MEMORY else Kind.STAYS_OFF

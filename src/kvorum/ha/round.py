@@ -112,17 +112,6 @@ class Decisions:
     """When the manager must decide again even if nothing has changed, in Unix seconds."""
 
 
-def _usable(resource: Resource, facts: Facts) -> Resource:
-    """Returns the resource without its outdated replicas, unless its node can still bring them up to date."""
-    if not resource.outdated or resource.copies is None:
-        return resource
-    if (node := facts.nodes.get(resource.node)) is None or node.member:
-        return resource
-    return replace(
-        resource, copies={n: at for n, at in resource.copies.items() if n not in resource.outdated}
-    )
-
-
 class Round:
     """Holds the HA manager's changing state and decisions while one round is in progress."""
 
@@ -130,7 +119,7 @@ class Round:
         self.facts = facts
         self.before = status
         self.nodes = dict(status.nodes)
-        self.resources = {sid: _usable(resource, facts) for sid, resource in facts.resources.items()}
+        self.resources = facts.resources
         self.statuses = dict(status.resources)
         self.maintenance = set(status.maintenance)
         self.disarm = status.disarm

@@ -30,6 +30,8 @@ class StartQueue:
     """The guests whose turn has come, each with the time at which it came."""
     not_before: Mapping[str, float] = field(default_factory=dict)
     """When the ``up`` delay of an earlier guest ends, for each guest that has to wait for one."""
+    has_delayed: frozenset[str] = frozenset()
+    """The guests whose ``up`` delay has begun. It begins only once, even if the guest keeps crashing."""
 
     @property
     def holds_back(self) -> bool:
@@ -46,16 +48,17 @@ def advance(queue: StartQueue, waiting: Mapping[str, Startup], now: float, slots
     free = slots - len(admitted.keys() & active)
     due = [sid for sid in active if sid not in admitted and sid not in not_before]
     due = sorted((sid for sid in due if _rank(waiting[sid]) == first), key=vmid_of)
-    return StartQueue(waiting, admitted | dict.fromkeys(due[: max(0, free)], now), not_before)
+    admitted |= dict.fromkeys(due[: max(0, free)], now)
+    return StartQueue(waiting, admitted, not_before, queue.has_delayed if not_before else frozenset())
 
 
 def started(queue: StartQueue, sid: str, now: float) -> StartQueue:
     """Returns the queue after a guest's start. Its ``up`` delay begins for the guests that wait behind it."""
-    if (startup := queue.waiting.get(sid)) is None or not startup.up_s:
+    if (startup := queue.waiting.get(sid)) is None or not startup.up_s or sid in queue.has_delayed:
         return queue
     later = [other for other, each in queue.waiting.items() if _rank(each) > _rank(startup)]
     delayed = {other: max(now + startup.up_s, queue.not_before.get(other, now)) for other in later}
-    return replace(queue, not_before={**queue.not_before, **delayed})
+    return replace(queue, not_before={**queue.not_before, **delayed}, has_delayed=queue.has_delayed | {sid})
 
 
 def _rank(startup: Startup) -> tuple[bool, int]:

@@ -310,9 +310,8 @@ def _recovery(round: Round, sid: str, status: Status) -> None:
     if target is None:
         disk_nodes = round.board.with_disks(sid)
         obstacle = round.board.obstacle(sid)
-        if too_old := round.board.too_old(sid):
-            round.wait(sid, Cause.TOO_OLD, too_old)
-        elif resource.outdated & round.board.nodes.keys() - (resource.copies or {}).keys():
+        too_old = round.board.too_old(sid)
+        if too_old and resource.is_intact and resource.request is Request.STARTED and round.lost(status.node):
             round.wait(
                 sid,
                 Cause.INTACT,
@@ -320,6 +319,8 @@ def _recovery(round: Round, sid: str, status: Status) -> None:
                 f"{status.node} again. To start the guest from the replica and lose the newer data, run: "
                 f"ha-manager fence-confirm {status.node}",
             )
+        elif too_old:
+            round.wait(sid, Cause.TOO_OLD, too_old)
         elif disk_nodes is not None and not disk_nodes & round.board.nodes.keys():
             round.wait(sid, Cause.REPLICA, " ".join(filter(None, (NO_REPLICA, obstacle, _other_copies(sid)))))
         elif obstacle and not round.board.ranks(sid):

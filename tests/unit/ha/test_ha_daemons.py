@@ -25,7 +25,7 @@ from kvorum.core.background import cancelled_on_exit
 from kvorum.core.errors import KvorumError, NoQuorum, OutcomeUnknown
 from kvorum.core.features import Advertised, NodeVersion, NodeVersions
 from kvorum.core.paths import Paths
-from kvorum.ha import departure, status_file, watchdogs
+from kvorum.ha import closing, departure, reports, status_file, watchdogs
 from kvorum.ha.agent import Leaving
 from kvorum.ha.ballots import Ballot
 from kvorum.ha.changes import queue_order, read_status
@@ -49,7 +49,7 @@ from kvorum.ha.daemons.lrm import Lrm, listening
 from kvorum.ha.followers import Followers
 from kvorum.ha.heartbeat import Incarnation
 from kvorum.ha.lease import Lease
-from kvorum.ha.model import Disarm, ManagerStatus, Mode, State, Stop
+from kvorum.ha.model import Disarm, ManagerStatus, Mode, State, Status, Stop
 from kvorum.ha.orders import ArmOrder, MaintenanceOrder, ResourceOrder
 from kvorum.ha.reports import lrm_reports
 from kvorum.ha.timing import Timing
@@ -173,9 +173,13 @@ class World:
     @contextlib.asynccontextmanager
     async def others_running(self) -> AsyncIterator[None]:
         crm = Crm(self.store, self.paths.run / SOCKET, timing=FAST, on_event=lambda event: None)
+        async with cancelled_at_the_end(crm.run(), self.agent().run()):
+            yield
+
+    def agent(self) -> GuestAgent:
         archive = Archive(self.paths.log)
         archive.prepare()
-        agent = GuestAgent(
+        return GuestAgent(
             self.store,
             self.guests,
             TaskRunner(lambda: "n1", archive, lambda: None, lambda *entry: None),
@@ -183,8 +187,6 @@ class World:
             Followers(),
             cluster_log=lambda text, severity: self.log.append(text),
         )
-        async with cancelled_at_the_end(crm.run(), agent.run()):
-            yield
 
     def state(self) -> State | None:
         status = read_status(self.store).resources.get("vm:100")
@@ -437,6 +439,55 @@ async def test_without_a_manager_an_lrm_disarms_only_after_the_store_has_its_wai
     async with world.running():
         await until(lambda: not waivers.read(world.store, ["n1"]) and world.device.received[-1] != "close")
         assert world.guests.starts == 1
+
+
+@pytest.mark.parametrize("reason", [Leaving.REBOOT, Leaving.POWER_OFF])
+async def test_a_node_that_shuts_down_stays_armed_while_a_guest_is_arriving(
+    world: World, monkeypatch: Patch, reason: Leaving
+) -> None:
+    async def detect() -> Leaving:
+        return reason
+
+    monkeypatch.setattr(lrm_module, "detect_exit_reason", detect)
+    monkeypatch.setattr(agent_module, "RETRY_S", 0.05)
+    monkeypatch.setattr(Crm, "_is_leader", lambda self: False)
+    arriving = ManagerStatus({"vm:100": Status(State.MIGRATE, "n2", "1", "n1", seen=True)})
+    await world.store.write(status_file.FILE, status_file.render_status(arriving, "n2", 1))
+    await world.configure("vm: 100\n")
+    world.guests.is_busy = True
+    async with world.running() as lrm:
+        await until(lambda: bool(world.device.received))
+        leaving = asyncio.create_task(lrm.leave())
+        await until(lambda: leaving.done() or world.guests.refusals > 5)
+        assert not leaving.done() and "close" not in world.device.received
+        world.guests.is_busy = False
+        await leaving
+
+
+async def test_the_clusters_shutdown_disarms_no_node_on_which_a_rollback_may_start_a_guest(
+    world: World, monkeypatch: Patch
+) -> None:
+    monkeypatch.setattr(agent_module, "RETRY_S", 0.05)
+    async with world.running():
+        await world.configure("vm: 100\n")
+        await until(lambda: world.guests.started == {100})
+        await world.store.publish(closing.CLUSTER_KEY, closing.BUSY)
+        world.guests.is_busy = True
+        world.guests.change(100, False)
+        await until(lambda: "close" in world.device.received or world.guests.refusals > 5)
+        assert "close" not in world.device.received
+        world.guests.is_busy = False
+        await until(lambda: "close" in world.device.received)
+
+
+@pytest.mark.parametrize("mode", [Mode.RESTART, Mode.SHUTDOWN])
+async def test_no_guest_moves_to_a_node_whose_lrm_is_leaving(
+    world: World, monkeypatch: Patch, mode: Mode
+) -> None:
+    monkeypatch.setattr(agent_module, "PROTECTION_TIMEOUT_S", 0.1)
+    await world.store.publish(reports.LRM, reports.encode(reports.LrmReport("active", mode, 1)))
+    with pytest.raises(KvorumError, match="is not ready"):
+        await world.agent()._wait_until_protected("n1")
 
 
 async def test_a_restarted_lrm_takes_up_its_guests_and_their_lease(world: World) -> None:

@@ -8,13 +8,16 @@ import msgspec
 import pytest
 
 from kvorum.ha import agent
+from kvorum.ha.admission import outlook
 from kvorum.ha.agent import Agent, Leaving, Policy
 from kvorum.ha.ballots import Ballot
 from kvorum.ha.closing import BUSY, DONE, must_wait_for
 from kvorum.ha.daemons import wire
 from kvorum.ha.departure import Departures
 from kvorum.ha.heartbeat import Beat, Going, Incarnation
-from kvorum.ha.model import ManagerStatus, Mode, NodeState, Resource, State, Status
+from kvorum.ha.manager import decide
+from kvorum.ha.model import MOVING, ManagerStatus, Mode, Node, NodeState, Resource, State, Status
+from kvorum.ha.round import Facts
 from kvorum.ha.timing import Timing
 
 RUN = Incarnation(1, 1)
@@ -73,3 +76,26 @@ def test_in_the_clusters_shutdown_only_the_policy_freeze_makes_guests_wait(polic
     assert paused.mode is (Mode.RESTART if freezes else Mode.ACTIVE)
     assert agent.leave(paused, Leaving.POWER_OFF, policy).mode is (Mode.RESTART if freezes else Mode.SHUTDOWN)
     assert agent.with_mode(replace(paused, is_paused=False), STATUS).mode is Mode.ACTIVE
+
+
+@pytest.mark.parametrize("state", sorted(MOVING))
+def test_an_lrm_that_stops_is_not_done_while_a_guest_moves_to_its_node(state: State) -> None:
+    moving = replace(STATUS, resources={"vm:1": Status(state, "n1", "1", "n2", seen=True)})
+    assert not agent.may_end(agent.leave(Agent("n2"), Leaving.RESTART, Policy.CONDITIONAL), moving, ())
+    assert agent.may_end(agent.leave(Agent("n3"), Leaving.RESTART, Policy.CONDITIONAL), moving, ())
+
+
+@pytest.mark.parametrize("is_member", [True, False])
+def test_no_lagging_replica_replaces_intact_disks_while_their_node_cannot_run_the_guest(
+    is_member: bool,
+) -> None:
+    lagging = {"vm:1": Resource("vm:1", node="n1", copies={"n2": 1.0}, lags={"n2": 5.0}, is_intact=True)}
+    nodes = {name: Node(name) for name in NODES}
+    states = {**STATUS.nodes, "n1": NodeState.MAINTENANCE}
+    waiting = ManagerStatus({"vm:1": Status(State.RECOVERY, "n1", "1")}, states)
+    leaving = {**nodes, "n1": Node("n1", is_member, silent=not is_member, mode=Mode.MAINTENANCE)}
+    decisions = decide(waiting, Facts(leaving, lagging))
+    assert not decisions.takeovers
+    assert ("fence-confirm" in decisions.waiting["vm:1"].sentence) is not is_member
+    assert [each.target for each in decide(waiting, Facts(nodes, lagging)).takeovers] == ["n1"]
+    assert not outlook(STATUS, Facts(nodes, lagging), "n1").moves

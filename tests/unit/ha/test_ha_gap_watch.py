@@ -8,6 +8,7 @@ from typing import Any
 
 from kvorum.corosync import ConfiguredNode, new_cluster
 from kvorum.guests import config_path
+from kvorum.ha import closing
 from kvorum.ha.gap_watch import GapWatch
 from kvorum.ha.model import Mode
 from kvorum.ha.prospects import DEVICE_KEY, Prospects
@@ -83,3 +84,28 @@ async def test_a_user_is_warned_only_about_what_the_user_may_audit() -> None:
     await cluster.write(config_path("n1", 100), "usb0: host=1-2\n")
     (warning,) = tenant()
     assert warning.startswith("vm:100 can't migrate") and not stranger()
+
+
+async def test_a_warning_says_nothing_about_another_tenants_guest() -> None:
+    cluster = Cluster("n1", "n2", "n3")
+    await cluster.vote(3)
+    await cluster.write(config_path("n1", 101), "usb0: host=1-2\n")
+    await cluster.write("ha/resources.cfg", "vm: 100\n\nvm: 101\n")
+    tenant, owner = cluster.observe("/vms/100"), cluster.observe("/vms/100", "/vms/101")
+    await cluster.write(
+        "ha/rules.cfg", "resource-affinity: r\n\tresources vm:100,vm:101\n\taffinity positive\n"
+    )
+    (warning,) = tenant()
+    assert warning.startswith("vm:100 can't migrate") and "101" not in warning and "usb0" not in warning
+    assert "together with vm:101" in owner()[0]
+
+
+async def test_no_guest_is_promised_to_a_node_that_shuts_down() -> None:
+    cluster = Cluster("n1", "n2", "n3")
+    await cluster.vote(3)
+    prospects = Prospects(cluster)
+    cluster.values[LRM]["n2"] = encode(LrmReport("idle", Mode.SHUTDOWN, 1))
+    assert prospects.outlooks()[0].moves == {"vm:100": "n3"}
+    cluster.values[closing.CLUSTER_KEY] = {"n3": closing.BUSY}
+    await cluster.write(closing.record_path("n1"), "{}")
+    assert not prospects.outlooks()[0].moves and not Gaps(cluster, prospects).find()

@@ -41,3 +41,15 @@ def test_a_guest_that_must_start_later_does_not_wait_for_an_earlier_delay() -> N
     waiting = guests("order=1,up=600", "order=2")
     queue = started(advance(StartQueue(), {"vm:100": waiting["vm:100"]}, 0, 4), "vm:100", 1)
     assert "vm:101" in advance(queue, {"vm:101": waiting["vm:101"]}, 2, 4).admitted
+
+
+def test_a_guest_that_keeps_crashing_delays_the_others_only_once() -> None:
+    both = guests("order=1,up=60", "order=2")
+    queue, later = StartQueue(), {"vm:101": both["vm:101"]}
+    for now in (0, 20, 40):
+        queue = advance(started(advance(queue, both, now, 4), "vm:100", now), later, now, 4)
+        assert not queue.admitted
+    queue = advance(queue, later, 61, 4)
+    assert "vm:101" in queue.admitted
+    queue = started(advance(advance(queue, {}, 62, 4), both, 900, 4), "vm:100", 900)
+    assert not advance(queue, later, 901, 4).admitted

@@ -28,7 +28,7 @@ from kvorum.ha.changes import read_status
 from kvorum.ha.daemons.facts import GuestFacts
 from kvorum.ha.daemons.link import Grant, Link, LogText, Need, connected
 from kvorum.ha.followers import Followers, SharedLog
-from kvorum.ha.model import ManagerStatus, Request, Resource, State, Usage, sid_of, vmid_of
+from kvorum.ha.model import ManagerStatus, Mode, Request, Resource, State, Usage, sid_of, vmid_of
 from kvorum.ha.reports import FailedJob, LrmReport
 from kvorum.ha.start_queue import StartQueue, advance, started
 from kvorum.ha.status_file import FILE as MANAGER_STATUS
@@ -143,7 +143,7 @@ class GuestAgent:
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(
                         RETRY_S
-                        if self._retry_at or self._starts.holds_back or self._agent.is_paused
+                        if self._retry_at or self._starts.holds_back or self._is_going_down()
                         else REPORT_S
                     ):
                         await self._changed.wait()
@@ -177,13 +177,17 @@ class GuestAgent:
         resources = self._facts.resources(placed=False)
         running = {sid_of(vmid) for vmid in self._guests.running()}
         self._note_departures()
-        if self._agent.leaving is not None or self._agent.is_paused:
+        if self._is_going_down():
             running |= self._jobs.keys()  # a job that has begun may still start or move its guest
         self._agent = decisions.with_mode(self._agent, status)  # the mode decides whether a lease is needed
-        needed = decisions.needs_lease(self._agent, status, running)
-        frozen = self._agent.leaving is not None and decisions.may_end(self._agent, status, running)
+        busy = self._busy_guests(status)
+        arriving = {sid for sid in busy if status.resources[sid].target == self._store.node}
+        # A rollback may start a guest again, although the paused agent would not.
+        expected = running | busy if self._agent.is_paused and not self._released else running
+        needed = decisions.needs_lease(self._agent, status, expected)
+        frozen = self._agent.leaving is not None and decisions.may_end(self._agent, status, running, arriving)
         self._version = self._facts.version(resources)
-        runs = any(sid in running for sid in status.resources)
+        runs = bool(arriving) or any(sid in running for sid in status.resources)
         if needed and not frozen:
             self._released = False
         elif not self._released:
@@ -200,6 +204,17 @@ class GuestAgent:
         self._failed = {sid: failed for sid, failed in self._failed.items() if sid in here}
         managed = {sid for sid, resource in resources.items() if resource.request is not Request.IGNORED}
         await self._report(needed, running - managed)
+
+    def _busy_guests(self, status: ManagerStatus) -> set[str]:
+        """Returns the resources on which an operation runs here, if the node or its LRM is going down."""
+        if not self._is_going_down():
+            return set()
+        node = self._store.node
+        here = (sid for sid, entry in status.resources.items() if node in (entry.node, entry.target))
+        return {sid for sid in here if self._guests.busy(vmid_of(sid))}
+
+    def _is_going_down(self) -> bool:
+        return self._agent.leaving is not None or self._agent.is_paused
 
     def _in_start_order(self, jobs: list[Job]) -> list[Job]:
         """Returns ``jobs`` without the starts whose turn has not come yet."""
@@ -369,7 +384,7 @@ class GuestAgent:
         """Wait until ``node`` has a lease and an armed watchdog. Raises ``KvorumError`` after a timeout."""
         for _ in range(round(PROTECTION_TIMEOUT_S / POLL_S)):
             report = reports.lrm_reports(self._store).get(node)
-            if report is not None and report.state == "active":
+            if report and report.state == "active" and report.mode not in (Mode.RESTART, Mode.SHUTDOWN):
                 return
             await asyncio.sleep(POLL_S)  # poll, because the store signals no change of published values
         raise KvorumError(

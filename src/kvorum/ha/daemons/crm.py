@@ -310,13 +310,12 @@ class Crm:
                 results=report.results,
                 powered_off=self._power.off.get(name, 0),
             )
-            is_closing = report.mode is Mode.SHUTDOWN or bool(closing.cluster_closers(self._store))
             nodes[name] = replace(
                 node,
                 member=node.member and has_lrm,
                 capacity=report.capacity,
                 unmanaged_usage=report.unmanaged_usage,
-                has_watchdog=not (report.watchdog.problem or node.has_waiver or is_closing),
+                has_watchdog=self._facts.can_arm(name, report),
             )
         return nodes
 

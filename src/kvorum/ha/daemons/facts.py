@@ -22,8 +22,9 @@ from kvorum.ha.config import GROUPS, RESOURCES
 from kvorum.ha.daemons import records, waivers
 from kvorum.ha.daemons.fit import FitFacts
 from kvorum.ha.daemons.replicas import ReplicaFacts
-from kvorum.ha.model import NOTHING, Request, Resource, Usage, sid_of, vmid_of
+from kvorum.ha.model import NOTHING, Mode, Request, Resource, Usage, sid_of, vmid_of
 from kvorum.ha.placement import Scheduler
+from kvorum.ha.reports import LrmReport
 from kvorum.ha.rules import obey_group
 from kvorum.ha.status_file import FILE as MANAGER_STATUS
 from kvorum.ha.timing import Timing
@@ -63,7 +64,8 @@ class GuestFacts:
             copies = self.replicas.copies(vmid_of(sid), file) if placed else None
             fit = self.fits.fit(vmid_of(sid), file, cluster) if cluster is not None else resources[sid].fit
             own_age, stays_off = resources[sid].max_replica_age, resources[sid].request is not Request.STARTED
-            minds_age = stays_off or own_age is not None or default_age is not None
+            is_intact = bool(copies) and self.has_left_in_order(node)
+            minds_age = stays_off or is_intact or own_age is not None or default_age is not None
             resources[sid] = replace(
                 resources[sid],
                 node=node,
@@ -72,12 +74,10 @@ class GuestFacts:
                 copies=copies,
                 max_replica_age=default_age if own_age is None else own_age,
                 lags=self.replicas.lags(vmid_of(sid), node, lost_at) if copies and minds_age else {},
+                is_intact=is_intact,
                 fit=fit,
                 revision=file.version,
             )
-            if copies and self._has_left_in_order(node):
-                lagging = frozenset(self.replicas.lags(vmid_of(sid), node, lost_at))
-                resources[sid] = replace(resources[sid], outdated=lagging)
         for guests in read_records(self._store).values() if measured else ():
             for record in guests:
                 if record.status == "running" and (sid := sid_of(record.vmid)) in resources:
@@ -98,12 +98,18 @@ class GuestFacts:
         record, last_heartbeat = self._store.read(records.path(node)), time.time() - silent_s
         return last_heartbeat if record is None else min(last_heartbeat, record.mtime + Timing().fenced)
 
-    def _has_left_in_order(self, node: str) -> bool:
+    def has_left_in_order(self, node: str) -> bool:
         """Returns whether a node has a shutdown record, or a waiver.
 
         A node that is the last to shut down has no quorum to write the record, but has written a waiver.
         """
-        return any(self._store.read(path) for path in (closing.record_path(node), waivers.path(node)))
+        paths = (closing.record_path(node), waivers.path(node))
+        return any(map(self._store.read, paths)) and node in self._store.membership.nodes
+
+    def can_arm(self, node: str, report: LrmReport) -> bool:
+        """Returns the value for ``Node.has_watchdog``. A node that shuts down or has a waiver doesn't arm."""
+        is_closing = report.mode is Mode.SHUTDOWN or closing.cluster_closers(self._store)
+        return not (report.watchdog.problem or is_closing or self._store.read(waivers.path(node)))
 
     def scheduler(self) -> Scheduler:
         """Returns the scheduler's options in datacenter.cfg."""

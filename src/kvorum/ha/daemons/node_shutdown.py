@@ -41,13 +41,14 @@ LONG_TASKS = frozenset(
     {"vzdump", "qmclone", "qmmove", "qmimport", "qmrestore", "restoretest", "replicatest", "replicaclone"}
 )
 """The types of the tasks that a shutdown cancels. They can keep a guest or its disks busy for hours."""
-REPLICATE_S = 300.0
-"""The time limit for each last run, in seconds."""
+REPLICATE_S, REPLICATE_ALL_S = 300.0, 600.0
+"""The time limits for each last run and for all of them. systemd forces a node off after 30 minutes."""
 GRACE_S = 3.0
 """How long a node waits for other nodes to say that they shut down too. A UPS doesn't reach all at once."""
 WAIT_S = 600.0
 """How long a node waits for other nodes that shut down at the same time."""
 POLL_S = 0.25
+_TOO_LATE = "the time for its last run is up"
 
 
 class NodeShutdown:
@@ -103,16 +104,17 @@ class NodeShutdown:
         """Run each job of this node's guests whose replica lacks something. A failure is a warning."""
         nodes = owners(self._store.guests())
         own = [job for job in jobs(self._store).values() if nodes.get(job.vmid) == self._store.node]
+        end = time.monotonic() + REPLICATE_ALL_S
 
         async def run_jobs(vmid: int, log: TaskLog) -> None:
             for job in own:
-                if job.vmid == vmid and not job.removing and (reason := await self._catch_up(job, log)):
+                if job.vmid == vmid and not job.removing and (reason := await self._catch_up(job, log, end)):
                     log.warn(f"The replica of VM {vmid} on node '{job.target}' is not up to date: {reason}")
 
         await walk(sorted({job.vmid for job in own}), WORKERS, run_jobs, log)
 
-    async def _catch_up(self, job: Job, log: TaskLog) -> str:
-        """Bring a job's replica up to date. Returns why that failed, or ""."""
+    async def _catch_up(self, job: Job, log: TaskLog, end: float) -> str:
+        """Bring a job's replica up to date before ``end``. Returns why that failed, or ""."""
         state, membership = self._freshness.of_job(job), self._store.membership
         if state is None or state.has_everything:
             return ""
@@ -122,15 +124,17 @@ class NodeShutdown:
             return "that node is offline"
         if not membership.quorate:
             return "the cluster has no quorum"
+        if (left_s := end - time.monotonic()) <= 0:
+            return _TOO_LATE
         try:
-            async with asyncio.timeout(REPLICATE_S):
+            async with asyncio.timeout(min(REPLICATE_S, left_s)):
                 try:
                     await self._runner.run(job.id, log.line)
                 except KvorumError:
                     await asyncio.sleep(closing.REFRESH_S)  # a cancelled task may still be cleaning up
                     await self._runner.run(job.id, log.line)
         except TimeoutError:
-            return f"the last run took longer than {REPLICATE_S:g} s"
+            return _TOO_LATE
         except KvorumError as error:
             return str(error)
         return ""
