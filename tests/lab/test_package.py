@@ -223,6 +223,17 @@ def test_an_aborted_removal_starts_the_daemons_again(machine: Path, systemd_call
         assert started_units(systemd_calls) == SERVICES, action
 
 
+def test_an_upgrade_replaces_the_ha_manager_before_pvedaemon_announces_new_features(
+    machine: Path, systemd_calls: Path
+) -> None:
+    in_root(machine, ["dpkg", "--install", "/kvorum.deb"], "install")
+    (machine / "dev/fuse").touch()
+    in_root(machine, ["/var/lib/dpkg/info/kvorum.postinst", "configure", "0.2.0"], "upgrade")
+    lines = [line.split() for line in systemd_calls.read_text().splitlines()]
+    restarted = [words[2].removesuffix(".service") for words in lines if words[1].endswith("restart")]
+    assert restarted == ["pve-cluster", "pve-ha-crm", "pvedaemon", "pveproxy", "spiceproxy", "pve-ha-lrm"]
+
+
 def test_purge_warns_if_the_server_still_votes_in_a_cluster(machine: Path) -> None:
     in_root(machine, ["dpkg", "--install", "/kvorum.deb"], "install")
     nodes = "".join(f"  node {{\n    nodeid: {number}\n  }}\n" for number in (1, 2))

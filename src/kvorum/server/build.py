@@ -264,7 +264,9 @@ def build(
     marks, requirements = Marks(store), Requirements(store, storages)
     closing = Closing(store)
     guests: _Guests = _guests(
-        base, machine, lambda: [closing, ha, marks, requirements, replication.takeovers]
+        base,
+        machine,
+        lambda: [closing, ha, services.get(GuestAgent), marks, requirements, replication.takeovers],
     )
     notifications = _notifications(base, machine)
     replication: _Replication = _replication(base, guests, marks, ha, notifications)
@@ -522,7 +524,7 @@ def _ha(
         followers,
         cluster_log=lambda text, severity: base.cluster_log.note(ROOT, text, severity),
     )
-    return ha_service.running(agent, gaps, shutdown)
+    return ha_service.running(services.add(GuestAgent, agent), gaps, shutdown)
 
 
 def _node(

@@ -12,6 +12,7 @@ from three_nodes import NAMES, Node, Task, ThreeNodes, until
 from kvorum.core.errors import KvorumError, NoQuorum, PermissionDenied
 from kvorum.core.features import Advertised, render_version_file, version_file_path
 from kvorum.guests import GuestManager
+from kvorum.guests.migration.target import Incoming
 from kvorum.ha import closing, reports
 from kvorum.ha.agent import Leaving
 from kvorum.ha.daemons import lrm, node_shutdown, waivers
@@ -211,3 +212,22 @@ async def test_ha_goes_on_after_the_clusters_shutdown_was_cancelled(three_nodes:
     await three_nodes["n2"].kill()
     with pytest.raises(NoQuorum, match="shutdown -h now"):
         await three_nodes.call("POST", SHUTDOWN)
+
+
+async def test_a_node_that_has_disarmed_refuses_a_migration_that_was_about_to_begin(
+    three_nodes: ThreeNodes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await three_nodes.create(100, scsi0="shared:0.01")
+    await three_nodes.manage(100)
+    target = three_nodes["n2"]
+    incoming = target.service(Incoming)
+    prepare = incoming.prepare
+
+    async def prepare_late(request):
+        await target.stop_ha()
+        return await prepare(request)
+
+    monkeypatch.setattr(incoming, "prepare", prepare_late)
+    order = await three_nodes.call("POST", "/nodes/n1/qemu/100/migrate", {"target": "n2", "online": 1})
+    assert "its watchdog would not protect VM 100" in (await three_nodes.wait(order)).status
+    assert three_nodes.runs_on(100) == "n1" and target.service(GuestManager).running(100) is None

@@ -30,6 +30,9 @@ class Participant:
     def check(self, operation: Operation) -> None:
         """Raise ``KvorumError`` to refuse the operation. Changes nothing."""
 
+    def check_arrival(self, vmid: int) -> None:
+        """Raise ``KvorumError`` to refuse a running guest that migrates here. Its QEMU already waits."""
+
     def take_over(self, operation: Operation) -> Work | None:
         """Returns a task that replaces the operation, or ``None``. Changes nothing."""
         return None
@@ -128,6 +131,11 @@ class Gate:
         except KvorumError as error:
             error.meaning(Failure.NEVER)
             raise
+
+    def check_arrival(self, vmid: int) -> None:
+        """Raise ``KvorumError`` if a participant refuses a running guest that migrates to this node."""
+        for participant in self._participants():
+            participant.check_arrival(vmid)
 
     def take_over(self, operation: Operation) -> Work | None:
         """Returns the task of the participant that takes the operation over, or ``None``."""

@@ -113,6 +113,8 @@ class Incoming:
         try:
             await self._preparation.make_disks(session)
             answer = await self._preparation.listen(session)
+            if request.online:
+                self._manager.gate.check_arrival(request.vmid)
             self._start_watcher(session, locked=False)
         except BaseException:
             await asyncio.shield(self._roll_back(session, source_has_disks=True))

@@ -21,6 +21,7 @@ import psutil
 
 from kvorum.core.errors import Failure, KvorumError
 from kvorum.core.waiting import until_first
+from kvorum.guests.gate import Participant
 from kvorum.ha import agent as decisions
 from kvorum.ha import closing, reports
 from kvorum.ha.agent import Action, Agent, Job, Leaving
@@ -78,7 +79,7 @@ class Guests(Protocol):
         """Note whether the node is shutting down or rebooting. Tasks that would delay it are cancelled."""
 
 
-class GuestAgent:
+class GuestAgent(Participant):
     """The agent in pvedaemon that starts, stops and moves this node's guests for the HA manager."""
 
     def __init__(
@@ -125,6 +126,22 @@ class GuestAgent:
                     async with connected(self._socket) as link:
                         await self._serve_link(link)
                 await asyncio.sleep(RETRY_S)  # poll, because no event signals that the LRM is back
+
+    def check_arrival(self, vmid: int) -> None:
+        """Refuse a guest that HA moves here, if this node may have disarmed its watchdog.
+
+        The source checks this node's report first, but the node may begin to go down right afterwards. Once
+        the guest has passed this check, its waiting QEMU keeps the watchdog armed (``_busy_guests``).
+        """
+        if sid_of(vmid) not in self._facts.resources(placed=False):
+            return
+        entry = read_status(self._store).resources.get(sid_of(vmid))
+        is_leaving = self._is_going_down() or self._grant.leaving or self._grant.has_waiver
+        if entry is not None and entry.target == self._store.node and (is_leaving or self._released):
+            raise KvorumError(
+                f"Node '{self._store.node}' or its HA service is shutting down, so its watchdog would not "
+                f"protect VM {vmid}."
+            ).meaning(Failure.TRY_AGAIN)
 
     async def _watch(self, changes: AsyncIterator[object]) -> None:
         async for _ in changes:
