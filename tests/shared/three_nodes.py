@@ -282,6 +282,7 @@ class Node(Peers):
         request = asyncio.create_task(handle())
         self._requests.add(request)
         request.add_done_callback(self._requests.discard)
+        request.add_done_callback(_report_crash)
         await asyncio.wait([request], timeout=timeout)
         if not request.done():
             raise DeadlineExceeded(f"node '{self.name}' did not answer '{verb} {path}' within {timeout:g} s")
@@ -296,6 +297,13 @@ class Node(Peers):
             raise Unreachable(f"can't reach node '{node}'")
         identity = Identity(f"{self.name}@node", node=self.name)
         return await self._cluster[node].answer(identity, verb, path, parameters, max(timeout, DEADLINE_S))
+
+
+def _report_crash(request: asyncio.Task[object]) -> None:
+    """Log a request's unexpected exception. An ordinary error is an answer, also if its caller has left."""
+    error = None if request.cancelled() else request.exception()
+    if error is not None and not isinstance(error, KvorumError):
+        log.error("a request has crashed", exc_info=error)
 
 
 async def _read_all(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
