@@ -15,7 +15,7 @@ async def status(request: web.Request) -> web.Response:
     world = request.app[WORLD]
     ha = world.ha
     rows: list[Json] = [{"id": "quorum", "type": "quorum", "node": "pve", "status": "OK", "quorate": 1}]
-    if ha.agents:
+    if ha.agents and ha.resources:
         master = min(ha.agents)
         rows.append(
             {"id": "master", "type": "master", "node": master, "status": f"{master} (active, {_TIME})"}
@@ -106,6 +106,7 @@ async def change(request: web.Request) -> web.Response:
     settings, form = ha.resources[request.match_info["sid"]], dict(await request.post())
     expect_digest(settings, form)
     form.pop("digest", None)
+    settings.pop(str(form.pop("delete", "")), None)
     settings.update(form)
     return data(None)
 

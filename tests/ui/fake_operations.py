@@ -28,6 +28,10 @@ async def power(request: web.Request) -> web.Response:
     return data(None)
 
 
+async def shut_cluster_down(request: web.Request) -> web.Response:
+    return data(request.app[WORLD].begin("pve", "clustershutdown", "", [], lambda: None))
+
+
 async def maintenance(request: web.Request) -> web.Response:
     form, nodes = await request.post(), request.app[WORLD].ha.in_maintenance
     (nodes.add if form["enable"] == "1" else nodes.discard)(str(form["node"]))
@@ -81,6 +85,7 @@ def add_routes(app: web.Application, api: str) -> None:
     app.router.add_post(f"{api}/cluster/bulk-action/guest/{{action}}", bulk)
     app.router.add_post(f"{node}/status", power)
     app.router.add_post(f"{api}/kvorum/cluster/ha/maintenance", maintenance)
+    app.router.add_post(f"{api}/kvorum/cluster/shutdown", shut_cluster_down)
     app.router.add_get(f"{api}/pools", pools)
     for verb in ("POST", "PUT", "DELETE"):
         app.router.add_route(verb, f"{api}/pools", change_pool)

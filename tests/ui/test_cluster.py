@@ -454,7 +454,7 @@ class TestTreeMenu:
         expect(menu.get_by_role("menuitem")).to_have_text(
             [
                 *("Start", "Shutdown", "Reboot", "Stop", "Reset", "Migrate…"),
-                *("Hibernate", "Manage HA…", "Clone…", "Convert to template…", "Delete…"),
+                *("Hibernate", "Protect…", "Manage HA…", "Clone…", "Convert to template…", "Delete…"),
             ]
         )
         expect(menu.get_by_role("menuitem", name="Start")).to_be_disabled()

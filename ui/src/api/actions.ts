@@ -53,6 +53,9 @@ export async function powerNode(node: string, command: "reboot" | "shutdown"): P
   await callAndRefresh("POST", `${nodePath(node)}/status`, { command });
 }
 
+/** Starts the task that shuts down all guests and nodes, and returns the task's UPID. */
+export const shutDownCluster = (): Promise<string> => callAndRefresh("POST", "/kvorum/cluster/shutdown");
+
 /** Stops a running task. */
 export async function stopTask(node: string, upid: string): Promise<void> {
   await callAndRefresh("DELETE", taskPath(node, upid));

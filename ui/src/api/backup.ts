@@ -8,6 +8,7 @@ import { nodePath } from "./paths";
 import type { Flag } from "./types";
 
 const POLL_MS = 15_000;
+const ALL_POLL_MS = 60_000;
 
 /** A storage, and the node through which the page reads it. */
 export interface BackupLocation {
@@ -40,10 +41,10 @@ export const takesBackups = (storages: readonly StorageRow[]): readonly string[]
   storages.filter(({ content }) => content.split(",").includes("backup")).map(({ storage }) => storage);
 
 /**
- * Returns a guest's backups on the given storages.
+ * Returns the backups on the given storages: those of one guest, or of all.
  * If one storage does not answer, the others are still listed.
  */
-export const useBackups = (vmid: number, locations: readonly BackupLocation[]) =>
+export const useBackups = (vmid: number | undefined, locations: readonly BackupLocation[]) =>
   useQuery({
     queryKey: ["backups", vmid, locations],
     queryFn: async (): Promise<Backups> => {
@@ -57,10 +58,13 @@ export const useBackups = (vmid: number, locations: readonly BackupLocation[]) =
         silent: locations.filter((_, index) => answers[index]?.status === "rejected"),
       };
     },
-    refetchInterval: POLL_MS,
+    refetchInterval: vmid === undefined ? ALL_POLL_MS : POLL_MS,
   });
 
-async function listBackups(vmid: number, { node, storage }: BackupLocation): Promise<BackupRow[]> {
+async function listBackups(
+  vmid: number | undefined,
+  { node, storage }: BackupLocation,
+): Promise<BackupRow[]> {
   const path = `${nodePath(node)}/storage/${encodeURIComponent(storage)}/content`;
   const rows = await call<BackupVolume[]>("GET", path, { content: "backup", vmid });
   return rows.map((row) => ({ ...row, node }));

@@ -34,6 +34,13 @@ export const jobPath = (id: string): string => `${PATH}/${encodeURIComponent(id)
 
 export const addJob = (settings: Parameters) => callAndRefresh("POST", PATH, settings);
 export const changeJob = (id: string, settings: Parameters) => callAndRefresh("PUT", jobPath(id), settings);
+
+/** Adds a VM to the list of a job's VMs. */
+export async function addToJob(id: string, vmid: number): Promise<void> {
+  const job = await call<BackupJob>("GET", jobPath(id));
+  await changeJob(id, { vmid: `${job.vmid},${vmid}`, digest: job.digest?.toString() });
+}
+
 export const removeJob = (id: string) => callAndRefresh("DELETE", jobPath(id));
 
 /**

@@ -23,6 +23,7 @@ export interface StorageRow {
   type: string;
   content: string;
   avail?: number;
+  shared?: Flag | boolean;
   active?: Flag | boolean;
 }
 

@@ -67,6 +67,8 @@ export interface HaResource {
   sid: string;
   state: string;
   group?: string;
+  /** In seconds. */
+  max_replica_age?: number;
   max_restart?: number;
   max_relocate?: number;
   comment?: string;
@@ -132,11 +134,13 @@ const NO_OUTLOOK: NodeOutlook[] = [];
  */
 const FENCING_POLL_MS = 2_000;
 
+export const readHaStatus = () => call<HaRow[]>("GET", "/cluster/ha/status/current");
+
 export const useHaStatus = (enabled = true) =>
   useQuery({
     enabled,
     queryKey: ["ha", "status"],
-    queryFn: () => call<HaRow[]>("GET", "/cluster/ha/status/current"),
+    queryFn: readHaStatus,
     refetchInterval: ({ state }) =>
       state.data?.some((row) => row["kvorum-fencing"] ?? row["kvorum-waits"]?.cause === "away")
         ? FENCING_POLL_MS
@@ -175,10 +179,16 @@ export const useClusterLog = (enabled: boolean) =>
   });
 const LOG_POLL_MS = 60_000;
 
-/** Starts the HA services on a node, now and at every boot. */
-export async function enableHa(node: string): Promise<void> {
-  await callAndRefresh("POST", `/kvorum${nodePath(node)}/ha/enable`);
+/** Starts the HA services on some nodes, now and at every boot. Throws one error for all nodes that fail. */
+export async function enableHaOn(nodes: readonly string[]): Promise<void> {
+  const answers = await Promise.allSettled(
+    nodes.map((node) => callAndRefresh("POST", `/kvorum${nodePath(node)}/ha/enable`)),
+  );
   refreshAfterReport();
+  const errors = answers.flatMap((answer, index) =>
+    answer.status === "rejected" ? [`${nodes[index] ?? ""}: ${(answer.reason as Error).message}`] : [],
+  );
+  if (errors.length > 0) throw new Error(errors.join("\n"));
 }
 
 function refreshAfterReport(): void {

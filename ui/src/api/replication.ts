@@ -106,6 +106,32 @@ export function useJobStates(nodes: readonly string[]) {
   };
 }
 
+/** A row of GET /kvorum/copies/ID. The kind `unknown` stands for a node that did not answer. */
+export interface CopyRow {
+  kind: "replica" | "restore-point" | "last-state" | "disks" | "unknown";
+  node: string;
+  copy?: string;
+  /** In Unix seconds; 0 if it is unknown. */
+  time?: number;
+  /** The keys of the disks that the copy lacks, and the word `snapshots`, with spaces between them. */
+  lacks?: string;
+  note?: string;
+}
+
+/** Returns the copies of a guest's disks on all nodes, the newest first. */
+export const useCopies = (vmid: number) =>
+  useLive<CopyRow[] | null>(["replication", "copies", vmid], `/kvorum/copies/${vmid}`, {
+    missing: null,
+    polled: true,
+  });
+
+/** Starts a guest from a copy on `node`, and confirms that the lost nodes are off. Returns the task's UPID. */
+export const recoverFrom = (node: string, vmid: number, copy: string): Promise<string> =>
+  callAndRefresh("POST", `/kvorum/nodes/${encodeURIComponent(node)}/copies/${vmid}/recover`, {
+    copy,
+    "source-is-off": 1,
+  });
+
 const SLOW_POLL_MS = 30_000;
 
 /** Returns a guest's enabled jobs; undefined while they are unknown. It polls only if there are jobs. */

@@ -138,7 +138,8 @@ export function JobsTab({ cluster }: { cluster: Cluster }) {
   );
 }
 
-function Result({ job, guests }: { job: BackupJob; guests: readonly Guest[] }) {
+/** The result of a job's last run. */
+export function Result({ job, guests }: { job: BackupJob; guests: readonly Guest[] }) {
   const { t, language } = useLanguage();
   const { failed, overdue, last } = lastResult(job, guests, useLastBackups().data ?? []);
   if (failed.length > 0) return <span className="kv-bad">{t.backupJobs.failed(labelsOf(failed))}</span>;
@@ -151,7 +152,7 @@ function Result({ job, guests }: { job: BackupJob; guests: readonly Guest[] }) {
 }
 
 /** Returns a VM's ID and name. */
-function nameOf(vmid: string, guests: readonly Guest[]): string {
+export function nameOf(vmid: string, guests: readonly Guest[]): string {
   const guest = guests.find((candidate) => String(candidate.vmid) === vmid);
   return guest ? `${vmid} ${guest.name}` : vmid;
 }

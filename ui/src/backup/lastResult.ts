@@ -28,7 +28,8 @@ export function lastResult(
   };
 }
 
-function covers(job: BackupJob, { vmid, node, resource }: Guest): boolean {
+/** Returns whether a job includes a guest. */
+export function covers(job: BackupJob, { vmid, node, resource }: Guest): boolean {
   const lists = (key: string) =>
     String(job[key] ?? "")
       .split(/[\s,;]+/)

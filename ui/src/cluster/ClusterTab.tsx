@@ -6,7 +6,9 @@ import { useClusterStatus, useConfiguredNodes, useQuorum } from "../api/live";
 import { useSession } from "../api/session";
 import { QuorumCard } from "../datacenter/QuorumCard";
 import { cautions, readQuorum } from "../datacenter/quorum";
+import { useProtectionText } from "../i18n/protection";
 import { useText } from "../i18n/text";
+import { useChangeRefusal } from "../shell/ListPanel";
 import { Act, Facts, Panel } from "../shell/parts";
 import type { Cluster } from "../tree/model";
 import { Certificate } from "./Certificate";
@@ -17,6 +19,7 @@ import { JoinDialog } from "./JoinDialog";
 import { readMembers, type Member } from "./members";
 import { MembersTable } from "./MembersTable";
 import { ExpectedDialog, LeaveDialog, RemoveDialog } from "./NodeDialogs";
+import { ShutdownDialog } from "./ShutdownDialog";
 import { VotesDialog } from "./VotesDialog";
 
 type DialogState =
@@ -35,6 +38,12 @@ export function ClusterTab({ cluster }: { cluster: Cluster }) {
   const local = members.find((member) => member.local) ?? members[0];
   const rootRefusal = session.state === "in" && session.user !== "root@pam" ? t.cluster.rootOnly : undefined;
   const refused = rootRefusal ?? (cluster.quorate ? undefined : t.cluster.needsQuorum);
+  const { shutdown } = useProtectionText();
+  const [shuttingDown, setShuttingDown] = useState(false);
+  const refusal = useChangeRefusal(cluster);
+  const shutdownRefusal = cluster.nodes
+    .map(({ name }) => refusal(`/nodes/${name}`, "Sys.PowerMgmt"))
+    .find(Boolean);
   const opener = (dialog: Exclude<DialogState, { member: Member }>["dialog"]) => () => setOpen({ dialog });
   const close = () => setOpen(undefined);
   return (
@@ -48,6 +57,7 @@ export function ClusterTab({ cluster }: { cluster: Cluster }) {
               <>
                 <Act name={t.information.open} primary onClick={opener("information")} />
                 <Act name={t.leave.open} refused={refused} onClick={opener("leave")} />
+                <Act name={shutdown.open} refused={shutdownRefusal} onClick={() => setShuttingDown(true)} />
               </>
             ) : (
               <>
@@ -103,6 +113,7 @@ export function ClusterTab({ cluster }: { cluster: Cluster }) {
           />
         </>
       )}
+      {shuttingDown && <ShutdownDialog cluster={cluster} onClose={() => setShuttingDown(false)} />}
       {open && local && (
         <OpenDialog
           open={open}

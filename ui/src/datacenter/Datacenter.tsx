@@ -16,6 +16,7 @@ import { NodesPanel, Summary } from "./Summary";
 /** These tabs are loaded lazily, because they have many dialogs that most sessions never open. */
 const ClusterTab = laterView(async () => (await import("../cluster/ClusterTab")).ClusterTab);
 const StoragesTab = laterView(async () => (await import("../storage/StoragesTab")).StoragesTab);
+const CoverageTab = laterView(async () => (await import("../protection/CoverageTab")).CoverageTab);
 const JobsTab = laterView(async () => (await import("../backup/JobsTab")).JobsTab);
 const JobsOverview = laterView(async () => (await import("../replication/JobsOverview")).JobsOverview);
 const HaTab = laterView(async () => (await import("../ha/HaTab")).HaTab);
@@ -62,6 +63,7 @@ export function Datacenter({ cluster, route }: { cluster: Cluster; route: Datace
     guests: guestsPanel,
     nodes: () => <NodesPanel cluster={cluster} hasActions />,
     storage: () => <StoragesTab cluster={cluster} />,
+    coverage: () => <CoverageTab cluster={cluster} />,
     backups: () => <JobsTab cluster={cluster} />,
     replication: () => <JobsOverview cluster={cluster} />,
     ha: () => <HaTab cluster={cluster} />,

@@ -1,5 +1,7 @@
 /** The nodes, with their state, load and votes. */
 
+import { nodePath } from "../api/paths";
+import { DayGraph } from "../graphs/DayGraph";
 import { useText } from "../i18n/text";
 import { duration } from "../i18n/units";
 import { useBeginNodeAction, useNodeChoices } from "../node/NodeActions";
@@ -30,6 +32,7 @@ export function NodesTable({ cluster, voters, hasActions }: Props) {
         [wide(t.column.state), ({ state }) => t.state[state]],
         [wide(t.column.address), ({ address }) => address],
         [t.column.cpu, ({ resource }) => resource?.cpu],
+        [wide(t.graphs.cpuDay)],
         [t.column.memory, ({ resource }) => resource?.mem],
         [wide(t.column.uptime), ({ resource }) => resource?.uptime],
         [{ name: t.column.votes, className: "kv-number kv-wide" }, ({ name }) => votes.get(name)],
@@ -76,6 +79,7 @@ function NodeLoad({ node }: { node: Node }) {
       <td>
         <CpuUsage share={resource?.cpu} cpus={resource?.maxcpu} />
       </td>
+      <td className="kv-wide">{resource && <DayGraph path={nodePath(node.name)} column="cpu" />}</td>
       <td>
         <ByteUsage name={t.fact.memory} used={resource?.mem} total={resource?.maxmem} />
       </td>

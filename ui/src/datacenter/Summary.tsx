@@ -1,4 +1,4 @@
-/** The summary: the problems, the quorum, the nodes, and what a failure would do or has done. */
+/** The summary: the problems, what a failure would do or has done, the nodes, the storages and the quorum. */
 
 import { useClusterStatus, useConfiguredNodes, useQuorum } from "../api/live";
 import { Failures } from "../ha/Failures";
@@ -6,20 +6,26 @@ import { usesHa } from "../ha/model";
 import { OutlookTable } from "../ha/Outlook";
 import { useText } from "../i18n/text";
 import { ProblemsPanel } from "../problems/ProblemsPanel";
+import { laterView } from "../shell/later";
 import { Panel } from "../shell/parts";
 import type { Cluster } from "../tree/model";
 import { NodesTable } from "./NodesTable";
 import { QuorumCard } from "./QuorumCard";
 import { readQuorum } from "./quorum";
+import { StoragesPanel } from "./StoragesPanel";
+
+const FirstSteps = laterView(async () => (await import("./FirstSteps")).FirstSteps);
 
 export function Summary({ cluster }: { cluster: Cluster }) {
   return (
     <div className="kv-stack">
       <ProblemsPanel cluster={cluster} />
-      <QuorumCard quorum={useCurrentQuorum()} cluster={cluster} />
-      <NodesPanel cluster={cluster} />
+      {cluster.guests.length <= 1 && <FirstSteps cluster={cluster} />}
       <OutlookTable cluster={cluster} />
       <Failures enabled={usesHa(cluster)} />
+      <NodesPanel cluster={cluster} />
+      <StoragesPanel cluster={cluster} />
+      <QuorumCard quorum={useCurrentQuorum()} cluster={cluster} />
     </div>
   );
 }

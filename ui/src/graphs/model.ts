@@ -44,3 +44,23 @@ export function topOf({ unit, lines, capacity }: Graph, samples: readonly Sample
   if (unit === "share") return [0.04, 0.2, 0.4, 1].find((top) => top >= peak) ?? peak;
   return 2 ** Math.max(12, Math.ceil(Math.log2(peak)));
 }
+
+/** Returns one column as shares of the column `capacity`, from 0 to 1. A gap stays a gap. */
+export function sharesOf(samples: readonly Sample[], key: string, capacity?: string): (number | null)[] {
+  return samples.map((sample) => {
+    const [value, total] = [sample[key], capacity === undefined ? 1 : sample[capacity]];
+    return typeof value === "number" && total ? Math.min(1, value / total) : null;
+  });
+}
+
+/** Returns the SVG path of the area below some shares. Each share is 1 wide, and the full height is 100. */
+export function outlineOf(shares: readonly (number | null)[]): string {
+  const pieces = shares.map((share, index) => {
+    if (share === null) return "";
+    const start = (shares[index - 1] ?? null) === null ? `M${index} 100` : "";
+    const end = (shares[index + 1] ?? null) === null ? "V100Z" : "";
+    // An idle node keeps a thin line, which tells it from a gap.
+    return `${start}V${Math.min(96, Math.round(100 - share * 100))}h1${end}`;
+  });
+  return pieces.join("");
+}

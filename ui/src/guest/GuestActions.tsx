@@ -130,6 +130,7 @@ function ActionDialog({ dialog, cluster, onConfirm, onClose }: ActionDialogProps
 /** The dialogs of the actions. Their code is not part of the page's first download. */
 const LAZY_DIALOGS = {
   migrate: laterDialog(async () => (await import("./MigrateDialog")).MigrateDialog),
+  protect: laterDialog(async () => (await import("../protection/ProtectDialog")).ProtectDialog),
   ha: laterDialog(async () => (await import("../ha/dialogs")).GuestDialog),
   clone: laterDialog(async () => (await import("./MoreDialogs")).CloneDialog),
   template: laterDialog(async () => (await import("./MoreDialogs")).TemplateDialog),

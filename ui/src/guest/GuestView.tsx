@@ -43,6 +43,10 @@ const OptionsTab = laterView(async () => (await import("../options/OptionsTab"))
 const SnapshotsTab = laterView(async () => (await import("../snapshots/SnapshotsTab")).default);
 const BackupTab = laterView(async () => (await import("../backup/BackupTab")).default);
 const ReplicationTab = laterView(async () => (await import("../replication/ReplicationTab")).default);
+const Recovery = laterView(async () => (await import("../replication/Recovery")).Recovery);
+
+/** The states in which HA itself is about to start the guest of a lost node. */
+const HA_RECOVERS = new Set(["started", "fence"]);
 
 /** The privileges that allow changes in each tab. Any one of them is enough. */
 const EDIT_PRIVILEGES: Partial<Record<Tab<"guest">, readonly string[]>> = {
@@ -100,6 +104,9 @@ export function GuestView({ guest: listedGuest, cluster, tab = "summary" }: Prop
         <ActionButtons guest={guest} cluster={cluster} />
       </header>
       {status.error && reachable && <Alert isInline variant="warning" title={status.error.message} />}
+      {!reachable && guest.state !== "template" && !HA_RECOVERS.has(guest.resource.hastate ?? "") && (
+        <Recovery guest={guest} cluster={cluster} />
+      )}
       <PlaceTabs route={{ view: "guest", vmid: guest.vmid, tab }} />
       {readOnly && (
         <Alert

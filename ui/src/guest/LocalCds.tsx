@@ -9,21 +9,14 @@ import { useText } from "../i18n/text";
 import { useAttempt } from "../shell/form";
 import { Act } from "../shell/parts";
 import type { Guest } from "../tree/model";
-import { localCds } from "./migration";
-import { printProperties, readProperties } from "./properties";
+import { localCds, withoutCds } from "./migration";
 
 export function LocalCds({ guest, check }: { guest: Guest; check: MigrationCheck | null | undefined }) {
   const t = useText();
   const config = useGuestConfig(guest.node, guest.vmid).data;
   const { failure, attempt } = useAttempt();
   const allowed = useRights()(`/vms/${guest.vmid}`, "VM.Config.CDROM");
-  const eject = (key: string) => {
-    const drive = { ...readProperties(String(config?.[key]), "file"), file: "none", size: undefined };
-    return setOptions(guest.node, guest.vmid, {
-      [key]: printProperties(drive, "file"),
-      digest: config?.digest,
-    });
-  };
+  const eject = (key: string) => setOptions(guest.node, guest.vmid, withoutCds(config ?? {}, [key]));
   return localCds(check, config).map(([key, volume]) => (
     <Alert
       key={key}

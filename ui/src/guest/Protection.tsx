@@ -6,9 +6,12 @@ import { useGuestJobs, type ReplicationRow } from "../api/replication";
 import { stateLabel } from "../ha/model";
 import { useLanguage } from "../i18n/text";
 import { dateAndTime } from "../i18n/units";
-import { Facts, Panel } from "../shell/parts";
+import { Act, Facts, Panel } from "../shell/parts";
 import { hrefOf } from "../shell/route";
-import type { Cluster, Guest } from "../tree/model";
+import { isHibernated, type Cluster, type Guest } from "../tree/model";
+import { privilegeFor } from "./choices";
+import { useGuestActions } from "./GuestActions";
+import { useRefusal } from "./refusal";
 
 export function Protection({ guest, cluster }: { guest: Guest; cluster: Cluster }) {
   const { t, language } = useLanguage();
@@ -16,6 +19,9 @@ export function Protection({ guest, cluster }: { guest: Guest; cluster: Cluster 
   const backup = useLastBackups().data?.find((row) => row.vmid === vmid);
   const canMove = cluster.nodes.length > 1;
   const jobs = useGuestJobs(guest, canMove && state !== "unknown");
+  const { begin } = useGuestActions();
+  const refused = useRefusal(guest, cluster)(privilegeFor("protect"));
+  const isOffered = state !== "template" && state !== "unknown" && !isHibernated(guest);
   const link = (tab: "backup" | "replication", text: string, look?: string): ReactNode => (
     <a key={text} className={`kv-line ${look ?? ""}`} href={hrefOf({ view: "guest", vmid, tab })}>
       {text}
@@ -42,7 +48,14 @@ export function Protection({ guest, cluster }: { guest: Guest; cluster: Cluster 
         ? t.guest.managed
         : stateLabel(hastate, t);
   return (
-    <Panel title={t.guest.protection}>
+    <Panel
+      title={t.guest.protection}
+      aside={
+        isOffered && (
+          <Act name={t.guest.protectThis} refused={refused} onClick={() => begin(guest, "protect")} />
+        )
+      }
+    >
       <Facts
         facts={[
           [t.tab.backup, backupFact()],

@@ -27,12 +27,12 @@ const clusterOf = (count: number): Cluster => ({
 });
 
 test.each([
-  ["stopped", 2, "start migrate ha clone template remove"],
-  ["running", 2, "shutdown reboot stop reset migrate hibernate ha clone"],
-  ["paused", 2, "resume shutdown reboot stop reset migrate hibernate ha clone"],
+  ["stopped", 2, "start migrate protect ha clone template remove"],
+  ["running", 2, "shutdown reboot stop reset migrate hibernate protect ha clone"],
+  ["paused", 2, "resume shutdown reboot stop reset migrate hibernate protect ha clone"],
   ["unknown", 2, "shutdown reboot stop reset migrate hibernate ha clone"],
   ["template", 2, "migrate clone remove"],
-  ["running", 1, "shutdown reboot stop reset hibernate ha clone"],
+  ["running", 1, "shutdown reboot stop reset hibernate protect ha clone"],
 ] as const)("a guest that is %s, in a cluster of %i nodes, offers: %s", (state, count, expected) => {
   const offered = choicesFor(guest(state), clusterOf(count)).filter(({ possible }) => possible);
   expect(offered.map(({ action }) => action).join(" ")).toBe(expected);

@@ -3,7 +3,7 @@
 import type { PowerAction } from "../api/actions";
 import { isHibernated, type Cluster, type Guest } from "../tree/model";
 
-export type GuestAction = PowerAction | "migrate" | "ha" | "clone" | "template" | "remove";
+export type GuestAction = PowerAction | "migrate" | "protect" | "ha" | "clone" | "template" | "remove";
 
 const IMMEDIATE_ACTIONS = ["start", "resume"] as const;
 export type ImmediateAction = (typeof IMMEDIATE_ACTIONS)[number];
@@ -34,7 +34,7 @@ export function choicesFor(guest: Guest, cluster: Cluster): Choice[] {
     possible,
     primary: action === startAction && !running,
     inMenu: MENU_ACTIONS.has(action),
-    privilege: PRIVILEGES[action] ?? "VM.PowerMgmt",
+    privilege: privilegeFor(action),
   });
   return [
     choice(startAction, startAction === "resume" || (!running && !isTemplate)),
@@ -44,6 +44,7 @@ export function choicesFor(guest: Guest, cluster: Cluster): Choice[] {
     choice("reset", running),
     choice("migrate", cluster.nodes.length > 1 && !hibernated),
     choice("hibernate", running),
+    choice("protect", !isTemplate && !hibernated && guest.state !== "unknown"),
     choice("ha", !isTemplate),
     choice("clone", !hibernated),
     choice("template", guest.state === "stopped" && !hibernated),
@@ -67,13 +68,24 @@ export function needsConfirmation(action: GuestAction): action is ConfirmedActio
   return CONFIRMED_ACTIONS.some((listed) => listed === action);
 }
 
-const MENU_ACTIONS: ReadonlySet<GuestAction> = new Set(["hibernate", "ha", "clone", "template", "remove"]);
+const MENU_ACTIONS: ReadonlySet<GuestAction> = new Set([
+  "hibernate",
+  "protect",
+  "ha",
+  "clone",
+  "template",
+  "remove",
+]);
 
 /** The privilege that each action needs. Actions that are not listed need VM.PowerMgmt. */
 const PRIVILEGES: Partial<Record<GuestAction, string>> = {
   migrate: "VM.Migrate",
+  // The dialog reads the cluster's jobs, and names the privileges that its steps need.
+  protect: "Sys.Audit",
   ha: "Sys.Console",
   clone: "VM.Clone",
   template: "VM.Allocate",
   remove: "VM.Allocate",
 };
+
+export const privilegeFor = (action: GuestAction): string => PRIVILEGES[action] ?? "VM.PowerMgmt";

@@ -5,7 +5,7 @@ import type { Finding, GuestConfig, MigrationCheck } from "../api/types";
 import { byPriority, splitList } from "../ha/model";
 import type { Dictionary } from "../i18n/en";
 import type { Guest, Node } from "../tree/model";
-import { readProperties } from "./properties";
+import { printProperties, readProperties } from "./properties";
 
 export interface Target {
   name: string;
@@ -96,7 +96,21 @@ export function hasOnlyLocalDisks(
   return disks.length > 0 && disks.every(([, volume]) => local.includes(volume));
 }
 
-function drivesOf(config: GuestConfig): [string, string][] {
+/** Returns the settings that eject the CDs of some drives. */
+export function withoutCds(
+  config: GuestConfig,
+  keys: readonly string[],
+): Record<string, string | number | undefined> {
+  const emptied = (key: string) =>
+    printProperties(
+      { ...readProperties(String(config[key]), "file"), file: "none", size: undefined },
+      "file",
+    );
+  return { ...Object.fromEntries(keys.map((key) => [key, emptied(key)])), digest: config.digest };
+}
+
+/** Returns a guest's disks and CD drives, as pairs of key and volume. */
+export function drivesOf(config: GuestConfig): [string, string][] {
   return Object.entries(config)
     .filter(([key]) => /^(ide|sata|scsi|virtio|efidisk|tpmstate)\d+$/.test(key))
     .map(([key, value]) => [key, readProperties(String(value), "file").file ?? ""]);

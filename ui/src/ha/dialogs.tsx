@@ -98,7 +98,18 @@ export function ResourceDialog({ cluster, onRemove, onClose, ...props }: Resourc
   const [maxRelocate, setMaxRelocate] = useState(String(managed?.maxRelocate ?? 1));
   const [comment, setComment] = useState(managed?.comment ?? "");
   const [warnings, setWarnings] = useState<readonly string[]>([]);
-  const { errors, attempt, ...state } = useAttempt("sid", "state", "max_restart", "max_relocate", "comment");
+  const { errors, attempt, ...state } = useAttempt(
+    "sid",
+    "state",
+    "max_restart",
+    "max_relocate",
+    "max_replica_age",
+    "comment",
+  );
+  // HA's status, from which `managed` may come, lacks this setting.
+  const storedAge = String(useHaResources().data?.find((row) => row.sid === sid)?.max_replica_age ?? "");
+  const [typedAge, setMaxAge] = useState<string>();
+  const maxAge = typedAge ?? storedAge;
   const name = nameOf(sid, guests);
   const guest = cluster.guests.find(({ vmid }) => `vm:${vmid}` === sid);
   const status = useHaStatus().data;
@@ -123,6 +134,8 @@ export function ResourceDialog({ cluster, onRemove, onClose, ...props }: Resourc
         state: request === managed?.request ? undefined : request,
         max_restart: maxRestart === String(managed?.maxRestart) ? undefined : maxRestart,
         max_relocate: maxRelocate === String(managed?.maxRelocate) ? undefined : maxRelocate,
+        max_replica_age: maxAge === storedAge || maxAge === "" ? undefined : maxAge,
+        delete: maxAge === "" && storedAge !== "" ? "max_replica_age" : undefined,
         comment: comment === (managed?.comment ?? "") ? undefined : comment,
       };
       if (managed) {
@@ -227,6 +240,17 @@ export function ResourceDialog({ cluster, onRemove, onClose, ...props }: Resourc
         hint={t.ha.maxRelocateText}
         error={errors.max_relocate}
       />
+      {cluster.nodes.length > 1 && (
+        <Field
+          id="max_replica_age"
+          label={t.ha.maxAge}
+          holds="whole"
+          value={maxAge}
+          onChange={setMaxAge}
+          hint={t.ha.maxAgeText}
+          error={errors.max_replica_age}
+        />
+      )}
       <Field id="comment" label={t.ha.comment} value={comment} onChange={setComment} error={errors.comment} />
     </Dialog>
   );

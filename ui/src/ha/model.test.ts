@@ -65,7 +65,18 @@ test.each<[string, HaRow[], string | undefined]>([
   ["none if they run on all online nodes", ALL, undefined],
   ["all of them", [QUORUM], en.ha.noDaemon],
   ["those of a node", [QUORUM, MASTER, agent("n1", "active"), silent("n2")], en.ha.noAgent("n2")],
-  ["the master", [QUORUM, DEAD, agent("n1", "active"), agent("n2", "idle")], en.ha.noMaster],
+  [
+    "the master",
+    [
+      QUORUM,
+      DEAD,
+      agent("n1", "active"),
+      agent("n2", "idle"),
+      { type: "service", sid: "vm:100", status: "" },
+    ],
+    en.ha.noMaster,
+  ],
+  ["no master before the first guest", [QUORUM, agent("n1", "idle"), agent("n2", "idle")], undefined],
   ["all, though there was a master once", [QUORUM, DEAD, silent("n1"), silent("n2")], en.ha.noDaemon],
 ])("missing daemons: %s", (_, rows, sentence) => {
   expect(missingDaemons(readHa(rows, NODES), en)).toBe(sentence);

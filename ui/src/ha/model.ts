@@ -114,12 +114,23 @@ export function riskOf({ shortage, failover }: ManagedGuest, t: Dictionary): str
 
 const isRunning = ({ state }: Agent): boolean => state !== "missing" && state !== "offline";
 
+/** The nodes elect a master only once HA has a guest. */
+const lacksMaster = ({ master, managed }: HaStatus): boolean => managed.length > 0 && !master?.alive;
+
 /** Returns a sentence that names the missing HA daemons, or undefined if all are running. */
 export function missingDaemons(ha: HaStatus, t: Dictionary): string | undefined {
   if (!ha.agents.some(isRunning) && !ha.master?.alive) return t.ha.noDaemon;
   const nodes = ha.agents.filter(({ state }) => state === "missing").map(({ node }) => node);
   if (nodes.length > 0) return t.ha.noAgent(nodes.join(", "));
-  return ha.master?.alive ? undefined : t.ha.noMaster;
+  return lacksMaster(ha) ? t.ha.noMaster : undefined;
+}
+
+/** Returns the nodes on which the HA services must be enabled. */
+export function nodesToEnable(ha: HaStatus): string[] {
+  const without = ha.agents.filter(({ state }) => state === "missing");
+  // If only the master is missing, nobody knows which node lacks its service.
+  const nodes = without.length > 0 || !lacksMaster(ha) ? without : ha.agents.filter(isRunning);
+  return nodes.map(({ node }) => node);
 }
 
 const SETTLED = new Set(["started", "stopped", "disabled", "ignored"]);

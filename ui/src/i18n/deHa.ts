@@ -165,6 +165,9 @@ export const deHa: Shape<typeof enHa> = {
     maxRestartText: "So oft wird ein fehlgeschlagener Start auf demselben Knoten wiederholt.",
     maxRelocate: "Max. Knotenwechsel",
     maxRelocateText: "Auf so vielen anderen Knoten wird der Start danach versucht.",
+    maxAge: "Höchstalter des Replikats",
+    maxAgeText:
+      "Wie viele Sekunden bei einem Failover verloren gehen dürfen. Ist das Replikat älter, wartet die VM auf ihren Knoten. Leer: Vorgabe des Clusters.",
     comment: "Kommentar",
     rules: "Regeln",
     rule: "Regel",

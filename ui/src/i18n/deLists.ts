@@ -21,8 +21,9 @@ export const deLists: Shape<typeof enLists> = {
     asking: (count) => `VMs werden nach ihren Adressen gefragt (noch ${count})…`,
     keywords: {
       summary: "probleme",
-      cluster: "beitreten quorum stimmen qdevice links corosync",
+      cluster: "herunterfahren beitreten quorum stimmen qdevice links corosync",
       storage: "speicher nfs smb cifs verzeichnis restic",
+      coverage: "absicherung schutz lücken gelöscht wiederherstellen",
       backups: "backup jobs zeitplan aufbewahrung",
       ha: "hochverfügbarkeit regeln gruppen failover",
       notifications: "e-mail smtp webhook gotify",

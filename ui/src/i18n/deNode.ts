@@ -35,6 +35,10 @@ export const deNode: Shape<typeof enNode> = {
       "Die VMs, die bleiben, sind nicht unter HA. Um sie zu verschieben, wählen Sie sie in der Tabelle des Knotens aus und klicken auf „Migrieren“.",
   },
   graphs: {
+    lastDay: "Letzter Tag",
+    cpuDay: "CPU, letzter Tag",
+    dayPeak: (share: string) => `Letzter Tag: höchstens ${share}`,
+    shared: "gemeinsam",
     title: "Auslastung",
     period: "Zeitraum",
     periods: { hour: "Stunde", day: "Tag", week: "Woche", month: "Monat", year: "Jahr" },

@@ -5,6 +5,7 @@ export const deProblems: Shape<typeof enProblems> = {
   problems: {
     title: "Probleme",
     none: "Alles in Ordnung",
+    readOnly: "Nur lesen: Der Cluster hat kein Quorum",
     unknown: "Ob alles in Ordnung ist, ist nicht bekannt",
     count: (count) => (count === 1 ? "1 Problem zu beheben" : `${count} Probleme zu beheben`),
     severities: { error: "Fehler", warning: "Warnung", notice: "Hinweis" },

@@ -161,6 +161,9 @@ export const enHa = {
     maxRestartText: "How often a failed start is repeated on the same node.",
     maxRelocate: "Max. relocate",
     maxRelocateText: "On how many other nodes a start is tried after that.",
+    maxAge: "Max. replica age",
+    maxAgeText:
+      "How many seconds of writes a failover may lose. With an older replica, the VM waits for its node. Empty: the cluster's default.",
     comment: "Comment",
     rules: "Rules",
     rule: "Rule",

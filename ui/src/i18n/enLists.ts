@@ -20,8 +20,9 @@ export const enLists = {
     /** More words under which the search finds a tab of the datacenter, or the wizard. */
     keywords: {
       summary: "problems overview",
-      cluster: "join quorum votes qdevice links corosync",
+      cluster: "shutdown join quorum votes qdevice links corosync",
       storage: "nfs smb cifs directory restic",
+      coverage: "protection gaps deleted restore",
       backups: "jobs schedule retention",
       ha: "high availability rules groups failover",
       notifications: "email smtp webhook gotify alerts",

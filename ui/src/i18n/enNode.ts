@@ -32,6 +32,10 @@ export const enNode = {
       "HA does not manage the VMs that stay. To move them, select them in the node's table, and click “Migrate”.",
   },
   graphs: {
+    lastDay: "Last day",
+    cpuDay: "CPU, last day",
+    dayPeak: (share: string) => `Last day: at most ${share}`,
+    shared: "shared",
     title: "Usage",
     period: "Period",
     periods: { hour: "Hour", day: "Day", week: "Week", month: "Month", year: "Year" },

@@ -3,6 +3,7 @@ export const enProblems = {
   problems: {
     title: "Problems",
     none: "All is well",
+    readOnly: "Read-only: the cluster has no quorum",
     unknown: "It is not known whether all is well",
     count: (count: number) => (count === 1 ? "1 problem needs you" : `${count} problems need you`),
     severities: { error: "Error", warning: "Warning", notice: "Notice" },

@@ -31,21 +31,20 @@ export function ProblemsPanel({ cluster }: { cluster: Cluster }) {
   const silent = useSilent();
   const mayCheck = useRights()("/", "Sys.Audit");
   const { failure, working, attempt } = useAttempt();
-  const [worst, count] = [urgent(problems)[0]?.severity, urgent(problems).length];
-  const isWell = isKnown && !silent && count === 0;
-  const verdict =
-    count > 0
-      ? t.problems.count(count)
-      : isWell
-        ? t.problems.none
-        : isPending
-          ? t.loading
-          : t.problems.unknown;
+  const count = urgent(problems).length;
+  const worst = cluster.quorate ? urgent(problems)[0]?.severity : "error";
+  const isWell = isKnown && !silent && worst === undefined;
+  const verdict = () => {
+    if (!cluster.quorate) return t.problems.readOnly;
+    if (count > 0) return t.problems.count(count);
+    if (isWell) return t.problems.none;
+    return isPending ? t.loading : t.problems.unknown;
+  };
   return (
     <section className="kv-panel kv-health" aria-label={t.problems.title}>
       <header>
         <h2 data-severity={worst ?? (isWell ? "none" : "notice")}>
-          {isWell ? <CheckCircleIcon /> : ICONS[worst ?? "notice"]} {verdict}
+          {isWell ? <CheckCircleIcon /> : ICONS[worst ?? "notice"]} {verdict()}
         </h2>
         {mayCheck && (
           <Act

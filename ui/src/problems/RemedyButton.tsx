@@ -1,10 +1,12 @@
 /** The button that mends a problem. It asks first if the remedy changes a setting. */
 
 import { useState } from "react";
+import { enableHaOn } from "../api/ha";
 import { createBridge } from "../api/problems";
 import { runJob } from "../api/replication";
 import { useRights } from "../api/rights";
 import { changeStorage } from "../api/storages";
+import { privilegeFor } from "../guest/choices";
 import { useGuestActions } from "../guest/GuestActions";
 import { useText } from "../i18n/text";
 import { Dialog } from "../shell/Dialog";
@@ -73,6 +75,15 @@ function useOffer(remedy: Remedy, cluster: Cluster): Offer {
         question: { title: t.problems.bridgeAsk(remedy.node), text: t.problems.bridgeText },
         run: async () => follow(await createBridge(remedy.node)),
       };
+    case "enableHa": {
+      const name = t.ha.enableOn(remedy.nodes.join(", "));
+      return {
+        name,
+        right: ["/nodes/*", "Sys.Modify"],
+        question: { title: `${name}?`, text: t.ha.enableText },
+        run: () => enableHaOn(remedy.nodes),
+      };
+    }
     case "disable":
       return {
         name: t.problems.disable,
@@ -88,9 +99,10 @@ function useOffer(remedy: Remedy, cluster: Cluster): Offer {
       };
     case "guest": {
       const guest = cluster.guests.find(({ vmid }) => vmid === remedy.vmid);
+      const privilege = privilegeFor(remedy.action);
       return {
         name: t.guest[remedy.action],
-        right: remedy.action === "ha" ? ["/", "Sys.Console"] : [`/vms/${remedy.vmid}`, "VM.PowerMgmt"],
+        right: [privilege.startsWith("Sys.") ? "/" : `/vms/${remedy.vmid}`, privilege],
         run: () => guest && begin(guest, remedy.action),
       };
     }

@@ -1,7 +1,7 @@
 /** Builds the list "what needs me": the server's problems, those of HA, and their remedies. Pure. */
 
 import type { Problem, Severity } from "../api/problems";
-import { missingDaemons, riskOf, vmidOf, type HaStatus } from "../ha/model";
+import { missingDaemons, nodesToEnable, riskOf, splitList, vmidOf, type HaStatus } from "../ha/model";
 import type { Dictionary } from "../i18n/en";
 import type { Route } from "../shell/route";
 import { labelOf, type Cluster } from "../tree/model";
@@ -44,16 +44,19 @@ function haProblems(ha: HaStatus, cluster: Cluster, t: Dictionary): Problem[] {
     vmid: number | undefined,
     message: string,
     remedy: string,
+    values: Problem["values"] = {},
   ) => {
     const object =
       vmid === undefined
         ? ({ type: "cluster", id: "" } as const)
         : ({ type: "guest", id: String(vmid) } as const);
-    problems.push({ code, severity, object, message, remedy, nodes: [], values: {} });
+    problems.push({ code, severity, object, message, remedy, nodes: [], values });
   };
   const missing = ha.quorate ? missingDaemons(ha, t) : undefined;
   if (missing !== undefined)
-    add("ha-off", ha.master?.alive ? "warning" : "error", undefined, missing, t.problems.haOff);
+    add("ha-off", ha.master?.alive ? "warning" : "error", undefined, missing, t.problems.haOff, {
+      nodes: nodesToEnable(ha).join(),
+    });
   if (ha.disarmed) add("ha-disarmed", "warning", undefined, t.problems.disarmed, t.problems.arm);
   const guests = new Map(cluster.guests.map((guest) => [guest.vmid, guest]));
   for (const managed of ha.managed) {
@@ -80,20 +83,26 @@ function haProblems(ha: HaStatus, cluster: Cluster, t: Dictionary): Problem[] {
 /** What a problem's button does. */
 export type Remedy =
   | { kind: "bridge"; node: string }
+  | { kind: "enableHa"; nodes: string[] }
   | { kind: "disable"; storage: string }
   | { kind: "replicate"; node: string; job: string }
-  | { kind: "guest"; vmid: number; action: "reboot" | "ha" };
+  | { kind: "guest"; vmid: number; action: "reboot" | "ha" | "protect" };
+
+/** The problems that "Protect this VM" mends with a backup or a replication job. */
+const PROTECTION_CODES = new Set(["backup-failed", "backup-overdue", "ha-no-replica", "ha-old-replica"]);
 
 /** Returns the remedy that the API has for a problem, if there is one. */
 export function remedyOf({ code, object, values }: Problem, cluster: Cluster): Remedy | undefined {
   const guest =
     object.type === "guest" ? cluster.guests.find(({ vmid }) => String(vmid) === object.id) : undefined;
+  if (code === "ha-off" && values.nodes) return { kind: "enableHa", nodes: splitList(String(values.nodes)) };
   if (code === "no-bridge") return { kind: "bridge", node: object.id };
   if (code === "storage-unavailable" || code === "storage-package-missing")
     return { kind: "disable", storage: object.id };
   if (guest === undefined) return undefined;
   if (code === "replication-failed" || code === "replica-outdated")
     return { kind: "replicate", node: guest.node, job: String(values.job) };
+  if (PROTECTION_CODES.has(code)) return { kind: "guest", vmid: guest.vmid, action: "protect" };
   if (code === "guest-without-kvm") return { kind: "guest", vmid: guest.vmid, action: "reboot" };
   return code === "ha-error" ? { kind: "guest", vmid: guest.vmid, action: "ha" } : undefined;
 }

@@ -15,7 +15,7 @@ const SECTIONS = {
   guests: ["guests"],
   nodes: ["nodes"],
   storage: ["storage"],
-  protection: ["backups", "replication", "ha"],
+  protection: ["coverage", "backups", "replication", "ha"],
   activity: ["tasks", "log", "journal"],
   settings: [
     "cluster",
@@ -61,6 +61,7 @@ type Need = readonly [path: string, ...privileges: string[]];
 const DATACENTER_NEEDS: Partial<Record<Tab<"datacenter">, readonly Need[]>> = {
   cluster: [["/", "Sys.Audit"]],
   nodes: [["/nodes/*", "Sys.Audit"]],
+  coverage: [["/", "Sys.Audit"]],
   backups: [["/", "Sys.Audit"]],
   ha: [["/", "Sys.Audit"]],
   notifications: [["/", "Mapping.Audit"]],

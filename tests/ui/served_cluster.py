@@ -1,0 +1,86 @@
+"""Serves the page for the cluster in one process (``three_nodes``), so that a browser drives real daemons.
+
+Only the login is a fake: every request runs as root@pam. There is no event stream, so the page polls.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import threading
+from collections.abc import Coroutine, Iterator
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, TypeVar
+
+from aiohttp import web
+from three_nodes import DEADLINE_S, ThreeNodes, running_cluster
+
+from kvorum.core.errors import KvorumError
+from kvorum.server import replies
+from kvorum.server.page import BuiltPage
+
+T = TypeVar("T")
+TICKET = "PVE:root@pam:5F000000::unchecked"
+
+
+@dataclass(frozen=True)
+class ServedCluster:
+    """The cluster, whose event loop runs in another thread."""
+
+    nodes: ThreeNodes
+    url: str
+    loop: asyncio.AbstractEventLoop
+
+    def run(self, work: Coroutine[Any, Any, T]) -> T:
+        """Runs ``work`` in the cluster's thread, and returns its result."""
+        return asyncio.run_coroutine_threadsafe(work, self.loop).result(2 * DEADLINE_S)
+
+
+def _application(nodes: ThreeNodes) -> web.Application:
+    async def ticket(request: web.Request) -> web.StreamResponse:
+        login = {"ticket": TICKET, "CSRFPreventionToken": "unchecked", "username": "root@pam"}
+        return replies.reply({"data": login})
+
+    async def events(request: web.Request) -> web.StreamResponse:
+        return replies.reply({"data": None}, status=501)
+
+    async def api(request: web.Request) -> web.StreamResponse:
+        path, parameters = request.path.removeprefix("/api2/json"), {**request.query, **await request.post()}
+        if path.endswith("/ha/enable"):  # it would reach the test machine's systemd
+            return replies.failure(KvorumError("HA already runs on all nodes."), "json")
+        try:
+            return replies.reply({"data": await nodes.call(request.method, path, parameters)})
+        except KvorumError as error:
+            return replies.failure(error, "json")
+
+    app = web.Application()
+    app.router.add_post("/api2/json/access/ticket", ticket)
+    app.router.add_get("/api2/events", events)
+    app.router.add_route("*", "/api2/json/{path:.*}", api)
+    app.router.add_get("/{file:.*}", BuiltPage().handle)
+    return app
+
+
+@contextlib.contextmanager
+def running(root: Path) -> Iterator[ServedCluster]:
+    """Yields a cluster in the folder ``root``, whose path must be short enough for sockets."""
+    loop, stack = asyncio.new_event_loop(), contextlib.AsyncExitStack()
+    thread = threading.Thread(target=loop.run_forever, daemon=True)
+
+    async def start() -> ServedCluster:
+        nodes = await stack.enter_async_context(running_cluster(root))
+        runner = web.AppRunner(_application(nodes), access_log=None, shutdown_timeout=1)
+        await runner.setup()
+        stack.push_async_callback(runner.cleanup)
+        await web.TCPSite(runner, "127.0.0.1", 0).start()
+        return ServedCluster(nodes, f"http://127.0.0.1:{runner.addresses[0][1]}", loop)
+
+    thread.start()
+    try:
+        yield asyncio.run_coroutine_threadsafe(start(), loop).result(2 * DEADLINE_S)
+    finally:
+        asyncio.run_coroutine_threadsafe(stack.aclose(), loop).result(DEADLINE_S)
+        loop.call_soon_threadsafe(loop.stop)
+        thread.join(DEADLINE_S)
+        loop.close()

@@ -1,0 +1,155 @@
+"""Tests "Protect this VM", the summary of the section Protection, and the overview's other parts."""
+
+from __future__ import annotations
+
+import time
+from typing import Any
+
+import pytest
+from guest_steps import details, last_request, open_section, press, visit
+from playwright.sync_api import Locator, Page, expect
+
+pytestmark = pytest.mark.timeout(90)
+LOCAL_DISK = "local:100/vm-100-disk-0.qcow2,size=8G"
+
+
+def open_dialog(page: Page, vmid: int = 100) -> Locator:
+    visit(page, str(vmid))
+    page.get_by_role("toolbar").get_by_role("button", name="More").click()
+    page.get_by_role("menuitem", name="Protect…").click()
+    return page.get_by_role("dialog")
+
+
+def test_protection_switches_ha_on_and_goes_on_after_a_failure(page: Page, server: Any) -> None:
+    world = server.world
+    details(server).settings |= {"scsi0": LOCAL_DISK, "ide2": "local:iso/debian-13.iso,media=cdrom"}
+    world.backup_jobs = {"others": {"vmid": "101", "storage": "local", "schedule": "02:00"}}
+    world.guests[100]["findings"] = {"not_allowed_nodes": {"pve2": {"unavailable_storages": ["local"]}}}
+    world.ha.agents, world.ha.refuse = set(), "no usable watchdog"
+    dialog = open_dialog(page)
+    expect(dialog.get_by_role("option", name="pve")).to_have_text(["pve3"])
+    expect(dialog).to_contain_text("These backups are lost together with pve.")
+    press(page, "Protect")
+    expect(dialog.get_by_role("alert")).to_contain_text("Put the VM under HA: no usable watchdog")
+    expect(dialog).to_contain_text("Another node has a replica.")
+    assert (world.ha.agents, details(server).settings["ide2"]) == (set(world.votes), "none,media=cdrom")
+    world.ha.refuse = ""
+    world.requests.clear()
+    press(page, "Try again")
+    expect(dialog.get_by_role("status")).to_contain_text("If pve fails: 100 web starts on pve3.")
+    paths = ["/cluster/ha/resources", "/cluster/backup/others", "/nodes/pve/vzdump"]
+    assert [path for _, path, _ in world.requests] == paths
+    assert (world.backup_jobs["others"]["vmid"], last_request(server)[2]["remove"]) == ("101,100", "0")
+
+
+def test_a_stopped_vm_on_shared_storage_needs_no_replica_and_stays_off(page: Page, server: Any) -> None:
+    dialog = open_dialog(page, 102)
+    expect(dialog).to_contain_text("The VM needs no replica")
+    dialog.get_by_role("checkbox", name="Backup").uncheck()
+    press(page, "Protect")
+    expect(dialog.get_by_role("status")).to_have_text("All steps are done.")
+    assert last_request(server) == ("POST", "/cluster/ha/resources", {"sid": "vm:102", "state": "stopped"})
+
+
+def test_what_would_fail_or_do_harm_is_not_chosen(page: Page, server: Any) -> None:
+    world = server.world
+    details(server).settings |= {"scsi0": LOCAL_DISK, "scsi1": f"{LOCAL_DISK},replicate=0"}
+    world.replication.append({"id": "100-0", "target": "pve2", "disable": True})
+    dialog = open_dialog(page)
+    ha = dialog.get_by_role("group", name="High availability")
+    expect(ha).to_contain_text("Replication leaves out these local disks: scsi1.")
+    expect(dialog.get_by_role("checkbox", name="Replica")).not_to_be_checked()
+    ha.get_by_role("link", name="Open Hardware").click()
+    world.online.discard("pve3")
+    page.reload()
+    open_dialog(page, 101)
+    expect(ha).to_contain_text("Without pve, the other nodes have no quorum")
+    expect(ha.get_by_role("checkbox")).not_to_be_checked()
+
+
+def test_the_summary_puts_failures_and_gaps_first_and_restores_a_deleted_vm(page: Page, server: Any) -> None:
+    world, now = server.world, int(time.time())
+    world.backup_jobs = {"nightly": {"vmid": "100,110", "schedule": "02:00"}}
+    world.notifications.last = [
+        {"vmid": 100, "overdue": 0, "last": now - 60},
+        {"vmid": 110, "overdue": 0, "failed": now - 60},
+        {"vmid": 101, "overdue": 0, "last": now - 60},
+    ]
+    world.ha.resources = {"vm:100": {"state": "started"}}
+    backup = {"content": "backup", "size": 1, "notes": "wiki"}
+    world.backups_elsewhere["pve2"] = [
+        backup | {"volid": f"local:backup/{vmid}-{age}.vma", "vmid": vmid, "ctime": now - age}
+        for vmid, age in ((130, 9000), (130, 100), (110, 100))
+    ]
+    page.reload()
+    open_section(page, "Protection")
+    guests = page.get_by_role("region", name="Protection of each VM")
+    expect(guests).to_contain_text("Gaps in 4 of 5 VMs")
+    expect(guests.locator("tbody tr")).to_contain_text(["failed", "102", "120", "starts on pve3"])
+    expect(guests.get_by_role("row", name="101 database")).to_contain_text("but in no job")
+    expect(page.get_by_role("region", name="Backup jobs")).to_contain_text("failed: 110 build")
+    deleted = page.get_by_role("region", name="Backups of deleted VMs")
+    expect(deleted.get_by_role("rowheader")).to_have_text(["130 wiki"])
+    deleted.get_by_role("button", name="Restore VM 130").click()
+    press(page, "Restore")
+    expect(deleted).to_have_count(0)
+    assert last_request(server)[2] == {"vmid": "130", "archive": "local:backup/130-100.vma"}
+
+
+def test_the_limit_on_a_replicas_age_is_set_and_removed(page: Page, server: Any) -> None:
+    server.world.ha.resources = {"vm:100": {"state": "started"}}
+    open_section(page, "Protection", "HA")
+    for before, typed, sent in (("", "300", "max_replica_age"), ("300", "", "delete")):
+        with page.expect_response("**/ha/resources"):
+            page.get_by_role("button", name="Edit HA of 100 web").click()
+        expect(page.get_by_label("Max. replica age")).to_have_value(before)
+        page.get_by_label("Max. replica age").fill(typed)
+        press(page, "Save")
+        expect(page.get_by_role("dialog")).to_have_count(0)
+        assert last_request(server)[2] == {sent: typed or "max_replica_age"}
+
+
+def test_the_overview_has_graphs_of_the_day_and_says_when_it_is_read_only(page: Page, server: Any) -> None:
+    server.world.storages = {"local": True, "nas": False}
+    page.reload()
+    for name, count in (("Nodes", 3), ("Storages", 1)):
+        panel = page.get_by_role("region", name=name, exact=True)
+        panel.locator("tbody tr").last.scroll_into_view_if_needed()
+        expect(panel.get_by_role("img", name="Last day: at most 35")).to_have_count(count)
+    expect(panel.get_by_role("rowheader")).to_contain_text(["nas", "local"])
+    server.world.online = {"pve"}
+    expect(page.get_by_role("region", name="Problems").get_by_role("heading")).to_contain_text("Read-only")
+
+
+def test_the_overview_enables_ha_where_it_does_not_run(page: Page, server: Any) -> None:
+    server.world.ha.agents, server.world.ha.resources = {"pve", "pve2"}, {"vm:100": {"state": "started"}}
+    problems = page.get_by_role("region", name="Problems")
+    problems.get_by_role("button", name="Enable HA on pve3").click()
+    press(page, "Enable HA on pve3")
+    expect(problems).to_contain_text("All is well")
+
+
+def test_an_empty_node_shows_the_first_steps_until_its_vm_has_a_backup(page: Page, server: Any) -> None:
+    world = server.world
+    web, world.guests, world.clustered = world.guests[100], {}, False
+    page.reload()
+    steps = page.get_by_role("region", name="First steps")
+    steps.get_by_role("button", name="Open the wizard").click()
+    press(page, "Cancel")
+    world.guests = {100: web}
+    steps.get_by_role("button", name="Protect the VM").click()
+    expect(page.get_by_role("dialog").get_by_text("This needs a second node.")).to_have_count(2)
+    press(page, "Protect")
+    expect(page.get_by_role("dialog").get_by_role("status")).to_have_text("All steps are done.")
+    expect(page.locator("section[aria-label='First steps']")).to_have_count(0)
+
+
+def test_the_cluster_is_shut_down_after_a_confirmation(page: Page, server: Any) -> None:
+    server.world.online.discard("pve3")
+    open_section(page, "Settings", "Cluster")
+    page.get_by_role("toolbar").get_by_role("button", name="Shut down cluster").click()
+    expect(page.get_by_role("dialog")).to_contain_text("100 web, 101 database, 110 build")
+    expect(page.get_by_role("dialog")).to_contain_text("does not reach these offline nodes: pve3")
+    press(page, "Shut down cluster")
+    expect(page.get_by_role("log")).to_contain_text("TASK OK")
+    assert last_request(server) == ("POST", "/kvorum/cluster/shutdown", {})

@@ -1,0 +1,79 @@
+/** Leads the user of a new node to a first VM with a backup. */
+
+import { useState, type ReactNode } from "react";
+import { useJobs } from "../api/backupJobs";
+import { useGuestActions } from "../guest/GuestActions";
+import { useProtectionText } from "../i18n/protection";
+import { Mark } from "../protection/Progress";
+import { laterDialog } from "../shell/later";
+import { useChangeRefusal } from "../shell/ListPanel";
+import { Act, Panel } from "../shell/parts";
+import { hrefOf, type Route } from "../shell/route";
+import type { Cluster } from "../tree/model";
+import "../protection/protection.css";
+
+const CreateWizard = laterDialog(async () => (await import("../create/CreateWizard")).default);
+const HIDDEN_KEY = "kvorum.firstStepsHidden";
+
+/** Renders nothing once there is a VM and a backup job, or after the user has hidden the steps. */
+export function FirstSteps({ cluster }: { cluster: Cluster }) {
+  const { first: p } = useProtectionText();
+  const { begin } = useGuestActions();
+  const refusal = useChangeRefusal(cluster);
+  const jobs = useJobs().data;
+  const [isHidden, setHidden] = useState(() => localStorage.getItem(HIDDEN_KEY) !== null);
+  const [creating, setCreating] = useState(false);
+  const [guest] = cluster.guests;
+  const node = cluster.nodes.find(({ local }) => local) ?? cluster.nodes[0];
+  if (isHidden || !node || (guest && jobs?.length !== 0 && !creating)) return null;
+  const storage = node.storages.find(({ resource }) => resource.content?.split(",").includes("iso"))?.name;
+  const link = (route: Route, text: string) => <a href={hrefOf(route)}>{text}</a>;
+  const images: Route = storage
+    ? { view: "storage", node: node.name, storage }
+    : { view: "datacenter", tab: "storage" };
+  const steps: [name: keyof typeof p.texts, title: ReactNode, isDone: boolean, button?: ReactNode][] = [
+    ["image", link(images, p.image), guest !== undefined],
+    [
+      "create",
+      p.create,
+      guest !== undefined,
+      !guest && (
+        <Act
+          primary
+          name={p.wizard}
+          refused={refusal("/vms/*", "VM.Allocate")}
+          onClick={() => setCreating(true)}
+        />
+      ),
+    ],
+    [
+      "backup",
+      p.backup,
+      Boolean(jobs?.length),
+      guest && <Act primary name={p.protect} onClick={() => begin(guest, "protect")} />,
+    ],
+    ["notify", link({ view: "datacenter", tab: "notifications" }, p.notify), false],
+    ["node", link({ view: "datacenter", tab: "cluster" }, p.node), cluster.nodes.length > 1],
+  ];
+  const hide = () => {
+    localStorage.setItem(HIDDEN_KEY, "1");
+    setHidden(true);
+  };
+  return (
+    <Panel title={p.title} aside={<Act name={p.hide} onClick={hide} />}>
+      <ol className="kv-checklist">
+        {steps.map(([name, title, isDone, button]) => (
+          <li key={name}>
+            <Mark state={isDone ? "done" : "waiting"} />
+            <div>
+              {title}
+              <p className="kv-quiet">{p.texts[name]}</p>
+              {button && <p className="kv-spaced">{button}</p>}
+            </div>
+          </li>
+        ))}
+      </ol>
+      {creating && <CreateWizard cluster={cluster} node={node.name} onClose={() => setCreating(false)} />}
+    </Panel>
+  );
+}

@@ -1,0 +1,172 @@
+import type { ProtectionText } from "./protection";
+
+/** "Protect this VM", the section Protection, the recovery of a VM, and the first steps, in German. */
+export const deProtection: ProtectionText = {
+  marks: {
+    waiting: "offen",
+    running: "läuft",
+    done: "erledigt",
+    failed: "fehlgeschlagen",
+    blocked: "nicht möglich",
+  },
+  protect: {
+    title: (name) => `${name} absichern`,
+    submit: "Absichern",
+    again: "Erneut versuchen",
+    parts: { replica: "Replikat", ha: "Hochverfügbarkeit", backup: "Sicherung" },
+    texts: {
+      replica:
+        "Ein anderer Knoten hält eine Kopie der Disks. Bei einem Failover fehlt, was seit der letzten Kopie geschrieben wurde.",
+      ha: "Fällt der Knoten der VM aus, startet sie auf einem anderen.",
+      backup: "Sicherungen holen frühere Stände zurück, auch nach einem Versehen oder Angriff.",
+    },
+    done: {
+      replica: "Ein anderer Knoten hat ein Replikat.",
+      ha: "HA verwaltet die VM.",
+      backup: "Ein Job sichert die VM.",
+    },
+    needless: "Die VM braucht kein Replikat, weil sie keine lokalen Disks hat.",
+    obstacles: {
+      alone: () => "Dafür ist ein zweiter Knoten nötig.",
+      needsReplica: () => "HA braucht ein Replikat, weil die VM lokale Disks hat.",
+      noStorage: () => "Kein Storage dieses Knotens nimmt Sicherungen auf.",
+      noTarget: (storages) => `Kein anderer Knoten ist online und hat diese Storages: ${storages}.`,
+      excluded: (disks) =>
+        `Die Replikation lässt diese lokalen Disks aus: ${disks}. Nehmen Sie sie auf, oder verschieben Sie sie auf ein gemeinsames Storage.`,
+      unfit: (reason) => `Kein anderer Knoten könnte die VM starten: ${reason}.`,
+    },
+    open: (tab) => `${tab} öffnen`,
+    noMajority: (node) =>
+      `Ohne ${node} haben die anderen Knoten kein Quorum, HA könnte also nichts starten. Fügen Sie erst einen Knoten oder ein QDevice hinzu.`,
+    localStorage: (node) =>
+      `Diese Sicherungen gehen zusammen mit ${node} verloren. Ein Dateiserver ist sicherer.`,
+    note: (step) => {
+      switch (step.kind) {
+        case "eject":
+          return `Die CD wird ausgeworfen, weil sie anderen Knoten fehlt: ${step.drives.map(([, cd]) => cd).join(", ")}`;
+        case "enableJob":
+          return `Der deaktivierte Job wird wieder aktiviert und überschreibt sein Replikat auf ${step.target}.`;
+        case "enableHa":
+          return `HA wird auf ${step.nodes.join(", ")} dauerhaft aktiviert.`;
+        case "manage":
+          return step.state === "stopped" ? "Die VM bleibt aus, bis Sie sie starten." : "";
+        case "schedule":
+          return "Ein Job läuft jede Nacht um 02:00. Die Aufbewahrung richtet sich nach dem Storage.";
+        case "backUp":
+          return "Eine Sicherung startet sofort.";
+        default:
+          return "";
+      }
+    },
+    step: (step) => {
+      switch (step.kind) {
+        case "eject":
+          return "CD auswerfen";
+        case "addJob":
+          return `Replikationsjob nach ${step.target} anlegen`;
+        case "enableJob":
+          return `Replikationsjob nach ${step.target} aktivieren`;
+        case "replicate":
+          return `Disks nach ${step.target} kopieren`;
+        case "enableHa":
+          return `HA auf ${step.nodes.join(", ")} aktivieren`;
+        case "manage":
+          return "VM in HA aufnehmen";
+        case "schedule":
+          return "Nächtliche Sicherung einrichten";
+        case "backUp":
+          return `Auf ${step.storage} sichern`;
+      }
+    },
+    failed: (step, reason) => `${step}: ${reason}\nDie Schritte davor bleiben erledigt.`,
+    haSilent: (nodes) => `Die HA-Dienste auf ${nodes} melden sich nicht. Sehen Sie dort ins Systemprotokoll.`,
+    copying: "Alles ist eingerichtet. Das Kopieren läuft weiter, wenn Sie dieses Fenster schließen.",
+    incomplete:
+      "Alles ist eingerichtet, aber eine Kopie ist fehlgeschlagen. Beheben Sie die Ursache, und öffnen Sie diesen Dialog erneut.",
+    finished: "Alle Schritte sind erledigt.",
+  },
+  coverage: {
+    title: "Absicherung der VMs",
+    gaps: (count, all) => `Lücken bei ${count} von ${all} VMs`,
+    noGaps: "Keine VM hat eine Lücke",
+    levels: { fine: "in Ordnung", neutral: "Hinweis", gap: "Lücke", broken: "Problem" },
+    replica: "Replikat",
+    failure: "Bei Ausfall",
+    none: "fehlt",
+    needless: "nicht nötig",
+    notYet: "steht noch aus",
+    complete: "vollständig",
+    runFailed: "letzter Lauf fehlgeschlagen",
+    failed: (ago) => `${ago} fehlgeschlagen`,
+    overdue: (ago) => `überfällig, zuletzt ${ago}`,
+    noJob: (ago) => `${ago}, aber in keinem Job`,
+    offline: (node) => `${node} ist gerade offline`,
+    managed: (state) => `unter HA (${state})`,
+    protect: (name) => `${name} absichern`,
+    toJobs: "Jobs ändern",
+  },
+  deleted: {
+    title: "Sicherungen gelöschter VMs",
+    newest: "Neueste Sicherung",
+    count: "Sicherungen",
+    restore: (vmid) => `VM ${vmid} wiederherstellen`,
+    silent: (storages) => `Diese Storages antworten nicht, ihre Sicherungen fehlen hier: ${storages}`,
+  },
+  recover: {
+    found: (node, time) => `${node} hat eine Kopie der Disks dieser VM, Stand ${time}.`,
+    noCopy:
+      "Kein erreichbarer Knoten hat ein Replikat dieser VM. Gibt es eine Sicherung, stellen Sie sie unter Storage wieder her.",
+    fromReplica: (node) => `Aus dem Replikat auf ${node} starten`,
+    fromCopy: (node) => `Aus der Kopie auf ${node} starten`,
+    title: (name, node) => `${name} auf ${node} starten?`,
+    submit: (node) => `Auf ${node} starten`,
+    copy: "Kopie",
+    kinds: {
+      replica: "Replikat",
+      "restore-point": "Wiederherstellungspunkt",
+      "last-state": "Letzter Stand",
+      disks: "Disks",
+    },
+    loses: (time, node) =>
+      `Die VM startet mit dem Stand ${time}. Was sie danach geschrieben hat, bleibt als ihr letzter Stand auf ${node}.`,
+    losesSnapshots: "Die VM verliert ihre Snapshots.",
+    lacks: (disks) => `Der Kopie fehlen diese Disks: ${disks}.`,
+    notes: {
+      "the VM's present disks": "Das sind die aktuellen Disks der VM.",
+      "from before a failover, a restore or a change of disks":
+        "Die Kopie entstand vor einem Failover, einer Wiederherstellung oder einem Wechsel der Disks.",
+      "no job updates it": "Kein Job hält diese Kopie aktuell.",
+    },
+    isOff: (nodes, count) => `${nodes} ${count === 1 ? "ist" : "sind"} ausgeschaltet`,
+    isOffText:
+      "Auf einem Knoten, der nur vom Netz getrennt ist, kann die VM noch laufen. Sie liefe dann doppelt.",
+  },
+  shutdown: {
+    open: "Cluster herunterfahren",
+    title: (name) => `Cluster ${name} herunterfahren?`,
+    text: "Die VMs fahren in umgekehrter Startreihenfolge herunter und werden noch einmal repliziert. Dann schalten sich die Knoten aus, und diese Seite antwortet nicht mehr.",
+    afterwards:
+      "Sie müssen die Knoten selbst wieder einschalten. Dann starten die VMs unter HA und die VMs, die beim Booten starten.",
+    offline: (nodes) => `Diese Knoten sind offline und werden nicht heruntergefahren: ${nodes}.`,
+  },
+  first: {
+    title: "Erste Schritte",
+    hide: "Ausblenden",
+    image: "Image besorgen",
+    create: "Eine VM anlegen",
+    wizard: "Assistent öffnen",
+    backup: "VM sichern",
+    protect: "VM absichern",
+    notify: "Benachrichtigt werden",
+    node: "Zweiten Server aufnehmen",
+    texts: {
+      image:
+        "Laden Sie eine ISO-Datei oder ein Disk-Image hoch, oder lassen Sie es vom Knoten herunterladen.",
+      create: "Der Assistent fragt nach Image, Größe und Netzwerk.",
+      backup: "Ein Dialog richtet eine nächtliche Sicherung ein.",
+      notify:
+        "Eine E-Mail oder ein Webhook meldet, wenn eine Sicherung fehlschlägt oder ein Knoten ausfällt.",
+      node: "Mit mehreren Knoten können VMs umziehen und den Ausfall ihres Knotens überstehen.",
+    },
+  },
+};

@@ -1,0 +1,166 @@
+import type { Step } from "../protection/plan";
+
+type Labels = Readonly<Partial<Record<string, string>>>;
+
+/** "Protect this VM", the section Protection, the recovery of a VM, and the first steps, in English. */
+export const enProtection = {
+  marks: { waiting: "to do", running: "running", done: "done", failed: "failed", blocked: "not possible" },
+  protect: {
+    title: (name: string) => `Protect ${name}`,
+    submit: "Protect",
+    again: "Try again",
+    parts: { replica: "Replica", ha: "High availability", backup: "Backup" },
+    texts: {
+      replica:
+        "Another node keeps a copy of the disks. A failover loses what was written since the last copy.",
+      ha: "If the VM's node fails, the VM starts on another node.",
+      backup: "Backups bring back earlier states, also after a mistake or an attack.",
+    },
+    done: {
+      replica: "Another node has a replica.",
+      ha: "HA manages the VM.",
+      backup: "A job backs the VM up.",
+    },
+    needless: "The VM needs no replica, because it has no local disks.",
+    obstacles: {
+      alone: () => "This needs a second node.",
+      needsReplica: () => "HA needs a replica, because the VM has local disks.",
+      noStorage: () => "No storage of the VM's node takes backups.",
+      noTarget: (storages: string) => `No other node is online and has these storages: ${storages}.`,
+      excluded: (disks: string) =>
+        `Replication leaves out these local disks: ${disks}. Include them, or move them to a shared storage.`,
+      unfit: (reason: string) => `No other node could start the VM: ${reason}.`,
+    },
+    open: (tab: string) => `Open ${tab}`,
+    noMajority: (node: string) =>
+      `Without ${node}, the other nodes have no quorum, so HA could start nothing. Add a node or a QDevice first.`,
+    localStorage: (node: string) => `These backups are lost together with ${node}. A file server is safer.`,
+    /** Returns what the user should know about a step before it runs, or "". */
+    note: (step: Step): string => {
+      switch (step.kind) {
+        case "eject":
+          return `The CD will be ejected, because other nodes lack it: ${step.drives.map(([, cd]) => cd).join(", ")}`;
+        case "enableJob":
+          return `The disabled job will be enabled again, and will overwrite its replica on ${step.target}.`;
+        case "enableHa":
+          return `HA will be enabled on ${step.nodes.join(", ")}, now and at every boot.`;
+        case "manage":
+          return step.state === "stopped" ? "The VM stays off until you start it." : "";
+        case "schedule":
+          return "A job runs every night at 02:00, and keeps as many backups as the storage says.";
+        case "backUp":
+          return "One backup starts now.";
+        default:
+          return "";
+      }
+    },
+    step: (step: Step): string => {
+      switch (step.kind) {
+        case "eject":
+          return "Eject the CD";
+        case "addJob":
+          return `Add a replication job to ${step.target}`;
+        case "enableJob":
+          return `Enable the replication job to ${step.target}`;
+        case "replicate":
+          return `Copy the disks to ${step.target}`;
+        case "enableHa":
+          return `Enable HA on ${step.nodes.join(", ")}`;
+        case "manage":
+          return "Put the VM under HA";
+        case "schedule":
+          return "Schedule a backup for every night";
+        case "backUp":
+          return `Back up to ${step.storage}`;
+      }
+    },
+    failed: (step: string, reason: string) => `${step}: ${reason}\nThe earlier steps stay done.`,
+    haSilent: (nodes: string) => `The HA services on ${nodes} don't report. Look at the system log there.`,
+    copying: "All is set up. The copying goes on if you close this window.",
+    incomplete: "All is set up, but a copy has failed. Mend the cause, and open this dialog again.",
+    finished: "All steps are done.",
+  },
+  coverage: {
+    title: "Protection of each VM",
+    gaps: (count: number, all: number) => `Gaps in ${count} of ${all} VMs`,
+    noGaps: "No VM has a gap",
+    levels: { fine: "fine", neutral: "note", gap: "gap", broken: "problem" },
+    replica: "Replica",
+    failure: "If its node fails",
+    none: "none",
+    needless: "not needed",
+    notYet: "none yet",
+    complete: "has everything",
+    runFailed: "the last run failed",
+    failed: (ago: string) => `failed ${ago}`,
+    overdue: (ago: string) => `overdue, last ${ago}`,
+    noJob: (ago: string) => `${ago}, but in no job`,
+    offline: (node: string) => `${node} is offline now`,
+    managed: (state: string) => `under HA (${state})`,
+    protect: (name: string) => `Protect ${name}`,
+    toJobs: "Change the jobs",
+  },
+  deleted: {
+    title: "Backups of deleted VMs",
+    newest: "Newest backup",
+    count: "Backups",
+    restore: (vmid: number) => `Restore VM ${vmid}`,
+    silent: (storages: string) =>
+      `These storages don't answer, so their backups are missing here: ${storages}`,
+  },
+  recover: {
+    found: (node: string, time: string) => `${node} has a copy of this VM's disks, as of ${time}.`,
+    noCopy:
+      "No node that is online has a replica of this VM. If it has a backup, restore that under Storage.",
+    fromReplica: (node: string) => `Start from the replica on ${node}`,
+    fromCopy: (node: string) => `Start from the copy on ${node}`,
+    title: (name: string, node: string) => `Start ${name} on ${node}?`,
+    submit: (node: string) => `Start on ${node}`,
+    copy: "Copy",
+    kinds: {
+      replica: "Replica",
+      "restore-point": "Restore point",
+      "last-state": "Last state",
+      disks: "Disks",
+    } as Labels,
+    loses: (time: string, node: string) =>
+      `The VM starts with its data as of ${time}. What it wrote later stays on ${node}, as the VM's last state there.`,
+    losesSnapshots: "The VM loses its snapshots.",
+    lacks: (disks: string) => `The copy lacks these disks: ${disks}.`,
+    /** The server's notes about a copy, as sentences. */
+    notes: {
+      "the VM's present disks": "These are the VM's present disks.",
+      "from before a failover, a restore or a change of disks":
+        "The copy is from before a failover, a restore or a change of disks.",
+      "no job updates it": "No job updates this copy.",
+    } as Labels,
+    isOff: (nodes: string, count: number) => `${nodes} ${count === 1 ? "is" : "are"} switched off`,
+    isOffText: "A node that is only cut off may still run the VM. The VM would then run twice.",
+  },
+  shutdown: {
+    open: "Shut down cluster",
+    title: (name: string) => `Shut down the cluster ${name}?`,
+    text: "The VMs shut down in reverse start order, and are replicated once more. Then the nodes power off, and this page stops answering.",
+    afterwards:
+      "You must switch the nodes on yourself. The VMs under HA then start again, and so do those that start at boot.",
+    offline: (nodes: string) => `The shutdown does not reach these offline nodes: ${nodes}.`,
+  },
+  first: {
+    title: "First steps",
+    hide: "Hide",
+    image: "Get an image",
+    create: "Create a VM",
+    wizard: "Open the wizard",
+    backup: "Back it up",
+    protect: "Protect the VM",
+    notify: "Get notified",
+    node: "Add a second machine",
+    texts: {
+      image: "Upload an ISO file or a disk image, or let the node download one.",
+      create: "The wizard asks for the image, the size and the network.",
+      backup: "One dialog schedules a backup for every night.",
+      notify: "An email or a webhook tells you when a backup or a node fails.",
+      node: "With more nodes, VMs can move, and can survive the failure of their node.",
+    },
+  },
+};
