@@ -101,8 +101,7 @@ def test_every_nodes_page_shows_all_nodes_with_one_login(open_page: OpenPage) ->
         page = open_page(node)
         for name in NODES:
             link = page.locator(f"a[href='#/node/{name}']")
-            # Later rows with this link describe what would happen if the node failed.
-            row = page.get_by_role("row").filter(has=link).first
+            row = page.get_by_role("region", name="Nodes").get_by_role("row").filter(has=link)
             expect(row).to_contain_text("online")
             expect(row).to_contain_text(re.compile(r"% of \d+ CPU"))
         expect(page.get_by_role("region", name="Quorum")).to_contain_text("You can lose any one node")
