@@ -2,6 +2,7 @@
 
 import { useState, type ReactNode } from "react";
 import { useJobs } from "../api/backupJobs";
+import { privilegeFor } from "../guest/choices";
 import { useGuestActions } from "../guest/GuestActions";
 import { useProtectionText } from "../i18n/protection";
 import { Mark } from "../protection/Progress";
@@ -50,7 +51,14 @@ export function FirstSteps({ cluster }: { cluster: Cluster }) {
       "backup",
       p.backup,
       Boolean(jobs?.length),
-      guest && <Act primary name={p.protect} onClick={() => begin(guest, "protect")} />,
+      guest && (
+        <Act
+          primary
+          name={p.protect}
+          refused={refusal("/", privilegeFor("protect"))}
+          onClick={() => begin(guest, "protect")}
+        />
+      ),
     ],
     ["notify", link({ view: "datacenter", tab: "notifications" }, p.notify), false],
     ["node", link({ view: "datacenter", tab: "cluster" }, p.node), cluster.nodes.length > 1],

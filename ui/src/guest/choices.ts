@@ -80,8 +80,8 @@ const MENU_ACTIONS: ReadonlySet<GuestAction> = new Set([
 /** The privilege that each action needs. Actions that are not listed need VM.PowerMgmt. */
 const PRIVILEGES: Partial<Record<GuestAction, string>> = {
   migrate: "VM.Migrate",
-  // The dialog reads the cluster's jobs, and names the privileges that its steps need.
-  protect: "Sys.Audit",
+  // The dialog names the other privileges that its steps need.
+  protect: "Sys.Console",
   ha: "Sys.Console",
   clone: "VM.Clone",
   template: "VM.Allocate",

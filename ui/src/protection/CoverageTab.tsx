@@ -10,6 +10,7 @@ import { useRights } from "../api/rights";
 import { selectionText } from "../backup/jobForm";
 import { nameOf, Result } from "../backup/JobsTab";
 import { RestoreDialog } from "../backup/RestoreDialog";
+import { privilegeFor } from "../guest/choices";
 import { useGuestActions } from "../guest/GuestActions";
 import { refusalOf } from "../guest/refusal";
 import { useProtectionText } from "../i18n/protection";
@@ -127,7 +128,7 @@ function Guests({ rows, cluster }: { rows: readonly Coverage[]; cluster: Cluster
                     <Act
                       name={t.guest.protect}
                       label={p.protect(labelOf(guest))}
-                      refused={refusalOf(guest, cluster, may, t)("Sys.Audit")}
+                      refused={refusalOf(guest, cluster, may, t)(privilegeFor("protect"))}
                       onClick={() => begin(guest, "protect")}
                     />
                   )}
