@@ -151,15 +151,12 @@ class Runner:
         older state. With ``announced``, it also waits until the cluster knows the new restore point. Raises
         ``KvorumError``.
         """
-        next_run = self._next_runs.setdefault(id, asyncio.get_running_loop().create_future())
-        self.run_now(id)
-        if not next_run.done() and id in self._runs:
-            on_line(f"{id}: waiting for the current run to end")
-            await _Run(self._runs[id], self._logs[id]).follow(on_line)
-        run = await asyncio.shield(next_run)
-        if run is None:
-            raise self._not_enabled(id)
-        ended = await run.follow(on_line)
+        ended = await self._run_once(id, on_line)
+        # The scheduler lets a failing job run beside the guest's other jobs, but only one can read the disks.
+        while ended.busy and (others := self._other_runs(id)):
+            on_line(f"{id}: waiting for another job of the VM")
+            await asyncio.wait(others)
+            ended = await self._run_once(id, on_line)
         if ended.error:
             raise KvorumError(ended.error)
         job = jobs(self._store).get(id)
@@ -168,6 +165,22 @@ class Runner:
                 f"the restore point is complete, but node '{job.target}' has not told the cluster about it, "
                 "so HA can't use it yet; check pvedaemon on that node"
             )
+
+    async def _run_once(self, id: str, on_line: Callable[[str], None]) -> Ended:
+        next_run = self._next_runs.setdefault(id, asyncio.get_running_loop().create_future())
+        self.run_now(id)
+        if not next_run.done() and id in self._runs:
+            on_line(f"{id}: waiting for the current run to end")
+            await _Run(self._runs[id], self._logs[id]).follow(on_line)
+        run = await asyncio.shield(next_run)
+        if run is None:
+            raise self._not_enabled(id)
+        return await run.follow(on_line)
+
+    def _other_runs(self, id: str) -> list[asyncio.Task[Ended]]:
+        """Returns the running jobs of the same guest."""
+        guest = id.partition("-")[0]
+        return [run for other, run in self._runs.items() if other != id and other.partition("-")[0] == guest]
 
     async def run_forever(self) -> None:
         """Start due jobs, and remove replicas that are no longer wanted."""

@@ -70,7 +70,8 @@ async def test_each_change_that_ends_the_protection_warns_and_the_outlook_follow
     assert not await warnings_of(cluster, "PUT", "/nodes/n1/qemu/100/config", description="harmless")
 
     assert "100-0 is disabled" in await warnings_of(cluster, "PUT", "/cluster/replication/100-0", disable=1)
-    assert (await outlook(cluster, "n1"))["guests"][0]["replica"]["neglect"] == "disabled"
+    (fate,) = (await outlook(cluster, "n1"))["guests"]
+    assert fate["replica"]["neglect"] == "disabled" and "waits for its node" in fate["remarks"][-1]
     assert "100-0 is disabled" in (await status(cluster, "service:vm:100"))["kvorum-trouble"]
     assert (await problems(cluster)).keys() == {"ha-old-replica"}
     assert not await warnings_of(cluster, "PUT", "/cluster/replication/100-0", disable=0)

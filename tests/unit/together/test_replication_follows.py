@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 import os
 import signal
 import subprocess
@@ -13,6 +15,7 @@ from three_nodes import ThreeNodes, until
 
 from kvorum.core.errors import KvorumError
 from kvorum.guests import GuestManager
+from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.ha.reports import crm_reports
 from kvorum.ha.waits import Cause
 from kvorum.interface import Identity
@@ -20,6 +23,7 @@ from kvorum.replication import failover
 from kvorum.replication.freshness import Freshness, Neglect, Unusable
 from kvorum.replication.freshness_reader import FreshnessReader, mark_path
 from kvorum.replication.runner import Runner
+from kvorum.replication.source import Sender
 from kvorum.replication.target import Receiver
 
 LOCAL = "local:0.01,format=qcow2"
@@ -199,3 +203,36 @@ async def test_a_restore_over_a_replicated_vm_starts_a_run(three_nodes: ThreeNod
     await cluster.run("POST", "/nodes/n1/qemu", {"vmid": 100, "archive": backup["volid"], "force": 1})
     assert state(cluster).at > before.at or not state(cluster).usable
     await until(lambda: state(cluster).has_everything and state(cluster).at > before.at)
+
+
+async def test_a_requested_run_waits_while_a_failing_job_of_its_guest_reads_the_disks(
+    three_nodes: ThreeNodes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await three_nodes.create(100, scsi0=LOCAL)
+    await three_nodes.replicate(100, "n2")
+    await three_nodes.replicate(100, "n3", 1)
+    runner, sender = three_nodes["n1"].service(Runner), three_nodes["n1"].service(Sender)
+    gate, send, lines = three_nodes["n1"].service(GuestManager).gate, sender.run, list[str]()
+    reading, may_fail = asyncio.Event(), asyncio.Event()
+
+    async def fail_for_n3(job, *arguments, **options):
+        if job.target != "n3":
+            return await send(job, *arguments, **options)
+        if runner.status(job.id)["fail_count"]:
+            operation = Operation(Kind.READ_DISKS, 100, Origin.REPLICATION)
+            with contextlib.ExitStack() as stack:
+                async with gate.hold(operation):
+                    stack.enter_context(gate.job(operation, lambda reason: None))
+                reading.set()
+                await may_fail.wait()
+        raise KvorumError("the target is full")
+
+    monkeypatch.setattr(sender, "run", fail_for_n3)
+    with pytest.raises(KvorumError, match="the target is full"):
+        await runner.run("100-1", lines.append)
+    runner.run_now("100-1")
+    await until(reading.is_set)
+    requested = asyncio.create_task(runner.run("100-0", lines.append))
+    await until(lambda: requested.done() or "100-0: waiting for another job of the VM" in lines)
+    may_fail.set()
+    await requested

@@ -28,6 +28,7 @@ from kvorum.ha.protection import Gaps, Kind
 from kvorum.ha.reports import crm_reports, lrm_reports
 from kvorum.interface import Boolean, Command, Context, NoParameters, Parameters, method
 from kvorum.replication import failover
+from kvorum.replication.freshness import NO_RUNS
 from kvorum.store import Store
 from kvorum.store.node_versions import node_versions
 from kvorum.store.options import cluster_option
@@ -198,6 +199,8 @@ def _fate(guest: Consequence, prospects: Prospects, remarks: list[str]) -> Guest
         if replica.neglect:
             fate["replica"]["neglect"] = str(replica.neglect)
             remarks = [*remarks, f"Its replica gets older and older, because {replica.neglect_text}."]
+        if replica.neglect and replica.neglect not in NO_RUNS and not replica.has_everything:
+            remarks = [*remarks, "After a shutdown without a last run, it waits for its node."]
     elif guest.cause == Cause.REPLICA:
         unusable = (replica for replica in prospects.replicas(guest.vmid) if not replica.usable)
         remarks = [
