@@ -654,6 +654,8 @@ async def test_heartbeats_count_again_after_the_lrm_has_slept(world: World) -> N
     [
         ("7 poweroff.target start waiting\n8 shutdown.target start waiting", Leaving.POWER_OFF),
         ("7 reboot.target start waiting\n8 shutdown.target start waiting", Leaving.REBOOT),
+        ("7 kexec.target start waiting\n8 shutdown.target start waiting", Leaving.REBOOT),
+        ("7 soft-reboot.target start waiting\n8 shutdown.target start waiting", Leaving.REBOOT),
         ("7 pve-ha-lrm.service restart running", Leaving.RESTART),
     ],
 )

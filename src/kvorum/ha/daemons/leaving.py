@@ -16,6 +16,7 @@ LEAVE_S = {Leaving.RESTART: 25.0, Leaving.REBOOT: 900.0, Leaving.POWER_OFF: 900.
 
 The LRM waits until each of its resources has stopped, has moved, or is in the state ``freeze``.
 """
+_REBOOTS = frozenset({b"reboot.target", b"kexec.target", b"soft-reboot.target"})
 
 
 async def detect_exit_reason() -> Leaving:
@@ -30,6 +31,6 @@ async def detect_exit_reason() -> Leaving:
                 break
     except OSError:
         return Leaving.RESTART
-    if b"reboot.target" in jobs:
+    if _REBOOTS & set(jobs.split()):
         return Leaving.REBOOT
     return Leaving.POWER_OFF if b"shutdown.target" in jobs else Leaving.RESTART
