@@ -42,6 +42,8 @@ class DiskId(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The random id. It is empty until the disk is first copied."""
     name: str = ""
     """The volume id in the disk's copies from before the ids. It is empty for a newer disk."""
+    node: str = ""
+    """The node on which the disk was last copied, or to which it has migrated since. Empty if unknown."""
 
     def matches(self, id: str, name: str) -> bool:
         """Returns whether a copy is of this disk. ``id`` is empty if the copy has only a ``name``."""
@@ -87,7 +89,7 @@ def volumes_of(config: GuestConfig) -> set[str]:
 
 
 async def assign(store: Store, file: File, volumes: Collection[str]) -> Ids | None:
-    """Give an id to each of ``volumes`` that has none, and return all ids of the guest.
+    """Give an id to each of ``volumes`` that has none, note that they are on this node, and return all ids.
 
     ``file`` is the guest's configuration. Returns ``None`` as long as a node knows no ids. Raises
     ``KvorumError``.
@@ -96,13 +98,14 @@ async def assign(store: Store, file: File, volumes: Collection[str]) -> Ids | No
 
     def change(edit: Edit) -> Ids | None:
         ids = parse(edit.original(path(vmid)))
-        missing = [volume for volume in volumes if not of(ids, volume).id]
-        if not missing or (ids is None and not are_used(store)):
+        missing = [name for name in volumes if not of(ids, name).id or of(ids, name).node != store.node]
+        if not missing or (ids is None and not are_used(store)) or not edit.exists(file.path):
             return ids
         config = GuestConfig.parse(vmid, edit.text(file.path))
         after = {volume: of(ids, volume) for volume in volumes_of(config)}
         for volume in after.keys() & missing:
-            after[volume] = msgspec.structs.replace(after[volume], id=secrets.token_hex(12))
+            id = after[volume].id or secrets.token_hex(12)
+            after[volume] = msgspec.structs.replace(after[volume], id=id, node=store.node)
         edit.write(path(vmid), _encode(after))
         return after
 
@@ -116,17 +119,19 @@ def following(
     *,
     moved: Mapping[str, str] | None = None,
     rewritten: Collection[str] = (),
+    node: str = "",
 ) -> list[Write]:
     """Returns the operations that keep a guest's ids right when its configuration changes.
 
     ``before`` is ``None`` for a new guest. ``moved`` maps the old to the new volume of each disk that has
-    moved with its content. The volumes in ``rewritten`` have got other content.
+    moved with its content. The volumes in ``rewritten`` have got other content. ``node`` is the target of a
+    migration.
     """
     ids = read(store, after.vmid)
     if ids is None and store.read(_JOBS) is None:
         return []
     old, new = volumes_of(before) if before is not None else set(), volumes_of(after)
-    if before is not None and old == new and not (moved or rewritten):
+    if before is not None and old == new and not (moved or rewritten or node):
         return []
     if ids is None and not are_used(store):
         return []
@@ -134,7 +139,9 @@ def following(
     kept = {volume: of(ids, volume) for volume in old - names.keys()}
     kept |= {names[volume]: of(ids, volume) for volume in old & names.keys()}
     kept = {volume: kept[volume] for volume in kept.keys() & new - {*rewritten} if kept[volume] != DiskId()}
-    return [] if kept == ids else [Write(path(after.vmid), _encode(kept))]
+    if node:
+        kept = {volume: msgspec.structs.replace(id, node=node) for volume, id in kept.items()}
+    return [] if kept == ids and not node else [Write(path(after.vmid), _encode(kept))]
 
 
 def renewed(store: Store, vmid: int) -> list[Write]:

@@ -12,6 +12,8 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import NamedTuple
 
+from kvorum.replication.age_limit import is_too_old
+
 
 def sid_of(vmid: int) -> str:
     """Returns a VM's HA resource id, such as ``vm:100``."""
@@ -178,8 +180,7 @@ class Resource:
         """
         if self.is_intact or self.request is not Request.STARTED:
             return frozenset(self.lags)
-        limit = self.max_replica_age
-        return frozenset(node for node, lag in self.lags.items() if limit is not None and lag >= limit)
+        return frozenset(node for node, lag in self.lags.items() if is_too_old(lag, self.max_replica_age))
 
     @property
     def can_migrate_live(self) -> bool:

@@ -289,6 +289,11 @@ def without(store: Store, record: Failover) -> Write | Delete:
     return stored(record.vmid, [each for each in chain(read(store, record.vmid)) if each != chain(record)[0]])
 
 
+def is_replica_of(record: Failover, replica: Replica | None) -> bool:
+    """Returns whether a replica is the one that a failover has used, or its rest, and not a later one."""
+    return replica is not None and (replica.newest is None or replica.newest.at == record.at)
+
+
 def tidied(record: Failover) -> Failover:
     """Returns the record as it is after the clean-up on the guest's new node."""
     return msgspec.structs.replace(record, untidy=False, stale_snapshots=())

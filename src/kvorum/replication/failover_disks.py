@@ -167,7 +167,8 @@ class Failovers:
                 file.path.split("/")[1],
                 untouched=failover.is_untouched(record, config) and (guest is None or guest.record.incoming),
                 failures=failures,
-                has_replica=is_target and await self._receiver.replicas.current(record.job) is not None,
+                has_replica=is_target
+                and failover.is_replica_of(record, await self._receiver.replicas.current(record.job)),
                 source_hands_over=node_versions(store).has(record.source, FAILOVER_HANDOVER),
                 replicates_back=job is not None and job.target == record.source,
                 replicated_back=needs is None

@@ -45,8 +45,6 @@ class Unusable(StrEnum):
     """The replica belongs to an earlier guest with this id."""
     NO_DISKS = "no-disks"
     """The guest has no disk to replicate, or its configuration is missing or invalid."""
-    TOO_OLD = "too-old"
-    """Only ``Freshness.limited`` gives this reason."""
 
 
 class Neglect(StrEnum):
@@ -122,16 +120,6 @@ class Freshness:
         ``until`` is the present, or the time at which the guest's node was lost.
         """
         return 0.0 if self.has_everything else max(0.0, until - max(self.at, self.unchanged_until))
-
-    def limited(self, max_age_s: float | None, until: float) -> Freshness:
-        """Returns this state, but unusable if the replica is more than ``max_age_s`` behind."""
-        if max_age_s is None or not self.usable or self.behind_s(until) <= max_age_s:
-            return self
-        text = (
-            f"the replica on node {self.node} is {span(self.behind_s(until))} behind, and the limit is "
-            f"{span(max_age_s)}"
-        )
-        return replace(self, unusable=Unusable.TOO_OLD, unusable_text=text)
 
     def text(self, until: float | None = None) -> str:
         """Returns the whole state as a clause without a full stop. By default, ``until`` is the present."""

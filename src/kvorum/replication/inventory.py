@@ -168,8 +168,26 @@ class Inventory:
                 f"VM {vmid} is on node '{self._store.node}' without its present disks ({', '.join(missing)})"
             )
 
+    async def strays(self, vmid: int) -> list[str]:
+        """Returns the volumes of unknown origin that have the names of a guest's missing disks."""
+        known = {
+            name for state in await self._last_states.of(vmid) for name in state.unchanged_volumes.values()
+        }
+        known |= {name for each in await asyncio.to_thread(self._replicas.all) for name in each.all_volumes}
+        names = {*self._local_disks(self.config(vmid)).values()} - known
+        volumes = [VolumeId.parse(name) for name in sorted(names) if self._is_elsewhere(vmid, name)]
+        return [str(volume) for volume in volumes if await self._storages.of(volume).exists(volume)]
+
+    def _is_elsewhere(self, vmid: int, name: str) -> bool:
+        """Returns whether both the jobs and a disk's id say that the disk is on another node."""
+        node, homes = self._store.node, self.homes(vmid)
+        home = disk_ids.of(disk_ids.read(self._store, vmid), name).node
+        return bool(homes) and node not in homes and home not in ("", node)
+
     async def _has(self, vmid: int, name: str, states: list[LastState]) -> bool:
-        """Returns whether this node has a disk. A last state may have the same name, but has older data."""
+        """Returns whether this node has a disk. A last state, a replica or a stray may have its name."""
+        if self._is_elsewhere(vmid, name):
+            return False
         node, homes, record = self._store.node, self.homes(vmid), failover.read(self._store, vmid)
         has_left = node not in homes if homes else record is not None and record.source == node
         if has_left and any(name in state.unchanged_volumes.values() for state in states):

@@ -187,7 +187,7 @@ class Switch:
         """
         replicas = self._replicas
         replica = await replicas.current(record.job)
-        if replica is None:
+        if replica is None or not failover.is_replica_of(record, replica):
             return True
         if replicas.is_held(record.job):
             return False

@@ -19,7 +19,7 @@ from dataclasses import replace
 
 import msgspec
 
-from kvorum.core import durable
+from kvorum.core import durable, sections
 from kvorum.core.errors import Failure, KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.guests import GuestConfig, GuestManager, config_path, disk_ids
@@ -31,6 +31,7 @@ from kvorum.guests.snapshots import tree
 from kvorum.guests.volumes.unfinished import Unfinished, VolumeOperation
 from kvorum.interface import TaskLog
 from kvorum.replication import failover, off_nodes
+from kvorum.replication.age_limit import is_too_old
 from kvorum.replication.clone import Original, copy_volume
 from kvorum.replication.failover import Failover
 from kvorum.replication.freshness import span
@@ -183,7 +184,7 @@ class Takeovers(Participant):
         volumes = {key: before.disks[key].file for key in survey.disks if key in copy.volumes}
         record = Failover(
             vmid=vmid, job=job if source else "", source=source or node, target=node, at=local.at,
-            lost_s=self._lost_s(copy, source), volumes=volumes if source else {},
+            lost_s=self._lag_s(copy, source) or 0.0, volumes=volumes if source else {},
             uuid=failover.uuid_of(before), lost_at=self._inventory.last_seen(source),
         )  # fmt: skip
         for id in sorted({job, *incoming} - {"", copy.job if local.replica is not None else ""}):
@@ -202,11 +203,14 @@ class Takeovers(Participant):
         for newer in survey.copies[: survey.copies.index(copy)]:
             log.warn(f"{newer.describe(survey.now)} has newer data, and stays; see 'pvesr copies {vmid}'")
 
-    def _lost_s(self, copy: KeptCopy, source: str) -> float:
-        """Returns the seconds from a copy until its guest's node was lost, or until now if that's unknown."""
+    def _lag_s(self, copy: KeptCopy, source: str) -> float | None:
+        """Returns the seconds from a copy until its guest's node was lost, or until now if that's unknown.
+
+        Returns ``None`` for a copy that has everything, or that has no time.
+        """
         state = self._freshness.on_node(copy.job, copy.node) if copy.kind == "replica" else None
         if not copy.at or (state is not None and state.has_everything and state.at == copy.at):
-            return 0.0
+            return None
         return max(0.0, round(self._inventory.last_seen(source) - copy.at, 1))
 
     async def _set_aside(self, job: str, *, locked: bool, log: TaskLog) -> None:
@@ -253,16 +257,39 @@ class Takeovers(Participant):
             survey = await inventory.survey(vmid)
             copy = survey.choice_at_start() if operation.origin in (Origin.USER, Origin.HA) else None
             limit = self._max_age_s(vmid)
-            if copy is None or (limit is not None and self._lost_s(copy, survey.old_node(copy)) > limit):
+            if copy is None or is_too_old(self._lag_s(copy, survey.old_node(copy)), limit):
                 advice = survey.advice() or "No node that answers has a copy."
+                if (strays := await inventory.strays(vmid)) and survey.jobs:
+                    advice += (
+                        f"\nThis node has '{strays[0]}', but no migration has brought it. If you know that "
+                        f"it is the VM's present disk, run: pvesr update {survey.jobs[0].id} --source "
+                        f"{self._store.node}"
+                    )
                 raise KvorumError(f"{error}.\n{advice}").meaning(Failure.NEVER) from None
             log.warn(f"{error}, and its old node is off, so it uses {copy.describe(survey.now)}")
             await self.use(vmid, copy, confirmed=False, who=operation.who, log=log)
 
     async def prepare(self, operation: Operation) -> None:
-        """End the record which says that this node is off, before the node runs a guest."""
+        """Before a start, end the record that this node is off. Before a new guest, protect old replicas."""
         if operation.kind is Kind.START:
             await off_nodes.forget(self._store, [self._store.node])
+        elif operation.kind in (Kind.CREATE, Kind.RESTORE):
+            await self._disable_inherited_jobs(operation.vmid, operation.who)
+
+    async def _disable_inherited_jobs(self, vmid: int, who: str) -> None:
+        """Disable the jobs of a guest whose configuration was removed by hand, before its id is reused."""
+        store = self._store
+        inherited = {job.id for job in jobs(store).values() if job.vmid == vmid and not job.removing}
+
+        def change(edit: Edit) -> None:
+            for row in sections.parse(edit.text(FILE)):
+                if row.id in inherited:
+                    why = f"keeps the replica of a removed VM {vmid}; 'pvesr enable {row.id}' overwrites it"
+                    settings = {"disable": "1", "comment": row.options.get("comment") or why}
+                    edit.write(FILE, changed(edit.text(FILE), row.id, settings))
+
+        if inherited and self._manager.registry.owner(vmid) is None:
+            await edit_files(store, change, who=who)
 
 
 def _check_replaceable(config: GuestConfig, copy: KeptCopy) -> None:

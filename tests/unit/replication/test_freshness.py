@@ -7,6 +7,7 @@ import pytest
 
 from kvorum.guests import GuestConfig, config_path
 from kvorum.replication import failover
+from kvorum.replication.age_limit import is_too_old
 from kvorum.replication.freshness import Freshness, Mark, Neglect, Unusable
 from kvorum.replication.freshness_reader import (
     ERRORS_KEY,
@@ -54,14 +55,14 @@ async def test_a_replica_is_behind_by_the_age_of_its_restore_point() -> None:
     (state,) = await states()
     assert (state.state, state.behind_s(AT + 30), state.neglect) == ("behind", 30, None)
     assert state.text(AT + 900) == "the replica is 15 min behind"
-    assert state.limited(30, AT + 30).usable and state.limited(None, AT + 10**6).usable
-    assert state.limited(29, AT + 30).unusable is Unusable.TOO_OLD
+    assert not is_too_old(state.behind_s(AT + 30), 31) and not is_too_old(10**6, None)
+    assert is_too_old(state.behind_s(AT + 30), 30) and is_too_old(0, 0)
 
 
 async def test_a_marked_replica_has_everything_also_after_the_guests_node_has_died() -> None:
     (state,) = await states(mark=MARK, after_s=10**6, off="n1")
     assert (state.state, state.behind_s(AT + 10**6), state.neglect) == ("complete", 0, None)
-    assert state.limited(0, AT + 10**6).usable
+    assert state.has_everything and not is_too_old(None, 0)
 
 
 async def test_a_replica_falls_behind_only_from_the_withdrawal_of_its_mark() -> None:

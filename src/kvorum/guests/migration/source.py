@@ -368,7 +368,9 @@ class Migration:
         store, options, write = self._manager.store, self._options, self._target_write()
         before = GuestConfig.parse(options.vmid, self._config_text)
         moved = new_names(self._request, self._answer.volumes if self._answer else {})
-        ids = disk_ids.following(store, before, renamed(before, moved), moved=moved) if moved else []
+        ids = []
+        if moved or any(not disk.shared for disk in self._request.disks):
+            ids = disk_ids.following(store, before, renamed(before, moved), moved=moved, node=options.target)
         await move_configuration(
             store, options.vmid, self._version, options.target, [write, *ids], who=options.who
         )
