@@ -230,6 +230,8 @@ def _service(sid: str, facts: Facts) -> Row:
         row["comment"] = comment
     if (shortage := facts.shortages.get(sid)) and "kvorum-waits" not in row:
         row["kvorum-trouble"], row["kvorum-lacks"] = shortage.message, str(shortage.cause)
+    if node in facts.lrms and sid in facts.lrms[node].queued:
+        _add_trouble(row, f"{sid} waits for its turn in the start order of {node}.")
     if record := facts.failovers.get(sid):
         row["kvorum-failover"] = {"node": record.source, "point": int(record.at), "lost": record.lost_s}
     return row

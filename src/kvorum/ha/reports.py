@@ -118,6 +118,8 @@ class LrmReport(msgspec.Struct, frozen=True):
     watchdog: WatchdogReport = WatchdogReport()
     failed: Mapping[str, FailedJob] = {}
     """The resources whose latest job on this node has failed (see ``truncate_failed``)."""
+    queued: tuple[str, ...] = ()
+    """The first ``MAX_WAITING`` resources that wait on this node for their turn to start."""
 
 
 _Report = TypeVar("_Report", CrmReport, LrmReport)

@@ -34,6 +34,11 @@ class StartQueue:
     """The guests whose ``up`` delay has begun. It begins only once, even if the guest keeps crashing."""
 
     @property
+    def queued(self) -> list[str]:
+        """The guests that wait for their turn."""
+        return sorted(self.waiting.keys() - self.admitted.keys(), key=vmid_of)
+
+    @property
     def holds_back(self) -> bool:
         """Whether a guest still waits for its turn."""
         return len(self.admitted) < len(self.waiting)

@@ -7,9 +7,11 @@ from dataclasses import replace
 
 import pytest
 
+from kvorum.guests.config.hardware import Startup
 from kvorum.ha.model import Disarm, ManagerStatus, Mode, Request, Resource, State, Status
 from kvorum.ha.overview import Facts, Row, overview, shown_state
 from kvorum.ha.reports import CrmReport, Lost, LrmReport
+from kvorum.ha.start_queue import StartQueue, advance
 from kvorum.ha.waits import Cause, Wait
 
 AT = 1_700_000_000
@@ -93,6 +95,19 @@ def test_a_guest_shows_the_masters_reason_for_waiting() -> None:
     assert row("n2")["kvorum-trouble"] == "Its move failed."
     assert row("n2")["kvorum-waits"] in ({"cause": "retry", "left": seconds} for seconds in (58, 59, 60))
     assert "kvorum-waits" not in row("n1"), "only the master's report counts"
+
+
+def test_a_guest_shows_that_it_waits_for_its_turn_to_start() -> None:
+    startups = {"vm:100": Startup(1, None, None), "vm:101": Startup(2, None, None)}
+    queued = tuple(advance(StartQueue(), startups, 0.0, 4).queued)
+    facts = replace(
+        FACTS,
+        record=ManagerStatus(resources={sid: Status(State.STARTED, "n1") for sid in startups}),
+        resources={sid: Resource(sid, "n1", Request.STARTED) for sid in startups},
+        lrms={"n1": LrmReport("active", Mode.ACTIVE, AT, queued=queued)},
+    )
+    troubles = [row.get("kvorum-trouble") for row in overview(facts)[-2:]]
+    assert troubles == [None, "vm:101 waits for its turn in the start order of n1."]
 
 
 def test_resources_are_sorted_by_number() -> None:

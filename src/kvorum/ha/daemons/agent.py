@@ -421,6 +421,7 @@ class GuestAgent(Participant):
             self._grant.slow_reason,
             self._grant.watchdog,
             reports.truncate_failed(self._failed),
+            tuple(self._starts.queued[: reports.MAX_WAITING]),
         )
         now = time.monotonic()
         if content == self._last_report[1] and now - self._last_report[0] < REPORT_S:
@@ -435,6 +436,7 @@ class GuestAgent(Participant):
             slow_reason=content[3],
             watchdog=content[4],
             failed=content[5],
+            queued=content[6],
         )
         with contextlib.suppress(KvorumError):
             await self._store.publish(reports.LRM, reports.encode(report), reports.TTL_S)
