@@ -28,7 +28,7 @@ from kvorum.ha.daemons.replicas import Coverage
 from kvorum.ha.model import ManagerStatus, Mode, Node, Resource, vmid_of
 from kvorum.ha.node_loss import Loss, Situation, node_loss, survivors
 from kvorum.ha.round import Facts
-from kvorum.replication import failover
+from kvorum.replication import announcement
 from kvorum.replication.freshness import Freshness
 from kvorum.replication.freshness_reader import FreshnessReader
 from kvorum.store import Store
@@ -48,7 +48,7 @@ class _CacheKey:
     nodes: dict[str, Node]
     replicas: Coverage
     cluster: Cluster
-    points: dict[str, bytes]
+    points: announcement.Published
     """The announced restore points. A guest fails over to the node with the newest one."""
     second: int
     """The present time if a resource limits its replica's age, because a replica ages without any event."""
@@ -75,7 +75,7 @@ class Prospects:
             nodes,
             self._guests.replicas.coverage(),
             self._guests.fits.cluster(),
-            dict(self._store.published(failover.KEY)),
+            announcement.published(self._store),
             int(time.time()) if any(r.lags and r.max_replica_age for r in self._resources.values()) else 0,
         )
         if self._cache is None or self._cache[0] != key:

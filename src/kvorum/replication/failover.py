@@ -29,7 +29,7 @@ from kvorum.guests.fit.model import local_disks
 from kvorum.guests.registry import config_path, lock_of
 from kvorum.replication.replica import Replica, same_guest
 from kvorum.storage.entry import StorageEntry
-from kvorum.store import VALUE_BYTES, Delete, File, Operation, Rename, Store, Write
+from kvorum.store import Delete, File, Operation, Rename, Store, Write
 from kvorum.store.node_versions import node_versions
 
 KEY = "replicas"
@@ -220,19 +220,12 @@ def copy_of(replica: Replica) -> Copy | None:
 
 
 def encode(copies: Iterable[Copy]) -> bytes:
-    """Serialize and compress a node's newest restore points, so that the node can publish them in the store.
-
-    The size of a published value is limited to about 350 entries with two disks each. If the entries don't
-    fit, the oldest ones are left out.
-    """
-    entries = sorted(copies, key=lambda copy: -copy.at)
-    while len(data := zlib.compress(msgspec.msgpack.encode(entries))) > VALUE_BYTES:
-        entries = entries[: len(entries) * 9 // 10]
-    return data
+    """Returns one published value with these restore points. ``announcement`` keeps it small enough."""
+    return zlib.compress(msgspec.msgpack.encode(list(copies)))
 
 
 def decode(published: Mapping[str, bytes]) -> dict[str, tuple[Copy, ...]]:
-    """Returns the newest restore points on each node, from the result of ``Store.published``."""
+    """Returns the newest restore points on each node, from the published values of one key."""
     copies = {}
     for node, data in published.items():
         try:

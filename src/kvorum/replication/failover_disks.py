@@ -24,7 +24,8 @@ from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.registry import missing_folders
 from kvorum.guests.volumes.unfinished import Unfinished
 from kvorum.interface import TaskLog
-from kvorum.replication import failover, failover_steps
+from kvorum.replication import announcement, failover, failover_steps
+from kvorum.replication.announcement import Announcement
 from kvorum.replication.failover import Copy, Failover
 from kvorum.replication.failover_steps import Refusal, Situation, Step, next_step, refused
 from kvorum.replication.jobs import jobs
@@ -66,11 +67,10 @@ class Failovers:
         self._switch = Switch(manager, storages, unfinished, receiver)
         self._store: Store = manager.store
         self._volumes = StorageVolumes(storages, self._store)
-        self._last_published: tuple[float, bytes] = (0.0, failover.encode(()))
+        self.announcement = Announcement()
+        self._last_published = dict.fromkeys(announcement.KEYS, (0.0, announcement.EMPTY))
         self._copies: MemoEach[str, Replica, Copy | None] = MemoEach(lambda job, replica: _copy(replica))
-        self._announced: Memo[tuple[tuple[str, bytes], ...], dict[str, tuple[Copy, ...]]] = Memo(
-            lambda published: failover.decode(dict(published))
-        )
+        self._announced = Memo(announcement.decode)
         self._refusals: dict[str, Refusal] = {}
         self._turns: defaultdict[int, asyncio.Lock] = defaultdict(asyncio.Lock)
         self._switched_at: dict[int, float] = {}
@@ -120,18 +120,21 @@ class Failovers:
             had_refusals = bool(self._refusals)
             self._refusals = {job: each for job, each in self._refusals.items() if job not in newer}
             reasons = {job: each.reason for job, each in self._refusals.items() if each.check_at is not None}
-            data = failover.encode(copy for copy in copies if copy.job not in reasons)
-            (published_at, published), now = self._last_published, time.monotonic()
-            is_due = now - published_at >= PUBLISH_INTERVAL_S and data != failover.encode(())
+            values = self.announcement.values([copy for copy in copies if copy.job not in reasons])
             with contextlib.suppress(KvorumError):
                 if had_refusals:
                     value = failover.encode_refusals(reasons)
                     await self._store.publish(failover.REFUSALS_KEY, value, failover.TTL_S)
-                if data != published or is_due:
-                    await self._store.publish(failover.KEY, data, failover.TTL_S)
-                    self._last_published = (now, data)
-                if data != published and self._store.names(failover.FOLDER):
-                    self.finisher.needs_recovery.set()  # a new replica may end a failover from this node
+                for key, data in values.items():
+                    await self._publish_value(key, data)
+
+    async def _publish_value(self, key: str, data: bytes) -> None:
+        (published_at, published), now = self._last_published[key], time.monotonic()
+        if data != published or (now - published_at >= PUBLISH_INTERVAL_S and data != announcement.EMPTY):
+            await self._store.publish(key, data, failover.TTL_S)
+            self._last_published[key] = (now, data)
+        if data != published and self._store.names(failover.FOLDER):
+            self.finisher.needs_recovery.set()  # a new replica may end a failover from this node
 
     async def _check_refused(self) -> None:
         """End the refusal of each replica whose pause is over, if its restore point can be read again."""
@@ -160,7 +163,7 @@ class Failovers:
         else:
             (file, config), guest = found, self._manager.running(vmid)
             needs = failover.read_needs(store, config)
-            announced = self._announced.of(tuple(store.published(failover.KEY).items()))
+            announced = self._announced.of(announcement.published(store))
             is_target = record.target == store.node and not (job is not None and job.target == store.node)
             now = Situation(
                 store.node,

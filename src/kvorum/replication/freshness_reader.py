@@ -19,7 +19,7 @@ from kvorum.guests import disk_ids
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.drives import is_foreign
 from kvorum.guests.fit.model import local_disks
-from kvorum.replication import failover
+from kvorum.replication import announcement, failover
 from kvorum.replication.failover import Copy, Needs
 from kvorum.replication.freshness import Freshness, Guest, Mark, judge
 from kvorum.replication.jobs import Job, jobs
@@ -76,7 +76,7 @@ class FreshnessReader:
 
     def copies(self) -> Mapping[int, Mapping[str, Sequence[Copy]]]:
         """Returns the restore points that the nodes announce, by guest and node."""
-        return self._copies.of(self._published(failover.KEY))
+        return self._copies.of(announcement.published(self._store))
 
     def of_job(self, job: Job, now: float | None = None) -> Freshness | None:
         """Returns the state of the replica on a job's target, or ``None`` if the job no longer exists."""
@@ -127,7 +127,7 @@ def _decode_errors(published: _Published) -> dict[str, dict[str, str]]:
 
 def _copies_by_guest(published: _Published) -> dict[int, dict[str, list[Copy]]]:
     by_guest: dict[int, dict[str, list[Copy]]] = {}
-    for node, copies in failover.decode(dict(published)).items():
+    for node, copies in announcement.decode(published).items():
         for copy in copies:
             by_guest.setdefault(copy.vmid, {}).setdefault(node, []).append(copy)
     return by_guest

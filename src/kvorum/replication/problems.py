@@ -7,6 +7,7 @@ from collections.abc import Callable, Collection, Sequence
 from kvorum.core.problems import Object, Problem, Severity
 from kvorum.guests import owners
 from kvorum.notifications import Event
+from kvorum.replication.failover import Copy
 from kvorum.replication.freshness import NO_RUNS, Freshness, Neglect, Unusable
 from kvorum.replication.freshness_reader import FreshnessReader
 from kvorum.replication.jobs import jobs
@@ -17,19 +18,36 @@ NO_REPLICA_S = 3600.0
 
 
 async def find_problems(
-    store: Store, reader: FreshnessReader, is_due: Callable[[str], bool]
+    store: Store, reader: FreshnessReader, is_due: Callable[[str], bool], left_out: Sequence[Copy] = ()
 ) -> list[Problem]:
     """Returns a problem for each enabled job of this node that fails, is overdue or has no usable replica.
 
     ``is_due`` tells whether a job runs or is about to. Such a job is already mending an unusable replica.
+    ``left_out`` are this node's replicas that it can't announce.
     """
-    problems = []
+    problems = unannounced(store.node, left_out)
     for state in _enabled(store, reader, [store.node]):
         if state.neglect is Neglect.FAILING:
             problems.append(_failed(state))
         elif state.neglect in NO_RUNS or (_lacks_replica(state) and not is_due(state.job)):
             problems.append(_outdated(state))
     return problems
+
+
+def unannounced(node: str, copies: Sequence[Copy]) -> list[Problem]:
+    """Returns a problem for each replica on ``node`` that the announcement has no room for."""
+    return [
+        Problem(
+            code="replica-unannounced",
+            severity=Severity.WARNING,
+            object=Object.guest(copy.vmid),
+            message=f"HA can't use the replica of VM {copy.vmid}, because node {node} has more replicas than "
+            "it can announce.",
+            remedy="Replicate some VMs to another node instead.",
+            values={"vmid": copy.vmid, "job": copy.job, "target": node},
+        )
+        for copy in copies
+    ]
 
 
 class OutdatedReplicas:

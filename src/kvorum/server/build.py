@@ -454,7 +454,9 @@ def _replication(
     add(BootTests, tests)
     rollback = add(Rollback, Rollback(manager, storages, sender, state / "unsaved-rollbacks"))
     part = replication_service.running(store, runner, failovers, tests, sender, receiver, inventory)
-    base.services.checks.add("replication", lambda: find_problems(store, reader, runner.is_due))
+    base.services.checks.add(
+        "replication", lambda: find_problems(store, reader, runner.is_due, failovers.announcement.left_out)
+    )
     outdated = OutdatedReplicas(store, reader)
     notifications.conditions.add("replica-outdated", outdated.find, outdated.event)
     keepers = [last_states, add(JoblessReplicas, JoblessReplicas(store, receiver, inventory))]

@@ -32,6 +32,7 @@ from kvorum.guests.snapshots import tree
 from kvorum.ha.daemons.replicas import ReplicaFacts
 from kvorum.ha.round import Lock, Takeover
 from kvorum.replication import failover
+from kvorum.replication.announcement import Announcement
 from kvorum.replication.failover import Copy, Needs
 from kvorum.replication.failover_disks import Failovers
 from kvorum.replication.jobs import jobs
@@ -94,7 +95,7 @@ async def test_an_older_node_keeps_guests_from_a_new_generation() -> None:
 
 def test_a_node_publishes_as_many_replicas_as_fit() -> None:
     many = [copy(number, vmid=number, guest=f"{number * 7919:016x}") for number in range(100, 5100)]
-    data = failover.encode(many)
+    data = Announcement().values(many)[failover.KEY]
     assert len(data) <= VALUE_BYTES
     decoded = failover.decode({"n1": data, "n2": b"?"})
     assert decoded.keys() == {"n1"} and len(decoded["n1"]) > 1000

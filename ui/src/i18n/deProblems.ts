@@ -122,6 +122,8 @@ export const deProblems: Shape<typeof enProblems> = {
       "Die Replikation von VM {vmid} nach {target} ist fehlgeschlagen: {reason}.|Beheben Sie die Ursache. Der Job versucht es dann von selbst erneut.",
     "replica-outdated":
       "VM {vmid} hat auf {target} kein aktuelles Replikat.|Starten Sie den Job {job} jetzt, und lesen Sie sein Protokoll.",
+    "replica-unannounced":
+      "HA kann das Replikat von VM {vmid} nicht verwenden, weil {target} mehr Replikate hat, als er melden kann.|Replizieren Sie einige VMs stattdessen auf einen anderen Knoten.",
     "notification-undelivered":
       "Benachrichtigungen an das Ziel {target} kommen nicht an.|Ein Test des Ziels zeigt die Ursache. Korrigieren oder deaktivieren Sie es.",
     "mail-package-missing":
