@@ -13,11 +13,15 @@ from dataclasses import replace
 from kvorum.cluster.current import configuration_of, present_shape
 from kvorum.core.errors import KvorumError
 from kvorum.core.memo import Memo
+from kvorum.guests import owners
+from kvorum.ha.admission import Cause
 from kvorum.ha.changes import read_file
+from kvorum.ha.closing import cluster_closers
 from kvorum.ha.config import RESOURCES
 from kvorum.ha.prospects import DEVICE_KEY, Prospects
 from kvorum.ha.protection import Gap, Gaps
 from kvorum.interface import Context
+from kvorum.replication.freshness import Unusable
 from kvorum.store import File, Store
 
 log = logging.getLogger(__name__)
@@ -35,6 +39,7 @@ class GapWatch:
     def __init__(self, store: Store, prospects: Prospects, warn: Callable[[str], None]) -> None:
         """``warn`` writes a warning to the cluster's log."""
         self._store, self._gaps, self._warn = store, Gaps(store, prospects), warn
+        self._prospects = prospects
         self._vmids: Memo[File | None, frozenset[int]] = Memo(lambda file: _managed(store))
         self._compared_at = -LOOK_S
 
@@ -63,9 +68,30 @@ class GapWatch:
             is_hidden = not all(context.allowed(f"/vms/{vmid}", "VM.Audit") for vmid in others)
             return (replace(gap, reason="The cause is another guest.") if is_hidden else gap).sentence
 
+        owners_before = owners(self._store.guests())
+
+        def is_passing(gap: Gap) -> bool:
+            """After a migration to a job's target, the old node announces its replica a moment later."""
+            old_node = owners_before.get(gap.vmid, gap.node)
+            if (
+                gap.cause != Cause.REPLICA
+                or old_node == gap.node
+                or not self._store.membership.is_online(old_node)
+            ):
+                return False
+            return any(
+                replica.node in (old_node, gap.node)
+                and replica.unusable is Unusable.NO_POINT
+                and not replica.neglect
+                for replica in self._prospects.replicas(gap.vmid)
+            )
+
         def compare() -> list[str]:
+            if cluster_closers(self._store):
+                return []
             known = set(before)
-            new = [sentence(gap) for gap in self._find(named) or () if gap not in known and may_see(gap)]
+            gaps = [gap for gap in self._find(named) or () if gap not in known and not is_passing(gap)]
+            new = [sentence(gap) for gap in gaps if may_see(gap)]
             if len(new) > MAX_WARNINGS:
                 new[MAX_WARNINGS:] = [f"'ha-manager status' has {len(new) - MAX_WARNINGS} more warnings."]
             return new

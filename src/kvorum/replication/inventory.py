@@ -146,7 +146,9 @@ class Inventory:
             if replica.vmid == vmid
             for point in replica.points
         ]  # fmt: skip
-        copies += [_last_state_copy(state, node, needs) for state in states]
+        for state in states:
+            copy = _last_state_copy(state, node, needs, await self._last_states.vanished(state))
+            copies += [copy] if copy.volumes else []
         present = {}
         for key, volume in disks.items():
             with contextlib.suppress(StorageError):
@@ -222,9 +224,10 @@ def _is_outdated(replica: Replica, point: Point, needs: failover.Needs) -> bool:
     return copy is not None and failover.held(needs, copy).keys() != needs.disks.keys() & point.disks.keys()
 
 
-def _last_state_copy(state: LastState, node: str, needs: failover.Needs | None) -> KeptCopy:
+def _last_state_copy(state: LastState, node: str, needs: failover.Needs | None, gone: set[str]) -> KeptCopy:
     volumes = {key: (volume, "") for key, volume in state.unchanged_volumes.items()}
     volumes |= {key: (volume, state.snapshot) for key, volume in state.volumes.items()}
+    volumes = {key: source for key, source in volumes.items() if source[0] not in gone}
     is_foreign = needs is not None and bool(state.uuid) and state.uuid != needs.uuid
     return KeptCopy(
         id=state.snapshot, kind="last-state", node=node, at=state.at, job=state.job, source=node,

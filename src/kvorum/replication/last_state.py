@@ -150,6 +150,17 @@ class LastStates(Keeper):
         """Returns a VM's last states on this node."""
         return [state for state in await asyncio.to_thread(self._read) if state.vmid == vmid]
 
+    async def vanished(self, state: LastState) -> set[str]:
+        """Returns the deleted volumes of a last state. One on a storage that fails counts as present."""
+        gone = set()
+        for name in (*state.volumes.values(), *state.unchanged_volumes.values()):
+            with contextlib.suppress(StorageError, TimeoutError):
+                volume = VolumeId.parse(name)
+                async with asyncio.timeout(CONTENT_DEADLINE_S):
+                    if not await self._storages.of(volume).exists(volume):
+                        gone.add(name)
+        return gone
+
     async def secure(self, record: Failover, *, has_left: bool = False) -> None:
         """Make sure that a ``LastState`` keeps the disks that a VM has left here. Raises ``KvorumError``.
 
@@ -363,6 +374,9 @@ class LastStates(Keeper):
                     f"it may be the last copy, because {doubt}; to start the VM from it, run: pvesr recover "
                     f"{state.vmid} {state.snapshot}"
                 )
+            gone = await self.vanished(state)
+            if gone >= {*state.volumes.values(), *state.unchanged_volumes.values()}:
+                remedy = f"to remove the record, run: qm disk cleanup --last-state {state.vmid}"
             forms = (
                 (state.volumes, f"as snapshot '{state.snapshot}'"),
                 (state.unchanged_volumes, "including any data that was not replicated"),
@@ -370,7 +384,9 @@ class LastStates(Keeper):
             leftovers += [
                 Leftover(
                     kind="last-state", vmid=state.vmid, volume=volume,
-                    why=f"'{volume}' has the last state of {key} of VM {state.vmid} before this node failed, "
+                    why=f"'{volume}' had the last state of {key} of VM {state.vmid}, but no longer exists; "
+                    f"{remedy}" if volume in gone else
+                    f"'{volume}' has the last state of {key} of VM {state.vmid} before this node failed, "
                     f"{form}; {remedy}",
                 )
                 for volumes, form in forms

@@ -20,3 +20,9 @@ def states(*, verbose: bool) -> list[str]:
 def test_scripts_get_a_plain_ok_and_people_get_the_state_of_the_replica() -> None:
     assert states(verbose=False) == ["OK", UNUSABLE]
     assert states(verbose=True) == ["OK (the replica has everything)", UNUSABLE]
+
+
+def test_the_error_of_a_failing_job_is_shown_once() -> None:
+    row = {"id": "100-0", "error": "no space", "replica_text": f"{UNUSABLE}; job 100-0 fails: no space"}
+    text = replication_status([row], Presentation(header=False, verbose=True))
+    assert text.rstrip().endswith(f" no space ({UNUSABLE})")

@@ -185,6 +185,7 @@ async def test_the_cluster_shuts_down_in_order_and_comes_back_without_one_node(
     record = await tasks.wait(first, 90)
     log = "\n".join(await tasks.lines(first))
     assert record.status == "OK", log
+    assert "WARN: If" not in log, "nodes that are meant to go off are no gap in the protection"
     assert log.index("VM 101") < log.index("VM 100") and list(offs)[-1] == "n1"
     await asyncio.gather(*offs.values())
 

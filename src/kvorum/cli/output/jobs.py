@@ -43,6 +43,8 @@ def replication_status(value: object, presentation: Presentation) -> str:
     for row in _by_guest(value):
         state = "SYNCING" if row.get("pid") else str(row.get("error") or "OK")
         if for_people and (replica := str(row.get("replica_text", ""))) and "replica is" not in state:
+            if state == row.get("error"):
+                replica = replica.partition(f"; job {row.get('id')} fails: ")[0]
             state += f" ({replica})"
         text += _STATUS % (
             row.get("id"), "No" if row.get("disable") else "Yes", f"local/{row.get('target')}",

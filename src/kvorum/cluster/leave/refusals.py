@@ -27,7 +27,9 @@ class Leaver:
     This is true if the node has a certificate, because a join creates the certificate last.
     """
     replicas: tuple[tuple[str, str], ...] = ()
-    """The id and the target of each replication job that copies one of its guests to another node."""
+    """The job's id and the node of the newest usable replica of each of its guests."""
+    replicated: tuple[str, ...] = ()
+    """The vmids of its guests that have a replication job or a replica, usable or not."""
 
 
 def removal_refusals(
@@ -61,7 +63,14 @@ def _guests_refusal(leaver: Leaver) -> str:
             f"  VM {vmid} is replicated; run on node '{target}': pvesr take-over {job} --source-is-off 1"
             for vmid, job, target in replicated
         ]
-        if others := [vmid for vmid in leaver.guests if vmid not in {each[0] for each in replicated}]:
+        rest = [vmid for vmid in leaver.guests if vmid not in {each[0] for each in replicated}]
+        lines += [
+            f"  VM {vmid} has no usable replica; 'pvesr copies {vmid}' lists the copies from which 'pvesr "
+            "recover' can start it"
+            for vmid in rest
+            if vmid in leaver.replicated
+        ]
+        if others := [vmid for vmid in rest if vmid not in leaver.replicated]:
             lines.append(
                 f"  {_format_guests(others)}: move each whose disks are on a shared storage (mv /etc/pve/"
                 f"nodes/{node}/qemu-server/{others[0]}.conf /etc/pve/qemu-server/), and restore the others "

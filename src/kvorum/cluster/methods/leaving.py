@@ -33,7 +33,7 @@ from kvorum.interface import (
     Work,
     method,
 )
-from kvorum.replication.jobs import jobs
+from kvorum.replication.freshness_reader import FreshnessReader
 from kvorum.store import ClusterLog, Severity, Store
 
 
@@ -170,12 +170,14 @@ def _is_member(store: Store) -> bool:
 
 def _leaver(store: Store, node: str) -> Leaver:
     guests = guests_of(store, node)
-    replicas = tuple(
-        (job.id, job.target) for job in jobs(store).values() if str(job.vmid) in guests and job.target != node
-    )
+    reader = FreshnessReader(store)
+    states = {vmid: reader.of(int(vmid)) for vmid in filter(str.isdecimal, guests)}
+    usable = ([state for state in each if state.usable] for each in states.values())
+    newest = [max(each, key=lambda state: state.at) for each in usable if each]
     return Leaver(
-        node, store.membership.is_online(node), guests, bool(own_fingerprint(store, node)), replicas
-    )
+        node, store.membership.is_online(node), guests, bool(own_fingerprint(store, node)),
+        tuple((state.job, state.node) for state in newest), tuple(vmid for vmid in states if states[vmid]),
+    )  # fmt: skip
 
 
 def _log_to_cluster(ctx: Context, *messages: str) -> None:

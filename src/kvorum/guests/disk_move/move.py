@@ -66,6 +66,11 @@ class Mover:
                 f"can't move the state of the TPM while VM {options.vmid} is running: swtpm keeps "
                 f"'{volume}' open, and QEMU can't mirror it; shut the VM down first"
             )
+        if options.key == "efidisk0" and not config.efi and self._manager.running(options.vmid) is not None:
+            raise GuestError(
+                f"can't move efidisk0 while VM {options.vmid} is running with SeaBIOS, which does not use "
+                "that disk; shut the VM down first"
+            )
         return config
 
     async def move(self, options: DiskMoveOptions, log: TaskLog) -> None:

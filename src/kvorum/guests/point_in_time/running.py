@@ -89,9 +89,10 @@ async def begin(
             "cbw-timeout": _copy_timeout_s(guest),
         }
         await _open(monitor, key, files[-1].fileno(), SCRATCH, ("blockdev-add", filter_node))
+    written = await block_nodes.with_device(monitor, keys) if "efidisk0" in keys else keys
     await quiesce.freeze()
     commands: list[Command] = [("stop", None)] if quiesce.was_running else []
-    commands += [("qom-set", _set_drive_arguments(key, FILTER + key)) for key in keys]
+    commands += [("qom-set", _set_drive_arguments(key, FILTER + key)) for key in written]
     if bitmap_name:
         bitmap = {"name": bitmap_name, "granularity": GRANULARITY_BYTES}
         actions = [{"type": "block-dirty-bitmap-add", "data": {"node": nodes[key], **bitmap}} for key in keys]

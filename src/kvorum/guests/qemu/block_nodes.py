@@ -5,7 +5,8 @@ moved while the guest runs, it gets a new block node. QEMU can't rename block no
 name alternates between ``drive-KEY`` and ``drive-KEY-moved``.
 
 ``query-block`` reports which block node is in use. Its answer identifies a virtio disk by the QOM path of its
-back end, and any other disk by its device id.
+back end, and any other disk by its device id. With SeaBIOS, no device uses ``efidisk0``. That disk can't be
+moved while the guest runs, so it keeps its first block node.
 """
 
 from __future__ import annotations
@@ -41,7 +42,23 @@ async def inserted(monitor: Monitor, keys: Collection[str]) -> dict[str, Mapping
     Raises ``GuestError`` if QEMU lacks one of the disks.
     """
     devices = await monitor.execute("query-block")
-    return {key: _inserted_in(devices, key) for key in keys}
+    disks = {}
+    for key in keys:
+        disk = _inserted_in(devices, key)
+        if disk is None and key == "efidisk0":
+            disk = (await query_nodes(monitor)).get(node_name(key))
+        if disk is None:
+            raise GuestError(
+                f"the running VM has no disk '{key}'; if its configuration has one, stop and start the VM"
+            )
+        disks[key] = disk
+    return disks
+
+
+async def with_device(monitor: Monitor, keys: Iterable[str]) -> list[str]:
+    """Returns those of the disks that a device of the guest uses."""
+    devices = await monitor.execute("query-block")
+    return [key for key in keys if _inserted_in(devices, key) is not None]
 
 
 async def size(monitor: Monitor, key: str) -> int:
@@ -85,15 +102,13 @@ def path_in(file: str) -> str:
 
 
 async def _inserted(monitor: Monitor, key: str) -> Mapping[str, Any]:
-    return _inserted_in(await monitor.execute("query-block"), key)
+    return (await inserted(monitor, [key]))[key]
 
 
-def _inserted_in(devices: Iterable[Mapping[str, Any]], key: str) -> Mapping[str, Any]:
+def _inserted_in(devices: Iterable[Mapping[str, Any]], key: str) -> Mapping[str, Any] | None:
     for device in devices:
         qdev, inserted = str(device.get("qdev", "")), device.get("inserted")
         # efidisk0 is matched by its node name, because its device (/machine/system.flash1) has no id.
         if inserted and (qdev == key or f"/{key}/" in qdev or inserted["node-name"] in names(key)):
             return dict(inserted)
-    raise GuestError(
-        f"the running VM has no disk '{key}'; if its configuration has one, stop and start the VM"
-    )
+    return None

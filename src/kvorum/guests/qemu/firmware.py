@@ -123,9 +123,12 @@ def machine_options(config: GuestConfig, accelerator: str) -> str:
 
 
 def uefi(config: GuestConfig, variables: dict[str, object] | None) -> list[str]:
-    """Returns the QEMU arguments that load OVMF's code and variables, or an empty list for SeaBIOS."""
+    """Returns the QEMU arguments that load OVMF's code and variables.
+
+    SeaBIOS uses no variables. QEMU still opens them, so that it can copy them with the other disks.
+    """
     if not config.efi:
-        return []
+        return [] if variables is None else ["-blockdev", compact(variables)]
     efidisk = config.disks.get("efidisk0")
     if efidisk is None or variables is None:
         return ["-bios", WITHOUT_VARIABLES]

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import re
 from typing import Annotated
 
 import msgspec
-from pydantic import Field
+from pydantic import Field, field_validator
 
 from kvorum.guests import GuestManager
 from kvorum.guests.lifecycle import power
@@ -49,6 +50,13 @@ class RecoverParameters(CopiesParameters):
     )
     source_is_off: SourceIsOff = False
     start: Boolean = Field(True, description="Start the VM afterwards.")
+
+    @field_validator("copy_id", mode="before")
+    @classmethod
+    def _is_copy(cls, value: object) -> object:
+        if not re.fullmatch(COPY_ID, str(value)):
+            raise ValueError(f"'{value}' is not the ID of a copy; 'pvesr copies VMID' lists the IDs")
+        return value
 
 
 @method(

@@ -1,0 +1,91 @@
+"""Tests that replication and HA cope with an administrator's odd VMs, and give advice that works."""
+
+from __future__ import annotations
+
+import pytest
+from three_nodes import ThreeNodes, until
+
+from kvorum.cluster.leave.refusals import _guests_refusal
+from kvorum.cluster.methods.leaving import _leaver
+from kvorum.core.errors import KvorumError
+from kvorum.replication import failover
+from kvorum.replication.last_state import LastStates
+
+LOCAL = "local:0.01,format=qcow2"
+
+
+@pytest.mark.parametrize("format", ["qcow2", "raw"])
+async def test_an_efi_disk_that_seabios_does_not_use_hinders_nothing(
+    three_nodes: ThreeNodes, format: str
+) -> None:
+    new = {"vmid": 100, "filename": f"vm-100-disk-9.{format}", "size": "528"}
+    volume = await three_nodes.call("POST", "/nodes/n1/storage/local/content", new)
+    await three_nodes.create(100, scsi0=LOCAL, efidisk0=f"{volume},efitype=4m")
+    variables = three_nodes.read(100, "efidisk0")
+    await three_nodes.run("POST", "/nodes/n1/qemu/100/status/start")
+    await three_nodes.write(100, 7)
+    await three_nodes.replicate(100, "n2")
+    assert "efidisk0: sending 0.0 of 0.5 MiB (changes)" in (await three_nodes.run_replication(100)).log
+    for node in ("n2", "n3"):  # with the replica, and without it
+        move = {"target": node, "online": 1, "with-local-disks": 1}
+        await three_nodes.run("POST", f"{three_nodes.vm(100)}/migrate", move)
+        assert three_nodes.runs_on(100) == node
+    assert (three_nodes.read(100), three_nodes.read(100, "efidisk0")) == (7, variables)
+    if format == "qcow2":
+        await three_nodes.run("POST", "/nodes/n3/qemu/100/snapshot", {"snapname": "s1"})
+        await three_nodes.run("DELETE", "/nodes/n3/qemu/100/snapshot/s1")
+        await three_nodes.run("POST", "/nodes/n3/qemu/100/clone", {"newid": 101, "full": 1})
+        with pytest.raises(KvorumError, match="shut the VM down first"):
+            await three_nodes.run(
+                "POST", "/nodes/n3/qemu/100/move_disk", {"disk": "efidisk0", "storage": "shared"}
+            )
+
+
+async def test_a_migration_to_the_replica_does_not_warn_that_the_guest_has_none(
+    three_nodes: ThreeNodes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await three_nodes.create(100, scsi0=LOCAL)
+    await three_nodes.replicate(100, "n2")
+    await three_nodes.manage(100)
+    store = three_nodes["n1"].store
+    publish = store.publish
+
+    async def late(key: str, value: bytes, ttl: float = 30.0) -> None:
+        """n1 announces its new replica only after the migration."""
+        if key != failover.KEY:
+            await publish(key, value, ttl)
+
+    monkeypatch.setattr(store, "publish", late)
+    task = await three_nodes.run("POST", "/nodes/n1/qemu/100/migrate", {"target": "n2", "online": 1})
+    assert three_nodes.runs_on(100) == "n2" and "can't start on another node" not in task.log
+
+
+async def test_only_copies_that_exist_are_listed_and_advised(three_nodes: ThreeNodes) -> None:
+    await three_nodes.create(100, scsi0=LOCAL)
+    await three_nodes.replicate(100, "n2")
+    await three_nodes["n1"].kill()
+    assert "run on node 'n2': pvesr take-over 100-0" in refusal(three_nodes, "n1", "n3")
+    with pytest.raises(KvorumError, match="'100-0' is not the ID of a copy; 'pvesr copies"):
+        await three_nodes.run("POST", "/kvorum/nodes/n2/copies/100/recover", {"copy": "100-0"})
+    await three_nodes.run("POST", "/kvorum/nodes/n2/replicas/100-0/take-over", {"source-is-off": 1})
+    await three_nodes["n2"].kill()
+    await three_nodes["n1"].boot()
+    await until(lambda: three_nodes["n1"].service(LastStates)._read())
+    said = refusal(three_nodes, "n2", "n3")
+    assert "take-over" not in said and "pvesr copies 100" in said and "100.conf" not in said
+
+    async def kinds() -> list[str]:
+        return [row["kind"] for row in await three_nodes.call("GET", "/kvorum/copies/100")]
+
+    assert await kinds() == ["last-state", "unknown"]
+    (three_nodes["n1"].paths.state / "vz/images/100/vm-100-disk-0.qcow2").unlink()
+    assert await kinds() == ["unknown"]
+    (row,) = await three_nodes.call("GET", "/kvorum/nodes/n1/leftovers")
+    assert "no longer exists" in row["why"] and "recover" not in row["why"]
+    await three_nodes.run("POST", "/kvorum/nodes/n1/leftovers", {"last-state": 100, "force": 1})
+    assert not await three_nodes.call("GET", "/kvorum/nodes/n1/leftovers")
+
+
+def refusal(cluster: ThreeNodes, node: str, on: str) -> str:
+    """Returns what ``pvecm delnode`` says about the guests of a dead node."""
+    return _guests_refusal(_leaver(cluster[on].store, node))
