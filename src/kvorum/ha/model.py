@@ -322,6 +322,8 @@ class Node:
     """Whether the node is never ``fenced`` by waiting, because it requires its fence agent to succeed."""
     has_waiver: bool = False
     """Whether the node may run guests without an armed watchdog (see ``departure``)."""
+    lacks_lrm: bool = False
+    """Whether the node is in the quorate partition, but is no ``member`` because its LRM does not run."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -180,6 +180,17 @@ class Round:
         shuts_down = observed.mode is Mode.MAINTENANCE and node not in self.maintenance
         return not shuts_down and self.nodes.get(node) not in (NodeState.ONLINE, NodeState.MAINTENANCE)
 
+    def awaits_lrm(self, sid: str) -> bool:
+        """Returns whether a resource has waited for its node, which is back but does not run its LRM yet.
+
+        The LRM starts only after the node's guests with ``onboot``, so this can last for minutes.
+        """
+        before = self.before.resources.get(sid)
+        if before is None or before.state is not State.RECOVERY:
+            return False
+        observed = self.facts.nodes.get(before.node)
+        return observed is not None and observed.lacks_lrm
+
     def up_in_maintenance(self, node: str) -> bool:
         """Returns whether a node is up, and was put into maintenance by an administrator."""
         observed = self.facts.nodes.get(node)

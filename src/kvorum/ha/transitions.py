@@ -302,6 +302,14 @@ def _recovery(round: Round, sid: str, status: Status) -> None:
         )
         return
     has_own_disks = resource.copies is not None and status.node not in resource.copies
+    if has_own_disks and round.awaits_lrm(sid):
+        # A failover would needlessly cost the guest its snapshots and its unused disks.
+        round.wait(
+            sid,
+            Cause.RETURNING,
+            f"Node {status.node} is back with its disks. The guest starts once pve-ha-lrm runs there.",
+        )
+        return
     if has_own_disks and round.up_in_maintenance(status.node):
         # The guest's own node has the newest data. So the guest stays there for now, and migrates away later.
         target: str | None = status.node

@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
+
 import pytest
 from three_nodes import ThreeNodes, until
 
 from kvorum.cluster.leave.refusals import _guests_refusal
 from kvorum.cluster.methods.leaving import _leaver
 from kvorum.core.errors import KvorumError
+from kvorum.ha import reports
 from kvorum.replication import failover
 from kvorum.replication.last_state import LastStates
 
@@ -89,3 +93,34 @@ async def test_only_copies_that_exist_are_listed_and_advised(three_nodes: ThreeN
 def refusal(cluster: ThreeNodes, node: str, on: str) -> str:
     """Returns what ``pvecm delnode`` says about the guests of a dead node."""
     return _guests_refusal(_leaver(cluster[on].store, node))
+
+
+async def test_a_waiting_guest_stays_on_its_node_that_is_back_and_starts_its_lrm_late(
+    three_nodes: ThreeNodes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await three_nodes.create(100, scsi0=LOCAL)
+    await three_nodes.run("POST", "/nodes/n1/qemu/100/snapshot", {"snapname": "s1"})
+    await three_nodes.replicate(100, "n2")
+    await three_nodes.manage(100)
+    await three_nodes.call("PUT", "/cluster/ha/resources/100", {"max_replica_age": 0})
+    await asyncio.sleep(2)  # the replica grows older than the limit
+    await three_nodes["n1"].kill()
+    await until(lambda: three_nodes.ha_state(100) == "recovery")
+    node, start_ha = three_nodes["n1"], three_nodes["n1"].start_ha
+    monkeypatch.setattr(
+        node, "start_ha", lambda: asyncio.sleep(0)
+    )  # systemd waits for the guests with onboot
+    booting, old_daemon = asyncio.create_task(node.boot()), node.daemon
+    await until(lambda: node.daemon is not old_daemon and node.is_up)
+    with contextlib.suppress(KvorumError):  # it fails if HA takes the guest away
+        await three_nodes.run_replication(100)
+
+    def waits() -> str:
+        return str([report.waiting for report in reports.crm_reports(three_nodes["n2"].store).values()])
+
+    await until(lambda: "pve-ha-lrm" in waits() or three_nodes.node_of(100) != "n1")
+    assert three_nodes.node_of(100) == "n1"
+    await start_ha()
+    await booting
+    await until(lambda: three_nodes.runs_on(100) == "n1")
+    assert "s1" in str(await three_nodes.call("GET", "/nodes/n1/qemu/100/snapshot"))

@@ -313,6 +313,7 @@ class Crm:
             nodes[name] = replace(
                 node,
                 member=node.member and has_lrm,
+                lacks_lrm=node.member and not has_lrm,
                 capacity=report.capacity,
                 unmanaged_usage=report.unmanaged_usage,
                 has_watchdog=self._facts.can_arm(name, report),
