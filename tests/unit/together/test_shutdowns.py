@@ -15,7 +15,8 @@ from kvorum.guests import GuestManager
 from kvorum.guests.migration.target import Incoming
 from kvorum.ha import closing, reports
 from kvorum.ha.agent import Leaving
-from kvorum.ha.daemons import lrm, node_shutdown, waivers
+from kvorum.ha.daemons import crm, lrm, node_shutdown, waivers
+from kvorum.ha.round import Round
 from kvorum.node import cluster_shutdown
 from kvorum.node.services import ServiceControl
 from kvorum.tasks import TaskRunner
@@ -232,3 +233,26 @@ async def test_a_node_that_has_disarmed_refuses_a_migration_that_was_about_to_be
     order = await three_nodes.call("POST", "/nodes/n1/qemu/100/migrate", {"target": "n2", "online": 1})
     assert "its watchdog would not protect VM 100" in (await three_nodes.wait(order)).status
     assert three_nodes.runs_on(100) == "n1" and target.service(GuestManager).running(100) is None
+
+
+async def test_after_a_shutdown_of_all_nodes_a_guest_with_snapshots_waits_for_its_slow_node(
+    three_nodes: ThreeNodes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(crm, "REPORT_S", 1.0)
+    await replicated(three_nodes, 100)
+    await replicated(three_nodes, 101)
+    await three_nodes.run("POST", "/nodes/n1/qemu/100/snapshot", {"snapname": "before"})
+    with monkeypatch.context() as patch:
+        patch.setattr(Round, "is_rejoining", lambda self, node: True)  # n2 and n3 leave too
+        await power_off(three_nodes, "n1")
+        for name in ("n2", "n3"):
+            await three_nodes[name].kill()
+    await asyncio.sleep(1)  # the store's times count whole seconds
+    for name in ("n2", "n3"):
+        await three_nodes[name].boot()
+    await until(lambda: three_nodes.runs_on(101) == "n2")
+    await until(lambda: waits_for(three_nodes, 100) == ["returning"] or three_nodes.runs_on(100))
+    assert three_nodes.node_of(100) == "n1" and "fence-confirm n1" in await status(three_nodes)
+    monkeypatch.setattr(crm, "BOOT_GRACE_S", 0.0)
+    await until(lambda: three_nodes.runs_on(100) == "n2")
+    assert three_nodes.read(100) == 7
