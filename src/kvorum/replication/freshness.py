@@ -195,7 +195,8 @@ def _unusable(guest: Guest, job: str, node: str, copy: Copy | None) -> tuple[Unu
     if needs is None:
         return Unusable.NO_DISKS, f"VM {vmid} does not exist or has no disk to replicate"
     if node == guest.node:
-        return Unusable.NO_POINT, f"VM {vmid} itself is on the job's target, node {node}"
+        advice = f"if it lacks its disks there, 'pvesr copies {vmid}' shows how to start it from this copy"
+        return Unusable.NO_POINT, f"VM {vmid} itself is on the job's target, node {node} ({advice})"
     if node not in guest.online:
         return Unusable.TARGET_OFF, f"node {node} is offline"
     if copy is None and (node, job) in guest.refusals:
