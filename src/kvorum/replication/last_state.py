@@ -310,6 +310,8 @@ class LastStates(Keeper):
             if snapshot not in await kind.snapshots(old):
                 await kind.snapshot(old, snapshot)
             await kind.hand_over(old, vmid, names.suffix(new, vmid))
+        # The volume may also have the last state of an earlier failure.
+        await durable.in_thread(self.record_rename, str(old), str(new))
 
     async def _copy(
         self, old: VolumeId, new: VolumeId, size: int, replica: Replica, volumes: Mapping[str, str]

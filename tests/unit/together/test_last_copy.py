@@ -371,3 +371,23 @@ async def test_a_start_does_not_fail_because_another_node_deletes_the_same_recor
     monkeypatch.setattr(store, "transact", after_another_node)
     await off_nodes.forget(store, ["n1"])
     assert not store.names(off_nodes.FOLDER)
+
+
+async def test_a_last_state_stays_usable_when_its_node_fails_a_second_time(three_nodes: ThreeNodes) -> None:
+    """The guest returns to the volume that has the first last state, and that volume is renamed again."""
+    await replicated(three_nodes)
+    for byte, lost, target in ((9, "n1", "n2"), (10, "n2", "n1"), (11, "n1", "n2")):
+        await three_nodes.write(100, byte)
+        await three_nodes[lost].kill()
+        await three_nodes.run("POST", f"/kvorum/nodes/{target}/replicas/100-0/take-over", OFF)
+        await power(three_nodes, "start")
+        await three_nodes[lost].boot()
+        await three_nodes[target].service(Runner).run("100-0", print, announced=True)
+        await until(lambda: failover.read(three_nodes.store, 100) is None)
+    rows = await three_nodes.call("GET", "/kvorum/copies/100")
+    states = [row["copy"] for row in rows if (row["kind"], row["node"]) == ("last-state", "n1")]
+    for newid, state, byte in zip((900, 901), states, (11, 9), strict=True):
+        await three_nodes.run(
+            "POST", "/kvorum/nodes/n1/replicas/100-0/clone", {"newid": newid, "point": state}
+        )
+        assert three_nodes.read(newid) == byte
