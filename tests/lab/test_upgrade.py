@@ -7,11 +7,9 @@ recorded during the upgrade, and the final state.
 
 from __future__ import annotations
 
-import os
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
-from pathlib import Path
 
 import pytest
 from lab_cluster import NODES, address, form
@@ -29,20 +27,21 @@ from upgrade_world import (
     VOLUMES,
     TimedWrite,
     World,
+    checkout,
     headers,
     install,
     make_counting_guest,
     populate,
     read_stored_data,
+    released,
+    released_roots,
     writing,
 )
 
 from kvorum.lab import Lab
-from kvorum.lab.commands import find_deb
 from kvorum.lab.demo import Demonstration, Watches
 from kvorum.lab.demo_figures import Audit, audit, counts, longest_gap_s
-from kvorum.lab.plan import OFFERED, PACKAGES, Plan
-from kvorum.lab.rootfs import cached_root, dependencies
+from kvorum.lab.plan import Plan
 from kvorum.store.cluster_log import MAX_LOG_ENTRIES
 
 RELEASE = "kvorum_0.1.0_amd64.deb"
@@ -52,12 +51,6 @@ SILENCE_S = 5.0
 It is also the time limit for a write to /etc/pve, unless the writer's node is being upgraded.
 """
 pytestmark = pytest.mark.timeout(900)
-
-
-def released() -> Path | None:
-    """Returns the released package from ``shared/released`` in a folder above the repository, or None."""
-    candidates = (folder / "shared" / "released" / RELEASE for folder in Path(__file__).parents[2].parents)
-    return next((path for path in candidates if path.is_file()), None)
 
 
 @dataclass
@@ -81,23 +74,7 @@ class UpgradeRecord:
 @pytest.fixture(scope="module")
 def old(make_module_lab: Callable[..., Lab]) -> World:
     """A cluster of the released version, with typical user data."""
-    package = released()
-    if package is None:
-        pytest.skip(
-            f"an upgrade from the released version is not tested: shared/released/{RELEASE} is missing"
-        )
-    new = checkout()
-    # Install the new package's dependencies now, because the nodes can't download them later.
-    packages = sorted({*PACKAGES, *dependencies(new)})
-    root = cached_root("node", packages, package, offered=OFFERED)
-    return populate(form(make_module_lab(Plan(4), roots={"node": root})))
-
-
-def checkout() -> Path:
-    """Returns the package built from this checkout."""
-    package = find_deb(os.environ.get("KVORUM_LAB_DEB", "auto"))
-    assert package is not None, "no package in dist/: run `make deb`"
-    return package
+    return populate(form(make_module_lab(Plan(4), roots=released_roots(RELEASE))))
 
 
 @pytest.fixture(scope="module")
@@ -155,7 +132,7 @@ def upgrade(record: UpgradeRecord, node: str, vmid: int) -> None:
 
 def downgrade(record: UpgradeRecord, node: str) -> None:
     """Take a node back to the released version while the others have not been upgraded yet."""
-    package = released()
+    package = released(RELEASE)
     assert package is not None
     record.upgrades[node].append(install(record.world.cluster, node, package, "--allow-downgrades"))
     record.world.cluster.settled()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import http.client
 import json
+import os
 import re
 import shutil
 import ssl
@@ -16,12 +17,16 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 import pyotp
+import pytest
 from lab_cluster import NODES, SHARED, Cluster, address
 from test_migration import wait_count
 from test_move_disk import path_of
 
+from kvorum.lab.commands import find_deb
 from kvorum.lab.demo import DemoCluster, Demonstration
 from kvorum.lab.image import build
+from kvorum.lab.plan import OFFERED, PACKAGES
+from kvorum.lab.rootfs import cached_root, dependencies
 
 DISKS, STOPPED, TEMPLATE, CLONE, INTERRUPTED = 701, 702, 710, 711, 720
 """The ids of the guests.
@@ -112,11 +117,40 @@ class World:
         return data
 
 
-def populate(cluster: Cluster) -> World:
-    """Fills the cluster with settings, users, guests and a join token."""
+def released(name: str) -> Path | None:
+    """Returns a released package from ``shared/released`` in a folder above the repository, or None."""
+    candidates = (folder / "shared" / "released" / name for folder in Path(__file__).parents[2].parents)
+    return next((path for path in candidates if path.is_file()), None)
+
+
+def checkout() -> Path:
+    """Returns the package built from this checkout."""
+    package = find_deb(os.environ.get("KVORUM_LAB_DEB", "auto"))
+    assert package is not None, "no package in dist/: run `make deb`"
+    return package
+
+
+def released_roots(name: str) -> dict[str, Path]:
+    """Returns the root file systems for a lab that runs a released package. Skips the test without it."""
+    package = released(name)
+    if package is None:
+        pytest.skip(f"an upgrade from the released version is not tested: shared/released/{name} is missing")
+    # Install the new package's dependencies now, because the nodes can't download them later.
+    packages = sorted({*PACKAGES, *dependencies(checkout())})
+    return {"node": cached_root("node", packages, package, offered=OFFERED)}
+
+
+def logged_in(cluster: Cluster) -> World:
+    """Returns the cluster with a login as root."""
     context = ssl.create_default_context(cadata=cluster.run_ok("n1", "cat", "/etc/pve/pve-root-ca.pem"))
     world = World(cluster, {}, context=context)
     world.ticket = headers(world.log_in("n1", "root@pam", cluster.lab.password))
+    return world
+
+
+def populate(cluster: Cluster) -> World:
+    """Fills the cluster with settings, users, guests and a join token."""
+    world = logged_in(cluster)
     configure(cluster)
     make_users(world)
     make_guests(world)
