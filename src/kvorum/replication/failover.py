@@ -101,7 +101,7 @@ class Failover(msgspec.Struct, frozen=True, kw_only=True):
     lost_at: float = 0.0
     """The time of the lost node's last heartbeat in Unix seconds, or 0 if it is not known."""
     stale_snapshots: tuple[str, ...] = ()
-    """The snapshots that the guest has lost, but that its shared disks may still contain."""
+    """The snapshots that the guest has lost. Its shared disks and its old disks may still contain them."""
     earlier: tuple[Failover, ...] = ()
     """The guest's earlier failovers whose lost nodes have not taken over their old disks yet."""
 
@@ -289,7 +289,7 @@ def is_replica_of(record: Failover, replica: Replica | None) -> bool:
 
 def tidied(record: Failover) -> Failover:
     """Returns the record as it is after the clean-up on the guest's new node."""
-    return msgspec.structs.replace(record, untidy=False, stale_snapshots=())
+    return msgspec.structs.replace(record, untidy=False)
 
 
 def fingerprint(record: Failover) -> str:

@@ -29,6 +29,7 @@ from kvorum.guests.config.document import Document
 from kvorum.guests.config.drives import is_disk_key
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.leftovers import Keeper, Leftover
+from kvorum.guests.snapshots import tree
 from kvorum.guests.snapshots.disks import Disks
 from kvorum.interface import TaskLog
 from kvorum.replication import failover
@@ -70,6 +71,8 @@ class LastState(msgspec.Struct, frozen=True, kw_only=True):
     """The VM's SMBIOS UUID."""
     config: str = ""
     """The VM's configuration when the last state was recorded. It may name other volumes."""
+    lost_snapshots: tuple[str, ...] = ()
+    """The VM's snapshots from before the failover. The volumes keep them as long as the last state."""
 
     @property
     def at(self) -> float:
@@ -432,14 +435,19 @@ class LastStates(Keeper):
     async def _remove(self, state: LastState, log: TaskLog) -> None:
         store = self._manager.store
         file = store.read(config_path(store.node, state.vmid))
-        guest_disks = GuestConfig.parse(state.vmid, file.text).disks if file is not None else {}
+        config = GuestConfig.parse(state.vmid, file.text if file is not None else "")
+        # A restore point's snapshot belongs to the replica, which removes it.
+        lost = {name for name in state.lost_snapshots if not name.startswith(PREFIX)}
+        snapshots = [*sorted(lost - tree.snapshots(config).keys()), state.snapshot]
         for name in state.volumes.values():
             volume = VolumeId.parse(name)
-            if disks := {key: disk for key, disk in guest_disks.items() if disk.volume == volume}:
+            if disks := {key: disk for key, disk in config.disks.items() if disk.volume == volume}:
                 guest = self._manager.running(state.vmid)
-                await Disks(self._storages, state.vmid, guest).delete(disks, state.snapshot, log)
+                for snapshot in snapshots:
+                    await Disks(self._storages, state.vmid, guest).delete(disks, snapshot, log)
             elif await self._release(state, volume):
-                await self._storages.of(volume).delete_snapshot(volume, state.snapshot)
+                for snapshot in snapshots:
+                    await self._storages.of(volume).delete_snapshot(volume, snapshot)
         # An administrator may have attached an unchanged volume to any guest, to rescue its data.
         for name in state.unchanged_volumes.values():
             if reasons := await self._release(state, VolumeId.parse(name)):
@@ -474,7 +482,7 @@ class LastStates(Keeper):
 def _last_state(record: Failover, volumes: Mapping[str, str], unchanged: Mapping[str, str]) -> LastState:
     return LastState(
         vmid=record.vmid, job=record.job, snapshot=_snapshot(record), volumes=volumes,
-        unchanged_volumes=unchanged,
+        unchanged_volumes=unchanged, lost_snapshots=record.stale_snapshots,
     )  # fmt: skip
 
 

@@ -11,6 +11,7 @@ import pytest
 from three_nodes import ThreeNodes, until
 
 from kvorum.core.errors import KvorumError
+from kvorum.core.recovery import DaemonLog
 from kvorum.guests import GuestManager, config_path
 from kvorum.guests.leftovers import Leftovers
 from kvorum.guests.migration.source import Migration
@@ -18,6 +19,7 @@ from kvorum.ha.reports import crm_reports
 from kvorum.replication import failover, failover_disks, failover_steps
 from kvorum.replication.freshness_reader import FreshnessReader
 from kvorum.replication.jobs import jobs
+from kvorum.replication.last_state import LastStates
 from kvorum.replication.switch import Switch
 from kvorum.storage import Storages
 from kvorum.store import Delete, Rename, Write
@@ -223,3 +225,24 @@ async def test_the_configuration_and_the_volumes_agree_after_a_switch(three_node
     await until(lambda: failover.read(cluster.store, 100) is None)
     kept = {item.volume: item.kind for item in await cluster["n1"].service(Leftovers).find()}
     assert kept[unused] == "unnamed", "removing the last state must not delete the only copy"
+
+
+async def test_snapshots_from_before_a_failover_stay_with_the_last_state_and_go_with_it(
+    three_nodes: ThreeNodes,
+) -> None:
+    cluster, snapshot = three_nodes, ("POST", "/nodes/n1/qemu/100/snapshot", {"snapname": "before"})
+    await cluster.create(100, scsi0=DISK)
+    await cluster.run(*snapshot)
+    await cluster.replicate(100, "n2")
+    await cluster["n1"].kill()
+    await cluster.run("POST", "/kvorum/nodes/n2/replicas/100-0/take-over", {"source-is-off": 1})
+    await cluster["n1"].boot()
+    await cluster.run_replication(100)
+    await cluster.run("POST", "/nodes/n2/qemu/100/migrate", {"target": "n1"})
+    await until(lambda: not cluster["n1"].service(GuestManager).gate.busy(100))
+
+    for _ in range(2):  # the first refusal must not delete the old snapshot
+        with pytest.raises(KvorumError, match="qm disk cleanup --last-state 100"):
+            await cluster.run(*snapshot)
+    await cluster["n1"].service(LastStates).remove(100, DaemonLog())
+    await cluster.run(*snapshot)

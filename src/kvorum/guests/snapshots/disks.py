@@ -55,6 +55,19 @@ class Disks:
                     + (f"use format {formats}" if formats else "use a storage that supports snapshots")
                 )
 
+    async def check_name(self, disks: Mapping[str, Disk], name: str) -> None:
+        """Raise ``GuestError`` if a disk already has a snapshot with this name. Changes nothing.
+
+        The clean-up after a failed attempt would delete that snapshot.
+        """
+        for kind, volume in self._volumes(disks):
+            if await kind.exists(volume) and name in await kind.snapshots(volume):
+                raise GuestError(
+                    f"VM {self._vmid}: '{volume}' already has a snapshot '{name}', which the VM does not "
+                    "list; choose another name. If it is from before a failover, "
+                    f"'qm disk cleanup --last-state {self._vmid}' removes it"
+                )
+
     async def check_rollback(self, disks: Mapping[str, Disk], name: str) -> None:
         """Raise ``KvorumError`` if any of the disks can't be rolled back. Changes nothing."""
         self.check(disks)

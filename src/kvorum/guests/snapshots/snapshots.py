@@ -87,6 +87,7 @@ class Snapshots:
             self._unfinished.operation(vmid, f"snapshot '{name}'", log=log) as operation,
         ):
             config = self.check_taking(vmid, name)
+            await self._disks(vmid).check_name(tree.disks(config), name)
             locked = tree.begun(config, name, int(time.time()), description)
             guest = self._manager.running(vmid)
             for key, disk in tree.left_out(config).items():

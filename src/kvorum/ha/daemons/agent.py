@@ -139,8 +139,8 @@ class GuestAgent(Participant):
         is_leaving = self._is_going_down() or self._grant.leaving or self._grant.has_waiver
         if entry is not None and entry.target == self._store.node and (is_leaving or self._released):
             raise KvorumError(
-                f"Node '{self._store.node}' or its HA service is shutting down, so its watchdog would not "
-                f"protect VM {vmid}."
+                f"node '{self._store.node}' or its HA service is shutting down, so its watchdog would not "
+                f"protect VM {vmid}"
             ).meaning(Failure.TRY_AGAIN)
 
     async def _watch(self, changes: AsyncIterator[object]) -> None:
