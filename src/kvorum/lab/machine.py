@@ -224,6 +224,7 @@ class MachineRuntime:
             with suppress(KvorumError):  # it was off, or went down just now
                 await run("ip", "link", "set", self.machine.port(network), "down")
         self._cgroup.kill()
+        self.watchdog.power_off()  # the machine may have fed it until this moment
         if self._nspawn:
             async with asyncio.timeout(_KILL_S):
                 await self._nspawn.wait()

@@ -29,6 +29,7 @@ class SimulatedWatchdog:
         self._reset = reset
         self._timer: asyncio.TimerHandle | None = None
         self._timeout_s = 0.0
+        self._power_cuts = 0
         self._reset_task: asyncio.Task[None] | None = None
 
     async def open(self) -> None:
@@ -43,11 +44,16 @@ class SimulatedWatchdog:
             self._timer.cancel()
             self._timer = None
 
+    def power_off(self) -> None:
+        """Stop the timer, and ignore whatever the machine's present connections still send."""
+        self._power_cuts += 1
+        self.disarm()
+
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        is_feeder, resets = False, self.resets
+        is_feeder, boot = False, (self.resets, self._power_cuts)
         with contextlib.suppress(OSError, ValueError):
-            # A connection from before a reset belongs to processes that are being killed.
-            while (line := await reader.readline()) and resets == self.resets:
+            # A connection from before a reset or a power cut belongs to processes that are being killed.
+            while (line := await reader.readline()) and boot == (self.resets, self._power_cuts):
                 match line.decode().split():
                     case ["feed", seconds]:
                         self._feed(float(seconds))
@@ -55,7 +61,7 @@ class SimulatedWatchdog:
                     case ["close"]:
                         self.disarm()
                         is_feeder = False
-        if is_feeder and resets == self.resets and self._timer is not None:
+        if is_feeder and boot == (self.resets, self._power_cuts) and self._timer is not None:
             self._feed(self._timeout_s)
         writer.close()
 
