@@ -207,6 +207,8 @@ COMMANDS: dict[str, list[Command]] = {
 }
 """The commands, by the module that passes existing disks to ``Volumes.remove`` or to an operation."""
 ONLY_BACKUPS = {"storage/methods/prune.py", "backup/vzdump/guest.py"}
+ONLY_SHARED = {"replication/switch.py"}
+"""The table's disks are local, so this module has a test of its own."""
 
 
 # The claims
@@ -387,6 +389,20 @@ async def test_a_refusal_does_not_suggest_force_if_a_linked_clone_would_refuse_i
     assert "--force" not in str(refusal.value) and case.survived
 
 
+async def test_a_take_over_removes_saved_memory_only_if_nobody_needs_it(three_nodes: ThreeNodes) -> None:
+    await three_nodes.create(100, scsi0="local:0.01,format=qcow2")
+    await three_nodes.replicate(100, "n2")
+    shared = three_nodes["n2"].service(Storages).get("shared")
+    unclaimed, claimed = [await shared.allocate(100, 4096, "raw") for _ in range(2)]
+    snapshots = f"\n[one]\nvmstate: {unclaimed}\n\n[two]\nvmstate: {claimed}\n"
+    await three_nodes["n1"].kill()
+    text = three_nodes.config(100).document.render()
+    await three_nodes.store.write(config_path("n1", 100), text + snapshots)
+    await three_nodes.store.write(config_path("n3", OTHER), f"{TINY}scsi0: {claimed}\n")
+    await three_nodes.run("POST", "/kvorum/nodes/n2/replicas/100-0/take-over", {"source-is-off": 1})
+    assert (await shared.exists(unclaimed), await shared.exists(claimed)) == (False, True)
+
+
 async def test_only_root_may_insist(cluster: ThreeNodes) -> None:
     await cluster.call("POST", "/access/users", {"userid": "anna@pve"})
     await cluster.call("PUT", "/access/acl", {"path": "/", "users": "anna@pve", "roles": "Administrator"})
@@ -484,7 +500,7 @@ def test_disks_are_removed_in_one_place_and_the_table_has_all_its_callers() -> N
         if callee.endswith("volumes.remove")
         or (callee.endswith(".operation") and any(keyword.arg == "volumes" for keyword in node.keywords))
     }
-    assert removers == {*COMMANDS, *ONLY_BACKUPS}
+    assert removers == {*COMMANDS, *ONLY_BACKUPS, *ONLY_SHARED}
 
 
 async def test_the_table_has_all_types_of_claims(tmp_path: Path) -> None:
