@@ -81,10 +81,27 @@ class Guest:
                     self._text = b"\n".join([*complete[index + 1 :], self._text])
                     return match
             ready, _, _ = select.select([self.process.stdout], [], [], max(0, deadline - time.monotonic()))
-            assert ready, f"no line with '{pattern}' within {deadline_s} s; last: {self.lines[-5:]}"
+            assert ready, (
+                f"no line with '{pattern}' within {deadline_s} s; last: {self.lines[-5:]}\n"
+                f"{self.execute('human-monitor-command', {'command-line': 'info registers'})}"
+            )
             more = self.process.stdout.read1(65536)  # type: ignore[attr-defined]
             assert more, f"QEMU ended before a line with '{pattern}'; last: {self.lines[-5:]}"
             self._text += more
+
+    def execute(self, command: str, arguments: dict[str, str] | None = None) -> object:
+        """Runs a QMP command, and returns its result."""
+        with socket.socket(socket.AF_UNIX) as monitor:
+            monitor.settimeout(20)
+            monitor.connect(str(self.qmp_path))
+            stream = monitor.makefile("rw")
+            stream.readline()
+            for name, values in (("qmp_capabilities", None), (command, arguments)):
+                stream.write(json.dumps({"execute": name, "arguments": values or {}}) + "\n")
+                stream.flush()
+                while "return" not in (answer := json.loads(stream.readline())):
+                    pass
+            return answer["return"]
 
     def counts(self) -> list[int]:
         """Returns all counter values that the guest has printed on its serial console so far."""
@@ -200,16 +217,7 @@ def test_flushed_counts_survive_a_power_cut_and_the_guest_continues_from_them(di
 
 
 def press_the_power_button(guest: Guest) -> None:
-    with socket.socket(socket.AF_UNIX) as monitor:
-        monitor.settimeout(20)
-        monitor.connect(str(guest.qmp_path))
-        stream = monitor.makefile("rw")
-        stream.readline()
-        for command in ("qmp_capabilities", "system_powerdown"):
-            stream.write(json.dumps({"execute": command}) + "\n")
-            stream.flush()
-            while "return" not in json.loads(stream.readline()):
-                pass
+    guest.execute("system_powerdown")
 
 
 def shut_down_by_the_agent(guest: Guest) -> None:

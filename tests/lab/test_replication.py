@@ -32,6 +32,8 @@ while True:
     number = number % 255 + 1
     for key in ("scsi0", "scsi1"):
         start = time.monotonic()
+        while run("query-status")["status"] == "paused":
+            time.sleep(0.001)
         said = run("human-monitor-command", **{"command-line": f'qemu-io -d {key} "write -P {number} 1M 4k"'})
         if said.strip():
             sys.exit(f"the guest's write failed: {said}")
@@ -42,7 +44,8 @@ while True:
 """
 """A script that keeps writing to the guest's disks through QEMU's monitor.
 
-It writes each number to the first disk, then to the second.
+It writes each number to the first disk, then to the second. Like a real guest, it waits while the guest is
+paused, because that pause is what makes the disks' points in time one instant.
 """
 
 

@@ -71,6 +71,13 @@ async def advice(cluster: ThreeNodes, node: str) -> str:
     return "\n".join(row["why"] for row in await cluster.call("GET", f"/kvorum/nodes/{node}/leftovers"))
 
 
+async def until_advised(cluster: ThreeNodes, node: str, text: str) -> None:
+    """Wait for ``text`` in a node's leftovers. They leave out a guest while an operation works on it."""
+    async with asyncio.timeout(DEADLINE_S):
+        while text not in await advice(cluster, node):
+            await asyncio.sleep(0.1)
+
+
 async def test_a_moved_configuration_keeps_every_copy_and_starts_once_its_old_node_is_off(
     three_nodes: ThreeNodes,
 ) -> None:
@@ -116,7 +123,7 @@ async def test_a_guest_that_was_moved_from_an_online_node_gets_its_newer_disks_b
     )
     with pytest.raises(KvorumError, match=both):
         await power(three_nodes, "start")
-    assert "pvesr recover 100 disks" in await advice(three_nodes, "n1")
+    await until_advised(three_nodes, "n1", "pvesr recover 100 disks")
     await recover(three_nodes, disks)
     assert (three_nodes.runs_on(100), three_nodes.read(100)) == ("n1", 8)
     await copies(three_nodes, ("replica", "n2"))
@@ -180,7 +187,7 @@ async def test_an_older_restore_point_leaves_the_newer_copies_and_the_unreplicat
     assert record is not None and record.lost_s > 0
     await reconcile(three_nodes)
     _, newer, _ = await copies(three_nodes, ("replica", "n3"), ("replica", "n2"), ("restore-point", "n2"))
-    assert f"pvesr remove-replica {newer['job']}" in await advice(three_nodes, "n2")
+    await until_advised(three_nodes, "n2", f"pvesr remove-replica {newer['job']}")
 
     # A guest that has its disks keeps them as unused disks.
     await power(three_nodes, "stop")
@@ -192,13 +199,14 @@ async def test_an_older_restore_point_leaves_the_newer_copies_and_the_unreplicat
     await until(lambda: failover.read(three_nodes.store, 100) is None)
     for options in ({"last-state": 100}, {"orphans": 1}):
         await three_nodes.run("POST", "/kvorum/nodes/n1/leftovers", options)
+    await until_advised(three_nodes, "n1", excluded)
     why = await advice(three_nodes, "n1")
     assert f"'{excluded}' belongs to VM 100" in why and "migrate the VM to this node" in why
     await three_nodes.run(
         "POST", "/nodes/n2/qemu/100/migrate", {"target": "n1", "online": 1, "with-local-disks": 1}
     )
     await until(lambda: three_nodes.runs_on(100) == "n1")
-    assert f"'{excluded}' belongs to VM 100, which does not name it" in await advice(three_nodes, "n1")
+    await until_advised(three_nodes, "n1", f"'{excluded}' belongs to VM 100, which does not name it")
 
 
 async def test_a_replica_outlives_its_job_its_guest_and_a_new_guest_with_that_id(
@@ -209,7 +217,7 @@ async def test_a_replica_outlives_its_job_its_guest_and_a_new_guest_with_that_id
     await three_nodes.store.write(FILE, "local: 100-0\n\ttarget n2\n\tsource n1\n\tremove_job full\n")
     await reconcile(three_nodes)
     await three_nodes.store.transact([Delete(FILE), Delete(config_path("n1", 100))])  # as delnode does
-    assert "pvesr clone 100-0 NEWID" in await advice(three_nodes, "n2")
+    await until_advised(three_nodes, "n2", "pvesr clone 100-0 NEWID")
     with pytest.raises(KvorumError, match="--force 1"):
         await three_nodes.call("DELETE", "/kvorum/nodes/n2/replicas/100-0")
     replicas = three_nodes["n2"].service(Receiver).replicas
