@@ -105,6 +105,11 @@ class Failover(msgspec.Struct, frozen=True, kw_only=True):
     earlier: tuple[Failover, ...] = ()
     """The guest's earlier failovers whose lost nodes have not taken over their old disks yet."""
 
+    @property
+    def last_heartbeat(self) -> float:
+        """The time of the lost node's last heartbeat. A record of Kvorum 0.2 has no ``lost_at``."""
+        return self.lost_at or self.at + self.lost_s
+
 
 class Needs(NamedTuple):
     """What a replica must contain so that a guest can fail over to it."""
@@ -261,6 +266,11 @@ def read_all(store: Store) -> list[Failover]:
 def chain(record: Failover | None) -> tuple[Failover, ...]:
     """Returns a guest's latest failover and its earlier ones, as separate records."""
     return () if record is None else (msgspec.structs.replace(record, earlier=()), *record.earlier)
+
+
+def read_chains(store: Store) -> list[Failover]:
+    """Returns the failovers of all guests, including each guest's earlier ones."""
+    return [record for latest in read_all(store) for record in chain(latest)]
 
 
 def stored(vmid: int, records: Sequence[Failover]) -> Write | Delete:

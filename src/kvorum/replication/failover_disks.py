@@ -179,13 +179,10 @@ class Failovers:
             )
         return next_step(record, replace(now, source_exists=record.source in store.membership.nodes))
 
-    def _records(self) -> list[Failover]:
-        return [record for latest in failover.read_all(self._store) for record in failover.chain(latest)]
-
     async def _pending(self) -> list[Pending]:
         return [
             Pending(f"the failover of VM {record.vmid} to its replica was not completed", record.vmid)
-            for record in self._records()
+            for record in failover.read_chains(self._store)
             if not record.settled
             and not self._manager.gate.busy(record.vmid)
             and await self._step(record) is not Step.NOTHING
@@ -194,7 +191,7 @@ class Failovers:
     async def _take_all_steps(self, task_log: TaskLog | None) -> None:
         """Take this node's next step in every failover. Guests that wait for their disks come first."""
         log = task_log or DaemonLog()
-        for record in sorted(self._records(), key=lambda record: record.settled):
+        for record in sorted(failover.read_chains(self._store), key=lambda record: record.settled):
             try:
                 if not record.settled:
                     await self.settle(record.vmid, log)

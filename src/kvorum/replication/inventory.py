@@ -80,7 +80,7 @@ class Inventory:
         """Record the copies that nothing else would protect, and delete what no longer holds."""
         store = self._store
         await off_nodes.forget(store, store.membership.online)
-        for record in (each for latest in failover.read_all(store) for each in failover.chain(latest)):
+        for record in failover.read_chains(store):
             if record.settled and record.source == store.node and self._has_left(record.vmid):
                 await self._last_states.secure(record, has_left=True)
         for replica in await asyncio.to_thread(self._replicas.all):

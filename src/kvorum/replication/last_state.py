@@ -125,8 +125,7 @@ class FailoverClaims(Claimant):
                 remedy=f"see 'pvesr copies {record.vmid}'; once the VM is replicated here again, "
                 "'qm disk leftovers' says how to use the volume",
             )
-            for latest in failover.read_all(self._store)
-            for record in failover.chain(latest)
+            for record in failover.read_chains(self._store)
             if record.source == self._store.node
             for key, name in record.volumes.items()
         ]  # fmt: skip
@@ -492,4 +491,4 @@ def _snapshot(record: Failover) -> str:
     The name contains a time in UTC, as in ``last-state-20300131-235959``. It is the time at which the failed
     node was last seen.
     """
-    return LAST_STATE + time.strftime(_TIME, time.gmtime(record.lost_at or record.at + record.lost_s))
+    return LAST_STATE + time.strftime(_TIME, time.gmtime(record.last_heartbeat))

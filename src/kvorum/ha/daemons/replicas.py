@@ -80,7 +80,7 @@ class ReplicaFacts:
         ``lost_at`` returns the time up to which a node may have run guests, in Unix seconds.
         """
         record = failover.unfinished(self._store, vmid)
-        until = lost_at(node) if record is None else record.lost_at or record.at + record.lost_s
+        until = lost_at(node) if record is None else record.last_heartbeat
         states = [state for state in self._freshness.of(vmid) if state.at and state.node != node]
         complete = {state.node for state in states if state.has_everything}
         best_last = sorted(states, key=lambda state: (state.usable, state.at))
@@ -137,7 +137,7 @@ class ReplicaFacts:
                 return failover.undone(store, record, file, record.source), None
             # The failover's target was lost before it ran the guest. The disks remain on ``record.source``.
             decision = replace(decision, source=record.source)
-            last_heartbeat = record.lost_at or record.at + record.lost_s
+            last_heartbeat = record.last_heartbeat
         copy = self._complete(vmid, needs).get(decision.target) if needs is not None else None
         assert needs is not None and copy is not None, "the decision was based on this restore point"
         state = self._freshness.on_node(copy.job, decision.target)
