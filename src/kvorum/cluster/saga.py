@@ -18,6 +18,7 @@ from typing import Generic, TypeAlias, TypeVar
 
 import msgspec
 
+from kvorum.core.connection_errors import describe
 from kvorum.core.errors import KvorumError
 from kvorum.core.intents import Intent
 
@@ -197,10 +198,10 @@ async def carry_out(
                 except Exception as error:
                     if committed(plan, state):
                         raise Unfinished(
-                            f"{name}: {error}; this step can't be undone, so the node repeats it until "
-                            "it succeeds"
+                            f"{name}: {describe(error)}; this step can't be undone, so the node "
+                            "repeats it until it succeeds"
                         ) from error
-                    state = replace(state, failure=f"{name}: {error}")
+                    state = replace(state, failure=f"{name}: {describe(error)}")
                 else:
                     state = replace(state, finished=(*state.finished, name))
                 journal.save(plan.kind, state, notes)
@@ -225,6 +226,6 @@ async def _undo(step: Step[C], context: C, log: Callable[[str], None]) -> str:
     try:
         await asyncio.shield(step.undo(context))
     except Exception as error:
-        log(f"undo: {step.name}: {error}")
-        return f"not all changes were reverted: {error}"
+        log(f"undo: {step.name}: {describe(error)}")
+        return f"not all changes were reverted: {describe(error)}"
     return ""

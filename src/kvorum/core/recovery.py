@@ -24,6 +24,7 @@ from enum import IntEnum
 from typing import Protocol
 
 from kvorum.core.background import cancelled_on_exit, keep_running, start_task
+from kvorum.core.connection_errors import describe_unexpected
 from kvorum.core.errors import KvorumError
 
 log = logging.getLogger(__name__)
@@ -219,7 +220,7 @@ class _Runner:
             try:
                 await finisher.finish(task_log)
             except Exception as error:
-                reason = str(error) or type(error).__name__
+                reason = describe_unexpected(error)
                 message = f"{finisher.kind}: {reason}; the node tries again later"
                 if task_log is not None:
                     task_log.warn(message)

@@ -18,6 +18,7 @@ from pathlib import Path
 import msgspec
 
 from kvorum.core import durable
+from kvorum.core.connection_errors import describe_unexpected
 from kvorum.core.errors import KvorumError
 from kvorum.notifications.errors import DeliveryError, Refused
 from kvorum.notifications.model import Notification
@@ -115,7 +116,7 @@ class Deliveries:
             await self._on_failed(queued, str(error), refused=True)
         except Exception as error:
             log.exception("notification '%s'", queued.notification.title)
-            await self._on_failed(queued, f"internal error: {error!r}", refused=True)
+            await self._on_failed(queued, f"internal error: {describe_unexpected(error)}", refused=True)
         else:
             await self._remove_file(queued)
             self._waiting = delivered(self._waiting, queued)

@@ -10,6 +10,7 @@ from collections.abc import Awaitable, Callable
 from typing import NamedTuple
 
 from kvorum import notifications
+from kvorum.core.connection_errors import describe_unexpected
 from kvorum.core.errors import KvorumError, NoQuorum, Unreachable
 from kvorum.core.features import NODE_RECORD_KEY
 from kvorum.core.waiting import until_first
@@ -287,7 +288,7 @@ class Runner:
             ended = Ended(id, error=str(error))
         except Exception as error:
             log.exception("replication job %s", id)
-            ended = Ended(id, error=f"internal error: {error!r}")
+            ended = Ended(id, error=f"internal error: {describe_unexpected(error)}")
         if ended.error:
             job_log.line(f"{id}: end replication job with error: {ended.error}")
             before = self._state.jobs.get(id)

@@ -19,6 +19,7 @@ from typing import NamedTuple, Protocol
 
 import msgspec
 
+from kvorum.core.connection_errors import without_secrets
 from kvorum.storage.errors import StorageError
 from kvorum.storage.host import mount_table, programs
 from kvorum.storage.host.mount_table import Mounted
@@ -237,6 +238,8 @@ class Mounts:
             # A program that was killed at its deadline may have mounted the directory already.
             if not isinstance(error, ProgramTimedOut) or self._find(mount.path) is None:
                 self._record_path(mount).unlink(missing_ok=True)
+            if mount.has_password:
+                error.args = (without_secrets(str(error), [self._password(mount.storage)]),)
             raise
 
     def _unmount(self, path: Path, *options: str) -> None:

@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 
+from kvorum.core.connection_errors import describe_unexpected
 from kvorum.core.errors import Conflict, DeadlineExceeded, Failure, KvorumError
 from kvorum.core.ids import Upid
 from kvorum.interface import Identity, Work
@@ -246,7 +247,7 @@ class TaskRunner:
                     file.line(status)
             except Exception as error:
                 log.exception("task %s failed", upid)
-                status, failure = f"{type(error).__name__}: {error}", Failure.NOT_HERE
+                status, failure = describe_unexpected(error), Failure.NOT_HERE
             record = replace(self._running[upid].record.ended(int(time.time()), status), failure=failure)
             file.end(f"TASK {record.status}" if record.succeeded else f"TASK ERROR: {record.status}")
         self._end(record)

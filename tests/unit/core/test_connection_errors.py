@@ -4,20 +4,26 @@ from __future__ import annotations
 
 import ast
 import asyncio
+import base64
+import json
+import logging
 import socket
 import ssl
+import subprocess
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
+from urllib.parse import quote
 
 import aiohttp
 import pytest
 
 import kvorum
 from kvorum.cluster.remote import RemoteNode, peer_fingerprint
-from kvorum.core.connection_errors import describe
+from kvorum.core.connection_errors import describe, describe_unexpected, excerpt, url_secrets
 from kvorum.core.errors import Unreachable
+from kvorum.core.journal import SafeFormatter
 
 OK = b"HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nContent-Length: 4\r\n\r\n"
 
@@ -92,3 +98,48 @@ def test_no_message_contains_the_text_of_an_aiohttp_error() -> None:
                 if "aiohttp." in ast.unparse(handler.type) and uses_text:
                     offenders.append(f"{path.name}:{handler.lineno}")
     assert offenders == []
+
+
+async def errors_that_know_a_secret() -> list[BaseException]:
+    errors: list[BaseException] = [
+        subprocess.CalledProcessError(1, ["mount", "-o", "password=MARK"]),
+        subprocess.TimeoutExpired(["mount", "MARK"], 5),
+        ValueError("Invalid URL https://example.com/botMARK/send"),
+        KeyError("MARK"),
+        RuntimeError("can't use http://u:MARK@proxy"),
+    ]
+    for answer, scheme in ((b"HTTP/1.1 403 MARK\r\n\r\n", "https"), (b"MARK\r\n\r\n", "http")):
+        async with answering(answer) as port, aiohttp.ClientSession() as session:
+            with pytest.raises(aiohttp.ClientError) as caught:
+                await session.get(
+                    f"{scheme}://127.0.0.1:{port}/MARK", proxy=f"http://u:MARK@127.0.0.1:{port}"
+                )
+            errors.append(caught.value)
+    mark = "MARK"
+    with pytest.raises(ValueError, match=mark) as invalid:
+        int(mark)
+    return [*errors, invalid.value]
+
+
+async def test_no_description_and_no_log_line_has_the_secret_of_an_error() -> None:
+    for error in await errors_that_know_a_secret():
+        assert "MARK" in repr(error)
+        outer = RuntimeError("outer")
+        outer.__cause__ = BaseExceptionGroup("group", [error])
+        records = [
+            {"msg": "failed: %s", "args": (error,)},
+            {"msg": "failed", "exc_info": (RuntimeError, outer, None)},
+            {"name": "asyncio", "msg": f"future: <Task finished exception={error!r}>"},
+        ]
+        lines = [SafeFormatter().format(logging.makeLogRecord(record)) for record in records]
+        assert type(error).__name__ in lines[1]
+        assert "MARK" not in " ".join([describe(error), describe_unexpected(error), *lines])
+
+
+def test_an_excerpt_hides_a_secret_in_each_spelling_before_it_is_cut() -> None:
+    secret = 'p@ss/"wörd'
+    login = base64.b64encode(f"u:{secret}".encode()).decode()
+    text = f"{secret}\n{quote(secret, safe='')} {json.dumps(secret)} Basic {login}\x1b"
+    secrets = url_secrets(f"http://u:{quote(secret, safe='')}@proxy")
+    assert excerpt(text, secrets) == '*** *** "***" Basic ***?'
+    assert excerpt(text, secrets, limit=6) == "*** **…"

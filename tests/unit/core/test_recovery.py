@@ -104,9 +104,9 @@ async def test_a_failure_is_retried_reported_once_and_blocks_no_other(
             await good.until_called(1)
             await bad.until_called(5)
     assert [record.getMessage() for record in caplog.records] == [
-        "copies: [Errno 30] Read-only file system; the node tries again later",
+        "copies: OSError: Read-only file system; the node tries again later",
         "copies: no answer; the node tries again later",
-        "copies: 'bug'; the node tries again later",
+        "copies: KeyError: '…'; the node tries again later",
     ]
     assert (good.calls, bad.calls) == (1, 5)
 

@@ -98,7 +98,7 @@ async def test_the_state_is_asked_for_and_no_password_is_repeated(tmp_path: Path
     strip.on.clear()
     assert await fence_agents.power_state(store, device) == "off"
     strip.stuck.add("n3")
-    with pytest.raises(KvorumError, match="the relay is stuck, password=…"):
+    with pytest.raises(KvorumError, match=r"the relay is stuck, password=\*\*\*"):
         await fence_agents.power_state(store, device)
     missing = FenceDevice("bmc", "n3", "fence_none")
     with pytest.raises(KvorumError, match="Install the package fence-agents"):

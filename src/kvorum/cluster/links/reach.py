@@ -58,7 +58,7 @@ async def _connect_error(context: ssl.SSLContext, source: str, node: str, addres
     except TimeoutError:
         return f"no answer within {REACH_S:g} s"
     except ssl.SSLError as error:
-        return f"another machine answers at this address ({error.reason or error})"
+        return f"another machine answers at this address ({describe(error)})"
     except OSError as error:
         return describe(error)
     writer.close()

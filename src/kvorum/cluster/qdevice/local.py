@@ -11,6 +11,7 @@ from pathlib import Path
 
 from kvorum.cluster.qdevice.certificate import Bundle
 from kvorum.core import durable
+from kvorum.core.connection_errors import describe
 from kvorum.core.errors import KvorumError
 from kvorum.core.paths import Paths
 from kvorum.corosync import Cmap, CorosyncError
@@ -60,7 +61,7 @@ class LocalDevice:
         except TimeoutError:
             return "no answer; a firewall may be dropping the packets"
         except OSError as error:
-            return os.strerror(error.errno) if error.errno and error.errno > 0 else str(error)
+            return describe(error)
         writer.close()
         return ""
 

@@ -16,6 +16,7 @@ import shlex
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, Self
 
+from kvorum.core.connection_errors import describe
 from kvorum.core.errors import KvorumError
 
 if TYPE_CHECKING:
@@ -196,7 +197,7 @@ def changed_key(address: str, expected: str, actual: str) -> str:
 
 
 def _unreachable_message(address: str, port: int, error: Exception) -> str:
-    cause = str(error) or f"no answer within {CONNECT_S:g} s"
+    cause = f"no answer within {CONNECT_S:g} s" if isinstance(error, TimeoutError) else describe(error)
     return (
         f"can't connect to {address} by SSH at port {port}: {cause}; check that the machine is on and "
         "that sshd runs there"

@@ -21,6 +21,7 @@ from pathlib import Path
 import msgspec
 
 from kvorum.core import durable
+from kvorum.core.connection_errors import describe_unexpected
 from kvorum.core.errors import Failure, KvorumError, OutcomeUnknown
 from kvorum.guests import disk_ids
 from kvorum.guests.config import GuestConfig
@@ -195,7 +196,7 @@ class Migration:
         self._failure = self._failure or (
             error.failure if isinstance(error, KvorumError) else Failure.NOT_HERE
         )
-        reason = str(error) if expected else f"{type(error).__name__}: {error}"
+        reason = describe_unexpected(error)
         if state.undoing or state.committed:
             self._log.warn(f"{current.value}: {reason}")
         unknown = current in (Do.COMMIT, Do.SETTLE) and (not expected or isinstance(error, OutcomeUnknown))

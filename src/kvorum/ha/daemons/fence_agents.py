@@ -15,6 +15,7 @@ from asyncio.subprocess import PIPE, STDOUT
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 
+from kvorum.core.connection_errors import without_secrets
 from kvorum.core.errors import KvorumError
 from kvorum.ha.changes import read_file
 from kvorum.ha.config import FENCING, broken_fence_levels, fence_devices
@@ -178,8 +179,7 @@ def _missing(agent: str, error: OSError) -> MissingAgent:
 
 def _errors(output: str, secrets: Sequence[str]) -> str:
     """Returns an agent's messages in one line, without time stamps and secrets."""
-    for secret in sorted(filter(None, secrets), key=len, reverse=True):
-        output = output.replace(secret, "…")
+    output = without_secrets(output, secrets)
     lines = [_LOG_PREFIX.sub("", line.strip()) for line in output.splitlines()]
     text = "; ".join(dict.fromkeys(line for line in lines if line and line != _USAGE_HINT))
     return text if len(text) <= _MAX_ERROR else f"{text[: _MAX_ERROR // 2]} … {text[-_MAX_ERROR // 2 :]}"

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from typing import TypedDict
 
+from kvorum.core.connection_errors import without_secrets
 from kvorum.storage.errors import StorageError
 from kvorum.storage.host import programs
 from kvorum.storage.host.programs import ProgramFailed, ProgramTimedOut
@@ -60,7 +61,8 @@ def shares(
     except ProgramTimedOut:
         raise _timeout_error(server) from None
     except ProgramFailed as error:
-        raise StorageError(f"server '{server}' does not list its shares: {error}") from None
+        cause = without_secrets(str(error), [password])
+        raise StorageError(f"server '{server}' does not list its shares: {cause}") from None
     rows = (line.split("|", 2) for line in output.splitlines())
     return [
         Share(share=row[1], description=row[2])

@@ -22,6 +22,7 @@ from urllib.parse import quote
 
 import msgspec
 
+from kvorum.core.connection_errors import login_secrets, without_secrets
 from kvorum.storage.errors import StorageError
 from kvorum.storage.host import programs
 from kvorum.storage.host.programs import ProgramFailed, ProgramTimedOut
@@ -162,7 +163,7 @@ class Repository(msgspec.Struct, frozen=True, kw_only=True):
 
     def error(self, output: str) -> ResticError:
         """Converts the output of a failed restic command to an error."""
-        text = self._without_secrets("\n".join(map(_plain_text, output.splitlines())))
+        text = "\n".join(map(_plain_text, output.splitlines()))
         lines = [line for line in text.splitlines() if line.strip()] or ["restic ended without a message"]
         cause = next((line for line in lines if line.startswith("Fatal: ")), lines[-1]).removeprefix(
             "Fatal: "
@@ -179,7 +180,7 @@ class Repository(msgspec.Struct, frozen=True, kw_only=True):
             return ResticError(f"{prefix}: the password does not open '{self.address}'; enter the right one")
         if "unable to open config file" in cause and any(phrase in cause for phrase in _MISSING_PHRASES):
             return self.missing()
-        return ResticError(f"{prefix}: {cause}")
+        return ResticError(f"{prefix}: {self._without_secrets(cause)}")
 
     def missing(self) -> RepositoryMissing:
         """Returns the error for an address without a repository."""
@@ -189,7 +190,7 @@ class Repository(msgspec.Struct, frozen=True, kw_only=True):
         return RepositoryMissing(f"storage '{self.storage}' has no repository at '{self.address}'; {hint}")
 
     def _without_secrets(self, text: str) -> str:
-        return text.replace(f":{quote(self.server_password, safe='')}@", ":***@")
+        return without_secrets(text, login_secrets(self.username, self.server_password))
 
 
 class Snapshot(msgspec.Struct, frozen=True, kw_only=True):
