@@ -1,8 +1,8 @@
 """Writes all files that are generated from the declared API methods: ``python -m kvorum.cli.generate``.
 
 The files are commands.json, the bash completion and the OpenAPI document. In a checkout of the repository,
-docs/api and docs/reference/commands.md are written too. With ``--check``, nothing is written, and the files
-that are out of date are listed.
+docs/api, docs/reference/commands.md and the web page's types are written too. With ``--check``, nothing is
+written, and the files that are out of date are listed.
 """
 
 from __future__ import annotations
@@ -16,18 +16,20 @@ from kvorum.cli import reference as commands_reference
 from kvorum.cli import table
 from kvorum.cli.completion import script
 from kvorum.cli.declarations import all_methods, build, render
-from kvorum.interface import openapi, reference
+from kvorum.interface import openapi, reference, typescript
+from kvorum.node.event_data import EVENTS
 
 COMPLETION = Path(__file__).with_name("completion.bash")
 OPENAPI = Path(openapi.__file__).with_name("openapi.json")
 DOCS = Path(__file__).parents[3] / "docs"
 REFERENCE = DOCS / "api"
+PAGE_TYPES = DOCS.parent / "ui" / "src" / "api" / "generated.d.ts"
 
 
 def texts() -> dict[Path, str]:
     """Returns the generated files with their content."""
     methods = all_methods()
-    commands, document = build(methods), openapi.document(methods, kvorum.__version__)
+    commands, document = build(methods), openapi.document(methods, kvorum.__version__, EVENTS)
     files = {
         table.FILE: render(commands),
         COMPLETION: script(commands),
@@ -36,6 +38,8 @@ def texts() -> dict[Path, str]:
     if DOCS.is_dir():
         files[DOCS / "reference" / "commands.md"] = commands_reference.page(table.Table(commands))
         files |= {REFERENCE / name: text for name, text in reference.pages(document).items()}
+    if PAGE_TYPES.parent.is_dir():
+        files[PAGE_TYPES] = typescript.declarations(document)
     return files
 
 

@@ -10,6 +10,7 @@ from __future__ import annotations
 import time
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from typing import Literal, NotRequired, TypedDict
 
 from kvorum.ha.admission import Shortage
 from kvorum.ha.model import Disarm, ManagerStatus, Mode, NodeState, Request, Resource, State, Status, sid_of
@@ -17,9 +18,72 @@ from kvorum.ha.protection import Gap, Kind
 from kvorum.ha.reports import ENABLE, CrmReport, LateReset, LrmReport, Waiver
 from kvorum.ha.timing import Timing
 from kvorum.ha.waits import Cause
+from kvorum.interface import Opaque
 from kvorum.replication.failover import Failover
 
-Row = dict[str, object]
+
+class MaintenanceRow(TypedDict):
+    """The guests that will still leave a node in maintenance, and those that will stay."""
+
+    leaving: list[str]
+    staying: list[str]
+    done: bool
+
+
+class FailoverRow(TypedDict):
+    """``node`` has failed. The guest runs from the restore point at ``point``, and lost ``lost`` seconds."""
+
+    node: str
+    point: int
+    lost: float
+
+
+class WaitRow(TypedDict):
+    """A keyword for what a guest is waiting for, and the remaining seconds if they are known."""
+
+    cause: str
+    left: NotRequired[int]
+
+
+class FencingRow(TypedDict):
+    """For how many seconds a guest's node has been silent, and how many are left until it is fenced."""
+
+    silent: NotRequired[int]
+    left: NotRequired[int]
+    unprotected: NotRequired[Literal[1]]
+
+
+Row = TypedDict(
+    "Row",
+    {
+        "id": str,
+        "type": Literal["quorum", "master", "fencing", "lrm", "service", "full"],
+        "node": str,
+        "status": str,
+        "quorate": NotRequired[bool],
+        "timestamp": NotRequired[int],
+        "armed-state": NotRequired[str],
+        "resource_mode": NotRequired[str],
+        "sid": NotRequired[str],
+        "state": NotRequired[str],
+        "crm_state": NotRequired[str],
+        "request_state": NotRequired[str],
+        "max_restart": NotRequired[int],
+        "max_relocate": NotRequired[int],
+        "failback": NotRequired[bool],
+        "comment": NotRequired[str],
+        "kvorum-trouble": NotRequired[str],
+        "kvorum-error": NotRequired[str],
+        "kvorum-lacks": NotRequired[str],
+        "kvorum-immovable": NotRequired[str],
+        "kvorum-maintenance": NotRequired[MaintenanceRow],
+        "kvorum-failover": NotRequired[FailoverRow],
+        "kvorum-waits": NotRequired[WaitRow],
+        "kvorum-fencing": NotRequired[FencingRow],
+        "full": NotRequired[Opaque],
+    },
+)
+"""A row of the status. ``type`` says what it describes, and so which of the other fields it has."""
 
 _MODES = {Mode.MAINTENANCE: "maintenance mode", Mode.RESTART: "restart mode", Mode.SHUTDOWN: "shutdown mode"}
 _RESTING = frozenset({State.STOPPED, State.FREEZE, State.ERROR})
@@ -82,13 +146,16 @@ def overview(facts: Facts) -> list[Row]:
     rows += [_service(sid, facts) for sid in sids]
     by_id = {row["id"]: row for row in rows}
     for gap in facts.gaps:
-        row = by_id.get(f"service:{sid_of(gap.vmid)}" if gap.vmid else f"lrm:{gap.node}", {})
+        row = by_id.get(f"service:{sid_of(gap.vmid)}" if gap.vmid else f"lrm:{gap.node}")
+        if row is None:
+            continue
         if gap.kind is Kind.IMMOVABLE:
             row["kvorum-immovable"] = gap.reason
         if "kvorum-waits" not in row and (gap.vmid or "timestamp" in row):
             _add_trouble(row, gap.sentence)
     for node, waiver in facts.waivers.items():
-        _add_trouble(by_id.get(f"lrm:{node}", {}), _waiver_message(node, waiver))
+        if f"lrm:{node}" in by_id:
+            _add_trouble(by_id[f"lrm:{node}"], _waiver_message(node, waiver))
     if facts.closers:
         _add_trouble(
             quorum, f"HA starts and moves no guest: {facts.closers[0]} is shutting the cluster down."
@@ -118,13 +185,19 @@ def _master(facts: Facts) -> Row:
 
 
 def _fencing(facts: Facts) -> Row:
-    disarm, row = facts.record.disarm, {"id": "fencing", "type": "fencing", "node": facts.master}
-    if disarm is not None:
-        mode = "freeze" if disarm.freeze else "ignore"
-        state = "disarmed" if disarm.complete else "disarming"
-        return {**row, "status": _disarmed(disarm), "armed-state": state, "resource_mode": mode}
+    disarm = facts.record.disarm
     state = "armed" if any(report.state == "active" for report in facts.lrms.values()) else "standby"
-    return {**row, "status": state, "armed-state": state}
+    row: Row = {
+        "id": "fencing",
+        "type": "fencing",
+        "node": facts.master,
+        "status": state,
+        "armed-state": state,
+    }
+    if disarm is not None:
+        row["status"], row["armed-state"] = _disarmed(disarm), "disarmed" if disarm.complete else "disarming"
+        row["resource_mode"] = "freeze" if disarm.freeze else "ignore"
+    return row
 
 
 def _disarmed(disarm: Disarm) -> str:
@@ -133,7 +206,12 @@ def _disarmed(disarm: Disarm) -> str:
 
 
 def _lrm(node: str, facts: Facts) -> Row:
-    row: Row = {"id": f"lrm:{node}", "type": "lrm", "node": node}
+    row: Row = {
+        "id": f"lrm:{node}",
+        "type": "lrm",
+        "node": node,
+        "status": f"{node} (unable to read lrm status)",
+    }
     report = facts.lrms.get(node)
     if (late := facts.late_resets.get(node)) is not None:
         row["kvorum-trouble"] = late_reset_message(node, late)
@@ -141,7 +219,7 @@ def _lrm(node: str, facts: Facts) -> Row:
         if node in facts.online:
             troubles = (_without_lrm(node, facts), str(row.get("kvorum-trouble", "")))
             row["kvorum-trouble"] = "\n".join(filter(None, troubles))
-        return {**row, "status": f"{node} (unable to read lrm status)"}
+        return row
     active = report.state == "active"
     watchdog = "released" if report.mode is Mode.DISARM else "active" if active else "standby"
     state = _MODES.get(report.mode, report.state)
@@ -246,8 +324,9 @@ def _add_wait(row: Row, sid: str, status: Status, facts: Facts) -> None:
     if error:
         row["kvorum-error"] = error
     if wait := manager.waiting.get(sid):
-        countdown = {} if wait.until is None else {"left": max(0, int(wait.until - now))}
-        row["kvorum-trouble"], row["kvorum-waits"] = wait.sentence, {"cause": str(wait.cause), **countdown}
+        row["kvorum-trouble"], row["kvorum-waits"] = wait.sentence, {"cause": str(wait.cause)}
+        if wait.until is not None:
+            row["kvorum-waits"]["left"] = max(0, int(wait.until - now))
         if wait.cause in (Cause.RETRY, Cause.ERROR, Cause.IMMOVABLE) and error:
             row["kvorum-trouble"] = f"{wait.sentence} The last error was: {error}"
     if not wait and lrm is None and status.node in facts.online:
@@ -258,7 +337,7 @@ def _add_wait(row: Row, sid: str, status: Status, facts: Facts) -> None:
     if status.state is not State.FENCE:
         return
     lost = manager.lost.get(status.node)
-    fencing = {} if lost is None else {"silent": max(0, int(now - lost.last_heartbeat))}
+    fencing: FencingRow = {} if lost is None else {"silent": max(0, int(now - lost.last_heartbeat))}
     if not status.seen or status.node in facts.waivers:
         fencing["unprotected"] = 1
     elif lost is not None and lost.stopped_by is not None:

@@ -52,7 +52,7 @@ from kvorum.interface.requirements import (
     RootOnly,
     UserPrivilege,
 )
-from kvorum.interface.result_schema import is_picture, is_viewer_file
+from kvorum.interface.result_schema import Beside, Fields, Opaque, is_picture, is_viewer_file
 from kvorum.interface.router import Listing, Match, Route, Router
 
 __all__ = [
@@ -64,6 +64,7 @@ __all__ = [
     "Anyone",
     "Auditor",
     "Authority",
+    "Beside",
     "Boolean",
     "Caller",
     "Command",
@@ -71,6 +72,7 @@ __all__ = [
     "Decoder",
     "Download",
     "Encoded",
+    "Fields",
     "GroupsGiven",
     "Identity",
     "Listing",
@@ -82,6 +84,7 @@ __all__ = [
     "NoTasks",
     "NodeName",
     "NodeOnly",
+    "Opaque",
     "OwnUser",
     "Page",
     "Pairs",

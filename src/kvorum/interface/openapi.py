@@ -29,7 +29,7 @@ from kvorum.interface.requirements import (
     RootOnly,
     UserPrivilege,
 )
-from kvorum.interface.result_schema import is_download, is_page, result_schema
+from kvorum.interface.result_schema import body_schema, is_download, result_schema
 
 Schema = dict[str, Any]
 
@@ -81,8 +81,12 @@ _SECURITY: Schema = {
 }
 
 
-def document(methods: Iterable[Method], version: str) -> Schema:
-    """Returns the OpenAPI document for the methods. It depends only on their declarations and ``version``."""
+def document(methods: Iterable[Method], version: str, events: Mapping[str, object] | None = None) -> Schema:
+    """Returns the OpenAPI document for the methods. It depends only on the arguments.
+
+    ``events`` has the type of each event's data. The schema of the event ``task`` is named ``TaskEvent``.
+    """
+    of_events = {f"{name.capitalize()}Event": result_schema(data) for name, data in (events or {}).items()}
     public = [method for method in methods if not isinstance(method.permission, NodeOnly)]
     paths: dict[str, Schema] = {}
     for method in public:
@@ -103,7 +107,7 @@ def document(methods: Iterable[Method], version: str) -> Schema:
         "servers": [{"url": "/api2/json"}],
         "paths": dict(sorted(paths.items())),
         "components": {
-            "schemas": {"Failure": _FAILURE},
+            "schemas": {"Failure": _FAILURE, **of_events},
             "responses": {
                 f"Refusal{code}": {
                     "description": text,
@@ -291,13 +295,10 @@ def _file_content(method: Method) -> Schema:
 
 
 def _responses(method: Method) -> Schema:
-    data = result_schema(method.result)
-    properties = {"data": data} | ({"total": {"type": "integer"}} if is_page(method.result) else {})
-    answer = {"type": "object", "required": ["data"], "properties": properties}
     codes = ["400", "401", "403", "500", "501"]
     if method.where is Where.NODE or method.protected:
         codes += ["595", "596", "599"]
-    return _response_map(answer, codes, _file_content(method))
+    return _response_map(body_schema(method.result), codes, _file_content(method))
 
 
 def _response_map(answer: Schema, codes: Iterable[str], file: Schema) -> Schema:

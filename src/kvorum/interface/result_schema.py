@@ -10,10 +10,10 @@ import dataclasses
 import enum
 import types
 import typing
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from collections.abc import Sequence as AbstractSequence
 from collections.abc import Set as AbstractSet
-from typing import Any, Union
+from typing import Annotated, Any, Union
 
 import msgspec
 from pydantic import BaseModel
@@ -33,6 +33,53 @@ _PLAIN: Mapping[object, Schema] = {
 UPID: Schema = {"type": "string", "pattern": "^UPID:", "description": "The id of the task that was started."}
 
 
+class Fields:
+    """Declares the fields of a row that is built as a plain dict, such as the settings from a file.
+
+        JobRow = Annotated[dict[str, object], Fields({"id": str, "next-run": int | None}, CreateParameters)]
+
+    mypy can't check such a row, so prefer a ``TypedDict``. A field that allows ``None`` is optional, and a
+    nested dict stands for an object.
+
+    Each of ``settings`` adds optional fields. It is a mapping of names to types, or the parameters of the
+    method that stores the settings. ``hidden`` names the settings that the row never has, such as passwords.
+    ``others`` is the type of all further fields, if the row has any.
+    """
+
+    __slots__ = ("fields", "hidden", "others", "settings")
+
+    def __init__(
+        self,
+        fields: Mapping[str, object],
+        *settings: type[BaseModel] | Mapping[str, object],
+        hidden: Collection[str] = (),
+        others: object = None,
+    ) -> None:
+        self.fields, self.settings, self.hidden, self.others = fields, settings, hidden, others
+
+
+class Beside:
+    """Declares optional keys that a ``Page`` puts beside ``data``: ``Annotated[Page[Row], Beside(…)]``."""
+
+    def __init__(self, **keys: object) -> None:
+        self.keys = keys
+
+
+Opaque = Annotated[Mapping[str, object], Fields({}, others=object)]
+"""An object whose fields are deliberately left undeclared, such as a dump for debugging."""
+
+
+def body_schema(result: Any) -> Schema:
+    """Returns the schema of the whole body of a method's answer."""
+    properties = {"data": result_schema(result), "warnings": result_schema(list[str])}
+    if typing.get_origin(result) is typing.Annotated and isinstance(result.__metadata__[0], Beside):
+        properties |= {key: result_schema(hint) for key, hint in result.__metadata__[0].keys.items()}
+        result = result.__origin__
+    if is_page(result):
+        properties["total"] = {"type": "integer"}
+    return {"type": "object", "required": ["data"], "properties": properties}
+
+
 def result_schema(result: Any) -> Schema:
     """Returns the schema of the ``data`` field in a method's answer.
 
@@ -40,9 +87,13 @@ def result_schema(result: Any) -> Schema:
     """
     if result is Work:
         return dict(UPID)
+    if isinstance(result, dict):
+        return _object(result, frozenset(result))
     if result in _PLAIN:
         return dict(_PLAIN[result])
     origin, parts = typing.get_origin(result), typing.get_args(result)
+    if origin is typing.Annotated and isinstance(parts[-1], Fields):
+        return _fields(parts[-1])
     if origin in (typing.Annotated, Encoded, Download, ViewerFile):
         return result_schema(parts[0])
     if origin is typing.Literal:
@@ -114,6 +165,35 @@ def _class(kind: type, parts: tuple[Any, ...]) -> Schema:
     return {"type": "string"} if issubclass(kind, str) else {}
 
 
+def _fields(declared: Fields) -> Schema:
+    optional: dict[str, object] = {}
+    for settings in declared.settings:
+        if isinstance(settings, Mapping):
+            optional |= settings
+        else:
+            optional |= {f.alias or name: _stored(f.annotation) for name, f in settings.model_fields.items()}
+    shown = {name: hint for name, hint in optional.items() if name not in declared.hidden}
+    schema = _object({**shown, **declared.fields}, frozenset(declared.fields))
+    if declared.others is not None:
+        schema["additionalProperties"] = True if declared.others is object else result_schema(declared.others)
+    return schema
+
+
+def _stored(parameter: Any) -> Any:
+    """Returns the type with which the API shows a parameter's stored value.
+
+    A file that was edited by hand may have any text in place of a number or of a fixed choice.
+    """
+    origin, parts = typing.get_origin(parameter), typing.get_args(parameter)
+    if origin in (typing.Annotated, Union, types.UnionType):
+        return _stored(parts[0])
+    if origin in (list, tuple):
+        return list[str]
+    if parameter in (int, float):
+        return parameter | str
+    return bool if parameter is bool else str
+
+
 def _typed_dict(kind: Any) -> Schema:
     """Returns the schema of a TypedDict.
 
@@ -140,7 +220,7 @@ def _object(hints: Mapping[str, Any], required_names: frozenset[str]) -> Schema:
     required, properties = [], {}
     for name, hint in hints.items():
         parts = typing.get_args(hint) if typing.get_origin(hint) in (Union, types.UnionType) else (hint,)
-        not_none = [part for part in parts if part is not type(None)]
+        not_none = [part for part in parts if part not in (types.NoneType, msgspec.UnsetType)]
         if len(not_none) == 1:
             properties[name] = result_schema(not_none[0])
         else:

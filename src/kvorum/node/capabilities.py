@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
+from typing import TypedDict
 
 _INTEL, _AMD, _ANY = "GenuineIntel", "AuthenticAMD", "default"
 _MODELS = {
@@ -24,7 +25,15 @@ CPU_MODELS = {name: vendor for vendor, names in _MODELS.items() for name in name
 _MACHINE = re.compile(r"pc-(?P<type>q35|i440fx)-(?P<version>\d+(?:\.\d+)+)")
 
 
-def machine_rows(types: Iterable[str]) -> list[dict[str, object]]:
+class MachineRow(TypedDict):
+    """A version of a machine type."""
+
+    id: str
+    type: str
+    version: str
+
+
+def machine_rows(types: Iterable[str]) -> list[MachineRow]:
     """Returns the versioned machine types, newest first."""
     matches = [match for name in types if (match := _MACHINE.fullmatch(name))]
     matches.sort(key=lambda match: tuple(map(int, match["version"].split("."))), reverse=True)

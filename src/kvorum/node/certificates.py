@@ -2,19 +2,38 @@
 
 from __future__ import annotations
 
+from typing import NotRequired, TypedDict
+
 from cryptography import x509
 from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives import hashes, serialization
 
 from kvorum.core.errors import ParameterError
 
+Row = TypedDict(
+    "Row",
+    {
+        "filename": str,
+        "pem": str,
+        "san": NotRequired[list[str]],
+        "fingerprint": NotRequired[str],
+        "subject": NotRequired[str],
+        "issuer": NotRequired[str],
+        "notbefore": NotRequired[int],
+        "notafter": NotRequired[int],
+        "public-key-type": NotRequired[str],
+        "public-key-bits": NotRequired[int],
+    },
+)
+"""A certificate. Times are in Unix seconds."""
 
-def row(filename: str, pem: bytes) -> dict[str, object]:
+
+def row(filename: str, pem: bytes) -> Row:
     """Returns the API's row for the first certificate of a PEM file.
 
     For an invalid certificate, the row has only ``filename`` and ``pem``.
     """
-    values: dict[str, object] = {"filename": filename, "pem": pem.decode("ascii", "replace")}
+    values: Row = {"filename": filename, "pem": pem.decode("ascii", "replace")}
     try:
         certificate = x509.load_pem_x509_certificate(pem)
         names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
@@ -25,7 +44,8 @@ def row(filename: str, pem: bytes) -> dict[str, object]:
         return values
     digest = certificate.fingerprint(hashes.SHA256()).hex().upper()
     key = certificate.public_key()
-    return values | {
+    return {
+        **values,
         "fingerprint": ":".join(digest[n : n + 2] for n in range(0, len(digest), 2)),
         "subject": _name(certificate.subject),
         "issuer": _name(certificate.issuer),

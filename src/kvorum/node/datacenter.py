@@ -181,6 +181,16 @@ def without_password(text: str) -> str:
     return re.sub(r"(http_proxy[ \t]*:[ \t]*(?:\w+://)?).*@", r"\1", text)
 
 
+def api_types() -> dict[str, object]:
+    """Returns the type of each option that ``api_options`` does not always return as text."""
+    return {
+        **{key: dict[str, str] | str for key in _FORMATS if key != "bwlimit"},
+        "registered-tags": list[str],
+        "max_workers": int | str,
+        "migration_unsecure": bool | str,
+    }
+
+
 def api_options(file: OptionsFile) -> dict[str, object]:
     """Returns the options in the API's format.
 

@@ -5,7 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 
 from kvorum.access import Pool
-from kvorum.node.resources import Row
+from kvorum.node.resources import PoolRow
+
+Row = dict[str, object]
 
 
 def pool_of_guest(pools: Mapping[str, Pool]) -> dict[int, str]:
@@ -13,7 +15,7 @@ def pool_of_guest(pools: Mapping[str, Pool]) -> dict[int, str]:
     return {vmid: name for name, pool in pools.items() for vmid in pool.vms}
 
 
-def pool_rows(pools: Mapping[str, Pool], is_visible: Callable[[str], bool]) -> list[Row]:
+def pool_rows(pools: Mapping[str, Pool], is_visible: Callable[[str], bool]) -> list[PoolRow]:
     """Returns the rows of pools in ``/cluster/resources``, sorted by name."""
     return [
         {"id": f"/pool/{name}", "type": "pool", "pool": name}

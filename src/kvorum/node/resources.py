@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
-from typing import NamedTuple
+from typing import Literal, NamedTuple, NotRequired, TypedDict
 
 import msgspec
 from msgspec import UNSET, UnsetType
@@ -22,8 +22,6 @@ from kvorum.guests import GuestRecord
 from kvorum.node.record import NodeRecord
 from kvorum.storage import StorageEntry, StorageRecord
 from kvorum.store import Membership
-
-Row = dict[str, object]
 
 NEXT_ID_END = 1_000_000
 
@@ -37,7 +35,7 @@ class GuestRow(msgspec.Struct, frozen=True, kw_only=True, gc=False, rename={"tro
     """
 
     id: str
-    type: str = "qemu"
+    type: Literal["qemu"] = "qemu"
     vmid: int
     node: str
     status: str = "unknown"
@@ -59,6 +57,47 @@ class GuestRow(msgspec.Struct, frozen=True, kw_only=True, gc=False, rename={"tro
     pool: str | UnsetType = UNSET
     hastate: str | UnsetType = UNSET
     trouble: str | UnsetType = UNSET
+
+
+class NodeRow(TypedDict):
+    """A node's row. ``cpu`` is a share of ``maxcpu``, from 0 to 1. Sizes are in bytes."""
+
+    id: str
+    type: Literal["node"]
+    node: str
+    level: str
+    status: str
+    cpu: NotRequired[float]
+    maxcpu: NotRequired[int]
+    mem: NotRequired[int]
+    maxmem: NotRequired[int]
+    disk: NotRequired[int]
+    maxdisk: NotRequired[int]
+    uptime: NotRequired[int]
+    ssl_fingerprint: NotRequired[str]
+
+
+class StorageRow(TypedDict):
+    """A storage's row for one node. Sizes are in bytes."""
+
+    id: str
+    type: Literal["storage"]
+    storage: str
+    node: str
+    plugintype: str
+    content: str
+    shared: bool
+    status: str
+    disk: NotRequired[int]
+    maxdisk: NotRequired[int]
+
+
+class PoolRow(TypedDict):
+    """A pool's row."""
+
+    id: str
+    type: Literal["pool"]
+    pool: str
 
 
 class Note(NamedTuple):
@@ -89,24 +128,15 @@ class Snapshot:
     """The storages in storage.cfg."""
 
 
-def node_rows(snapshot: Snapshot) -> list[Row]:
+def node_rows(snapshot: Snapshot) -> list[NodeRow]:
     """Returns the rows of ``GET /nodes``, sorted by name."""
     online = _online(snapshot)
-    return [
-        {
-            "id": f"node/{name}",
-            "type": "node",
-            "node": name,
-            "level": "",
-            **_node_values(snapshot.nodes.get(name), name in online),
-        }
-        for name in _node_names(snapshot)
-    ]
+    return [_node_row(name, snapshot.nodes.get(name), name in online) for name in _node_names(snapshot)]
 
 
-def bare_node_row(row: Row) -> Row:
+def bare_node_row(row: NodeRow) -> NodeRow:
     """Returns the part of a node's row that all users may see: its name and status."""
-    return {name: row[name] for name in ("id", "type", "node", "level", "status")}
+    return NodeRow(id=row["id"], type="node", node=row["node"], level=row["level"], status=row["status"])
 
 
 def guest_row(record: GuestRecord, node: str, note: Note = NO_NOTE) -> GuestRow:
@@ -146,12 +176,12 @@ def silent_guest_row(vmid: int, node: str, name: str | UnsetType = UNSET, note: 
     return GuestRow(id=f"qemu/{vmid}", vmid=vmid, node=node, name=name, pool=note.pool, hastate=note.hastate)
 
 
-def storage_rows(snapshot: Snapshot) -> list[Row]:
+def storage_rows(snapshot: Snapshot) -> list[StorageRow]:
     """Returns one row per storage and node, sorted by node and storage name.
 
     A storage has the status ``unknown`` if its node has published no current record for it.
     """
-    rows: dict[tuple[str, str], Row] = {}
+    rows: dict[tuple[str, str], StorageRow] = {}
     online = _online(snapshot)
     for node in _node_names(snapshot):
         for entry in snapshot.configured:
@@ -183,12 +213,13 @@ def _online(snapshot: Snapshot) -> frozenset[str]:
     return frozenset(snapshot.membership.online)
 
 
-def _node_values(record: NodeRecord | None, online: bool) -> Row:
-    if not online:
-        return {"status": "offline"}
-    if record is None:
-        return {"status": "unknown"}
-    return {
+def _node_row(name: str, record: NodeRecord | None, online: bool) -> NodeRow:
+    row = NodeRow(
+        id=f"node/{name}", type="node", node=name, level="", status="unknown" if online else "offline"
+    )
+    if not online or record is None:
+        return row
+    return row | {
         "status": "online",
         "cpu": record.cpu,
         "maxcpu": record.maxcpu,
@@ -200,8 +231,8 @@ def _node_values(record: NodeRecord | None, online: bool) -> Row:
     }
 
 
-def _storage_row(node: str, record: StorageRecord) -> Row:
-    row: Row = {
+def _storage_row(node: str, record: StorageRecord) -> StorageRow:
+    row: StorageRow = {
         "id": f"storage/{node}/{record.storage}",
         "type": "storage",
         "storage": record.storage,
@@ -211,4 +242,4 @@ def _storage_row(node: str, record: StorageRecord) -> Row:
         "shared": record.shared,
         "status": "available" if record.available else "unknown",
     }
-    return row | ({"disk": record.disk, "maxdisk": record.maxdisk} if record.maxdisk else {})
+    return row | {"disk": record.disk, "maxdisk": record.maxdisk} if record.maxdisk else row

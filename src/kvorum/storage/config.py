@@ -40,6 +40,12 @@ NUMBERS = frozenset({"port", "saferemove-stepsize"}).union(
 
 ``port`` and ``saferemove-stepsize`` belong to kinds of storage that Kvorum does not support.
 """
+API_TYPES: Mapping[str, object] = {
+    **dict.fromkeys((*_COMMON_KEYS, *(setting.key for setting in _SETTINGS)), str),
+    **dict.fromkeys(sorted({*BOOLEANS, *OTHER_BOOLEANS}), bool),
+    **dict.fromkeys(sorted(NUMBERS), int | str),
+}
+"""The type with which the API returns each setting."""
 _IGNORED_SETTINGS = {
     "max-protected-backups": "the number of protected backups is not limited",
     "maxfiles": "write 'prune-backups keep-last=N' instead",

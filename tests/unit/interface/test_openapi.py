@@ -1,13 +1,15 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Any, NotRequired, TypedDict
+from typing import Annotated, Any, NotRequired, TypedDict
 
 from pydantic import Field, create_model
 
 from kvorum.interface import (
     Anyone,
+    Beside,
     Boolean,
+    Fields,
     LoggedIn,
     Method,
     NodeOnly,
@@ -21,6 +23,7 @@ from kvorum.interface import (
 from kvorum.interface.openapi import directories, document
 from kvorum.interface.reference import pages
 from kvorum.interface.result_schema import result_schema
+from kvorum.interface.typescript import declarations
 
 
 class Row(TypedDict):
@@ -118,3 +121,30 @@ def test_the_reference_has_a_page_for_each_area() -> None:
     assert set(rendered) == {"README.md", "nodes.md", "open.md", "root.md"}
     assert "| `full` | boolean | All of it; default False |" in rendered["nodes.md"]
     assert "| `net[n]` | string |  |" in rendered["nodes.md"]
+
+
+def test_a_row_of_settings_has_the_fields_of_the_parameters_that_store_them() -> None:
+    fields = Fields({"id": str, "next-run": int | None, "owner": {"name": str}}, Find, hidden=("node",))
+    schema = result_schema(Annotated[dict[str, object], fields])
+    assert schema["required"] == ["id", "owner"]
+    assert schema["properties"] == {
+        "vmid": {"anyOf": [{"type": "integer"}, {"type": "string"}]},
+        "full": {"type": "integer", "enum": [0, 1]},
+        "id": {"type": "string"},
+        "next-run": {"type": "integer"},
+        "owner": {"type": "object", "properties": {"name": {"type": "string"}}, "required": ["name"]},
+    }
+
+
+def test_the_page_gets_types_for_typed_answers_only() -> None:
+    methods = (
+        declare("GET", "/nodes/{node}/rows", result=Annotated[Page[Row], Beside(changes=str)]),
+        declare("GET", "/loose", result=list[dict[str, object]]),
+        declare("GET", "/partly", result=Annotated[dict[str, object], Fields({"a": str, "b": object})]),
+    )
+    text = " ".join(declarations(document(methods, "1", {"size": Plain})).split())
+    row = "{ vmid: number; running: 0 | 1; name?: string; lock?: string }"
+    assert f'"GET /nodes/{{}}/rows": {{ data: Array<{row}>; changes?: string; total?: number; }};' in text
+    assert "size: { size: number; tags: Array<string> };" in text
+    assert "/loose" not in text
+    assert "/partly" not in text

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Literal, NotRequired, TypedDict
+from typing import Annotated, Literal, NotRequired, TypedDict
 
 from pydantic import Field
 
@@ -33,6 +33,7 @@ from kvorum.interface import (
     Boolean,
     Command,
     Context,
+    Fields,
     NoParameters,
     Privilege,
     TaskLog,
@@ -80,6 +81,12 @@ class ChangedRealm(RealmSettings):
     digest: str | None = Field(
         None, max_length=64, description="Refuse the change if domains.cfg no longer has this SHA-1 digest."
     )
+
+
+RealmRow = Annotated[
+    dict[str, object], Fields({"type": str, "digest": str | None}, NewRealm, hidden=(*SECRETS, "realm"))
+]
+"""A realm's settings."""
 
 
 @method("GET", "/access/domains", permission=Anyone(), commands=(Command("pveum realm list"),))
@@ -153,7 +160,7 @@ async def _check(p: RealmSettings, entry: RealmEntry, password: str) -> None:
     "/access/domains/{realm}",
     permission=Privilege("/access/realm", "Realm.Allocate", "Sys.Audit", any_of=True),
 )
-async def read_realm(ctx: Context, p: RealmPath) -> dict[str, object]:
+async def read_realm(ctx: Context, p: RealmPath) -> RealmRow:
     """Get a realm's type and settings, without its password or client secret."""
     entry = read_realms(ctx.store).get(p.realm)
     file = ctx.store.read(domains_cfg.FILE)

@@ -7,7 +7,7 @@ import json
 import secrets
 import time
 from dataclasses import replace
-from typing import Literal, TypedDict
+from typing import Literal, NotRequired, TypedDict
 
 from pydantic import Field
 
@@ -136,6 +136,14 @@ def _factor_rows(factors: UserFactors) -> list[Factor]:
     return rows
 
 
+class AddedFactor(TypedDict):
+    """A new second factor. The first call for a security key gets only a ``challenge``."""
+
+    id: str
+    challenge: NotRequired[str]
+    recovery: NotRequired[list[str]]
+
+
 @method("GET", "/access/tfa", permission=LoggedIn(), protected=True)
 async def list_all(ctx: Context, p: NoParameters) -> list[dict[str, object]]:
     """List the caller's second factors, and those of all users whom the caller may manage or audit."""
@@ -186,7 +194,7 @@ async def types_of(ctx: Context, p: TypesOf) -> dict[str, object]:
 
 
 @method("POST", "/access/tfa/{userid}", permission=_MAY_CHANGE, protected=True, allow_token=False)
-async def add_factor(ctx: Context, p: NewFactor) -> dict[str, object]:
+async def add_factor(ctx: Context, p: NewFactor) -> AddedFactor:
     """Add a second factor for a user: a TOTP generator, a security key, or recovery keys.
 
     A generator must be confirmed with its current code. A security key takes two calls: the first returns a

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import uuid
 from dataclasses import replace
+from typing import NotRequired, TypedDict
 
 from pydantic import Field
 
@@ -60,6 +61,25 @@ class ChangedToken(NewToken):
     )
 
 
+class TokenInfo(TypedDict):
+    """A token's settings. ``expire`` is in Unix seconds, and 0 means never."""
+
+    expire: int
+    privsep: bool
+    comment: NotRequired[str]
+
+
+CreatedToken = TypedDict(
+    "CreatedToken",
+    {
+        "full-tokenid": str,
+        "value": str,
+        "info": TokenInfo,
+    },
+)
+"""A new token. ``value`` is its secret."""
+
+
 @method(
     "GET",
     "/access/users/{userid}/token",
@@ -73,7 +93,7 @@ async def list_tokens(ctx: Context, p: UserPath) -> list[TokenRow]:
 
 
 @method("GET", "/access/users/{userid}/token/{tokenid}", permission=_PERMISSION)
-async def read_token(ctx: Context, p: TokenPath) -> dict[str, object]:
+async def read_token(ctx: Context, p: TokenPath) -> TokenInfo:
     """Get an API token's comment, expiry time and privilege separation, but not its secret."""
     return _info(edits.require_token(read_users(ctx.store), p.userid, p.tokenid))
 
@@ -85,7 +105,7 @@ async def read_token(ctx: Context, p: TokenPath) -> dict[str, object]:
     protected=True,
     commands=(Command("pveum user token add", "userid", "tokenid"),),
 )
-async def create_token(ctx: Context, p: NewToken) -> dict[str, object]:
+async def create_token(ctx: Context, p: NewToken) -> CreatedToken:
     """Create an API token for a user. Its secret is shown only this once, since Kvorum keeps just a hash."""
     require_root_for_root(ctx, p.userid)
     _refuse_own_token(ctx, p.userid)
@@ -110,7 +130,7 @@ async def create_token(ctx: Context, p: NewToken) -> dict[str, object]:
     protected=True,
     commands=(Command("pveum user token modify", "userid", "tokenid"),),
 )
-async def update_token(ctx: Context, p: ChangedToken) -> dict[str, object]:
+async def update_token(ctx: Context, p: ChangedToken) -> TokenInfo:
     """Change an API token's comment, expiry time or privilege separation. Its secret stays the same."""
     require_root_for_root(ctx, p.userid)
     _refuse_own_token(ctx, p.userid)
@@ -159,6 +179,6 @@ def _refuse_own_token(ctx: Context, user: str) -> None:
         raise PermissionDenied(f"a token can't create or change tokens of its own user; log in as '{user}'")
 
 
-def _info(token: Token) -> dict[str, object]:
-    info: dict[str, object] = {"expire": token.expire, "privsep": token.privsep}
+def _info(token: Token) -> TokenInfo:
+    info: TokenInfo = {"expire": token.expire, "privsep": token.privsep}
     return {**info, "comment": token.comment} if token.comment else info

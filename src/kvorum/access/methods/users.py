@@ -112,19 +112,24 @@ class TokenRow(TypedDict):
     privsep: bool
 
 
-class UserRow(TypedDict):
-    """A row of the user list."""
-
-    userid: str
-    enable: bool
-    expire: int
-    firstname: NotRequired[str]
-    lastname: NotRequired[str]
-    email: NotRequired[str]
-    comment: NotRequired[str]
-    keys: NotRequired[str]
-    groups: NotRequired[str]
-    tokens: NotRequired[list[TokenRow]]
+UserRow = TypedDict(
+    "UserRow",
+    {
+        "userid": str,
+        "enable": bool,
+        "expire": int,
+        "firstname": NotRequired[str],
+        "lastname": NotRequired[str],
+        "email": NotRequired[str],
+        "comment": NotRequired[str],
+        "keys": NotRequired[str],
+        "groups": NotRequired[str],
+        "tokens": NotRequired[list[TokenRow]],
+        "realm-type": NotRequired[str],
+        "totp-locked": NotRequired[bool],
+    },
+)
+"""A row of the user list. Only the full list has ``groups`` and ``tokens``."""
 
 
 def require_root_for_root(ctx: Context, user: str) -> None:

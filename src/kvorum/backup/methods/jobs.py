@@ -6,6 +6,7 @@ import asyncio
 import datetime
 import secrets
 from collections.abc import Mapping
+from typing import Annotated, NotRequired, TypedDict
 
 from pydantic import Field
 
@@ -20,7 +21,7 @@ from kvorum.core.sections import Section, SectionFile
 from kvorum.guests import GuestConfig, config_path, owners, read_records
 from kvorum.guests.config.drives import is_cloudinit
 from kvorum.guests.rights.settings import is_root
-from kvorum.interface import Boolean, Context, NoParameters, Parameters, Privilege, Schedule, method
+from kvorum.interface import Boolean, Context, Fields, NoParameters, Parameters, Privilege, Schedule, method
 from kvorum.interface.formats import TextList
 from kvorum.tasks.schedule import OFF, enabled
 from kvorum.tasks.scheduler import FILE, change_jobs
@@ -100,15 +101,44 @@ class UpdateParameters(JobParameters):
     digest: str | None = Field(None, description="Refuse the change if jobs.cfg no longer has this digest.")
 
 
+JobRow = Annotated[
+    dict[str, object],
+    Fields(
+        {
+            "id": str,
+            "type": str,
+            "mode": str,
+            "storage": str,
+            "enabled": bool,
+            "vmid": str | None,
+            "exclude": str | None,
+            "exclude-path": str | None,
+            "digest": str | None,
+            "next-run": int | None,
+        },
+        CreateParameters,
+    ),
+]
+"""A job's settings, and the time of its next run."""
+
+
+class Uncovered(TypedDict):
+    """A guest that no job backs up."""
+
+    vmid: int
+    type: str
+    name: NotRequired[str]
+
+
 @method("GET", "/cluster/backup", permission=AUDIT)
-async def backup_list(ctx: Context, p: NoParameters) -> list[Row]:
+async def backup_list(ctx: Context, p: NoParameters) -> list[JobRow]:
     """List the cluster's backup jobs, with their settings and the time of their next run."""
     defaults = await _defaults(ctx)
     return [_row(job, defaults) for job in backup_jobs(ctx.store).values()]
 
 
 @method("GET", "/cluster/backup/{id}", permission=AUDIT)
-async def backup_job(ctx: Context, p: JobId) -> Row:
+async def backup_job(ctx: Context, p: JobId) -> JobRow:
     """Get the settings of a backup job, and the time of its next run."""
     defaults = await _defaults(ctx)
     file = ctx.store.read(FILE)
@@ -191,7 +221,7 @@ async def included_volumes(ctx: Context, p: JobId) -> Row:
 
 
 @method("GET", "/cluster/backup-info/not-backed-up", permission=AUDIT)
-async def not_backed_up(ctx: Context, p: NoParameters) -> list[Row]:
+async def not_backed_up(ctx: Context, p: NoParameters) -> list[Uncovered]:
     """List the guests that no enabled backup job backs up."""
     owner_of = owners(ctx.store.guests())
     names = {guest.vmid: guest.name for guests in read_records(ctx.store).values() for guest in guests}
@@ -200,7 +230,9 @@ async def not_backed_up(ctx: Context, p: NoParameters) -> list[Row]:
         backup_jobs(ctx.store).values(), owner_of, users.text if users else ""
     )
     return [
-        {"vmid": vmid, "type": "qemu"} | ({"name": names[vmid]} if names.get(vmid) else {})
+        {"vmid": vmid, "type": "qemu", "name": names[vmid]}
+        if names.get(vmid)
+        else {"vmid": vmid, "type": "qemu"}
         for vmid in sorted(owner_of.keys() - covered)
         if not is_test_vm(vmid) and ctx.allowed(f"/vms/{vmid}", "VM.Audit")
     ]

@@ -3,13 +3,23 @@
 from __future__ import annotations
 
 import time
+from typing import NotRequired, TypedDict
 
 from kvorum.backup.jobs.watch import last_backups, overdue_now
 from kvorum.backup.restore_test.isolation import is_test_vm
 from kvorum.guests import owners, read_records
 from kvorum.interface import Context, LoggedIn, NoParameters, method
 
-Row = dict[str, object]
+
+class Row(TypedDict):
+    """A guest's last good backup and last failure, in Unix seconds."""
+
+    vmid: int
+    node: str
+    overdue: bool
+    name: NotRequired[str]
+    last: NotRequired[int]
+    failed: NotRequired[int]
 
 
 @method("GET", "/kvorum/cluster/backups", permission=LoggedIn())
@@ -25,7 +35,8 @@ async def backups(ctx: Context, p: NoParameters) -> list[Row]:
         if is_test_vm(vmid) or not ctx.allowed(f"/vms/{vmid}", "VM.Audit"):
             continue
         row: Row = {"vmid": vmid, "node": node, "overdue": vmid in overdue}
-        row |= {"name": names[vmid]} if names.get(vmid) else {}
+        if names.get(vmid):
+            row["name"] = names[vmid]
         if vmid in states and states[vmid].last_success:
             row["last"] = int(states[vmid].last_success)
         if vmid in states and states[vmid].last_failure:

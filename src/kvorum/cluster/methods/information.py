@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from typing import Annotated, TypedDict
 
 from kvorum.cluster.admission import (
     JOIN_API_VERSION,
@@ -28,6 +29,7 @@ from kvorum.corosync import Configuration, ConfiguredNode
 from kvorum.interface import (
     Command,
     Context,
+    Fields,
     NoParameters,
     Privilege,
     method,
@@ -37,6 +39,25 @@ from kvorum.store.fuse.corosync_conf import REFUSED
 from kvorum.store.node_versions import node_versions
 
 _AUDIT = Privilege("/", "Sys.Audit")
+
+
+_NODE = {"name": str, "nodeid": int, "quorum_votes": int}
+_RINGS = {f"ring{link}_addr": str for link in range(8)}
+NodeRow = Annotated[dict[str, object], Fields({"node": str, **_NODE}, _RINGS)]
+JoinRow = Annotated[dict[str, object], Fields({**_NODE, "pve_addr": str, "pve_fp": str | None}, _RINGS)]
+Totem = Annotated[
+    dict[str, object],
+    Fields({"interface": dict[str, dict[str, str]]}, others=str | dict[str, dict[str, str]]),
+]
+
+
+class JoinInformation(TypedDict):
+    """What a node needs to join the cluster."""
+
+    nodelist: list[JoinRow]
+    preferred_node: str
+    totem: Totem
+    config_digest: str
 
 
 @method("GET", "/cluster/config", permission=_AUDIT)
@@ -61,7 +82,7 @@ async def totem(ctx: Context, p: NoParameters) -> dict[str, object] | None:
 
 
 @method("GET", "/cluster/config/nodes", permission=_AUDIT)
-async def nodes(ctx: Context, p: NoParameters) -> list[dict[str, object]]:
+async def nodes(ctx: Context, p: NoParameters) -> list[NodeRow]:
     """List the nodes in corosync.conf with their ids, votes and link addresses. Outside a cluster, the list
     is empty.
     """
@@ -70,7 +91,7 @@ async def nodes(ctx: Context, p: NoParameters) -> list[dict[str, object]]:
 
 
 @method("GET", "/cluster/config/join", permission=_AUDIT)
-async def join_information(ctx: Context, p: JoinInfoOf) -> dict[str, object]:
+async def join_information(ctx: Context, p: JoinInfoOf) -> JoinInformation:
     """Get the addresses, certificate fingerprints and Corosync settings needed for a join."""
     configuration = configuration_of(ctx.store)
     if configuration is None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import NotRequired, TypedDict
+from typing import Literal, NotRequired, TypedDict
 
 from pydantic import Field
 
@@ -224,7 +224,7 @@ class Added(TypedDict):
 class StatusRow(TypedDict):
     """One row of the cluster's status. It describes either the cluster or a node, as ``type`` says."""
 
-    type: str
+    type: Literal["cluster", "node"]
     id: str
     name: str
     version: NotRequired[int]

@@ -180,7 +180,7 @@ class Checked(TypedDict):
     protected=True,
     commands=(Command("pvecm qdevice status"),),
 )
-async def device_status(ctx: Context, p: NoParameters) -> dict[str, object]:
+async def device_status(ctx: Context, p: NoParameters) -> dict[str, str]:
     """Get what corosync-qdevice on this node reports about its connection to the QDevice. The answer is empty
     if the cluster has no QDevice.
     """

@@ -19,6 +19,7 @@ from kvorum.guests.cloudinit.disc import VOLUME_BYTES, disc
 from kvorum.guests.cloudinit.settings import MASK, SECTION, Cloud, current_settings
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import is_cloudinit
+from kvorum.guests.config.pending import Row
 from kvorum.guests.errors import GuestError
 from kvorum.storage import StorageError, StorageKind, Storages, convert, make_durable
 from kvorum.storage.host import mount_table
@@ -28,7 +29,6 @@ from kvorum.storage.names import extension, file_name, owner
 
 _MAX_SNIPPET_BYTES = 1 << 20
 _DEADLINE_S = 20.0
-Row = dict[str, object]
 
 
 class CloudInit:

@@ -33,7 +33,7 @@ class Option:
     allowed: str
     """The description of the valid values, for error messages."""
     normalize: Callable[[str], str] = str
-    show: Callable[[str], object] = str
+    show: Callable[[str], str | float] = str
     type: str = "string"
     """The type of the value in the API's schema."""
 
@@ -89,7 +89,7 @@ def normalize(key: str, value: str) -> str:
     return normalizer(value)
 
 
-def shown(key: str, value: str) -> object:
+def shown(key: str, value: str) -> str | float:
     """Returns a value as the API shows it: numbers and booleans become numbers, the rest stays a string."""
     try:
         return option(key).show(value)

@@ -13,13 +13,22 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
+from typing import Literal, NotRequired, TypedDict
 
 from kvorum.guests.config import options
 from kvorum.guests.config.document import Document
 from kvorum.guests.config.reading import read
 
 SECTION = "PENDING"
-Row = dict[str, object]
+
+
+class Row(TypedDict):
+    """A setting with its value in effect, and its value after the next start."""
+
+    key: str
+    value: NotRequired[str | float]
+    pending: NotRequired[str | float]
+    delete: NotRequired[Literal[1, 2]]
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,6 +10,7 @@ import base64
 import binascii
 import contextlib
 from collections.abc import AsyncIterator, Mapping
+from typing import Annotated
 
 from pydantic import Field
 
@@ -20,7 +21,7 @@ from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.parameters import GuestPath
 from kvorum.guests.qemu.agent import AgentChannel
 from kvorum.guests.qemu.guest import RunningGuest
-from kvorum.interface import Boolean, Command, Context, LoggedIn, Privilege, RootOnly, Where, method
+from kvorum.interface import Boolean, Command, Context, Fields, LoggedIn, Privilege, RootOnly, Where, method
 
 Answer = dict[str, object]
 _BASE = "/nodes/{node}/qemu/{vmid}/agent"
@@ -162,11 +163,23 @@ async def _send_power_command(agent: AgentChannel, guest: RunningGuest, command:
             sending.result()
 
 
+_Address = Annotated[Answer, Fields({"ip-address": str, "ip-address-type": str | None, "prefix": int | None})]
+_Interface = Annotated[
+    Answer,
+    Fields(
+        {"name": str, "hardware-address": str | None, "ip-addresses": list[_Address] | None}, others=object
+    ),
+]
+_RESULTS = {"network-get-interfaces": Annotated[Answer, Fields({"result": list[_Interface]})]}
+"""The answers whose fields are declared (QEMU Guest Agent Protocol Reference). Guests may add more."""
+
+
 def _declare(command: str, verb: str, rights: str, text: str) -> None:
     async def ask(ctx: Context, p: GuestPath) -> Answer:
         return await _run_command(ctx, p.vmid, command)
 
     ask.__name__, ask.__doc__ = command.replace("-", "_"), text
+    ask.__annotations__["return"] = _RESULTS.get(command, Answer)
     privileges = (*(_RIGHTS[name] for name in rights.split()), _UNRESTRICTED)
     method(verb, f"{_BASE}/{command}", permission=Privilege(_VM, *privileges, any_of=True), where=Where.NODE,
            protected=True)(ask)  # fmt: skip

@@ -7,8 +7,9 @@ from typing import Literal
 from pydantic import Field
 
 from kvorum.guests.cloudinit import CloudInit
-from kvorum.guests.cloudinit.drive import Row, pending_rows
+from kvorum.guests.cloudinit.drive import pending_rows
 from kvorum.guests.cloudinit.settings import masked
+from kvorum.guests.config.pending import Row
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.methods.configuration import changes_of
 from kvorum.guests.parameters import GuestPath

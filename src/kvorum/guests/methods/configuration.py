@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
+from typing import Annotated
 
 from pydantic import Field
 
@@ -43,6 +44,7 @@ from kvorum.interface import (
     Boolean,
     Command,
     Context,
+    Fields,
     LoggedIn,
     Privilege,
     RootOnly,
@@ -93,6 +95,13 @@ class DestroyParameters(GuestPath):
         ),
     )
     skiplock: SkipLock = False
+
+
+ConfigRow = Annotated[
+    dict[str, object],
+    Fields({"digest": str, "description": str | None, "kvorum-trouble": str | None}, others=str | float),
+]
+"""A VM's settings under their names in its file."""
 
 
 @method(
@@ -162,7 +171,7 @@ async def _restore_work(ctx: Context, p: CreateParameters, archive: str) -> Work
 
 @method("GET", f"{_BASE}/config", permission=Privilege("/vms/{vmid}", "VM.Audit"), where=Where.NODE,
         commands=(Command("qm config", "vmid", output="qm_config"),))  # fmt: skip
-async def read(ctx: Context, p: ReadParameters) -> dict[str, object]:
+async def read(ctx: Context, p: ReadParameters) -> ConfigRow:
     """Get a VM's settings and the digest of its configuration. ``cipassword`` is masked."""
     registry = Registry(ctx.store)
     file = registry.file(p.vmid)
@@ -183,11 +192,12 @@ async def read_pending(ctx: Context, p: GuestPath) -> list[pending.Row]:
     """List a VM's settings, each with the value in effect and any pending change."""
     config = Registry(ctx.store).config(p.vmid)
     notes = {"description": config.document.description} if config.document.description else {}
-    return [
-        {name: MASK if row["key"] == "cipassword" and name in ("value", "pending") else text
-         for name, text in row.items()}
-        for row in pending.rows({**config.settings, **notes}, config.pending)
-    ]  # fmt: skip
+    rows = pending.rows({**config.settings, **notes}, config.pending)
+    for row in rows:
+        for name in ("value", "pending"):
+            if row["key"] == "cipassword" and name in row:
+                row[name] = MASK
+    return rows
 
 
 @method("PUT", f"{_BASE}/config", permission=_CONFIG, where=Where.NODE, protected=True,

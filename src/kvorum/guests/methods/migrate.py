@@ -6,7 +6,7 @@ The module ``migration.migrations`` does the work. The module ``incoming`` has t
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from typing import Literal
+from typing import Literal, NotRequired, TypedDict
 
 from pydantic import Field
 
@@ -87,8 +87,51 @@ class MigrateParameters(GuestPath):
     )
 
 
+class FindingRow(TypedDict):
+    """One fact about a VM on another node. ``message`` and ``remedy`` are clauses."""
+
+    code: str
+    message: str
+    remedy: str
+
+
+class Refusal(TypedDict):
+    """Why a VM can't migrate to a node."""
+
+    unavailable_storages: list[str]
+    obstacles: list[FindingRow]
+    cpu_obstacles: NotRequired[list[str]]
+
+
+class LocalDisk(TypedDict):
+    """A volume that is not on a shared storage."""
+
+    volid: str
+    cdrom: bool
+    is_unused: bool
+    size: int
+
+
+Preconditions = TypedDict(
+    "Preconditions",
+    {
+        "running": bool,
+        "local_disks": list[LocalDisk],
+        "local_resources": list[str],
+        "mapped-resources": list[str],
+        "mapped-resource-info": dict[str, str],
+        "has-dbus-vmstate": bool,
+        "warnings": dict[str, list[FindingRow]],
+        "unknown": dict[str, list[FindingRow]],
+        "allowed_nodes": list[str],
+        "not_allowed_nodes": dict[str, Refusal],
+    },
+)
+"""The possible targets of a migration, and the obstacles."""
+
+
 @method("GET", _PATH, permission=_MIGRATE, where=Where.NODE, protected=True)
-async def preconditions(ctx: Context, p: PreconditionParameters) -> dict[str, object]:
+async def preconditions(ctx: Context, p: PreconditionParameters) -> Preconditions:
     """List a VM's possible migration targets: the online nodes for which no obstacle is known.
 
     ``not_allowed_nodes`` has each other node's ``obstacles``. ``warnings`` has, by node, what would trouble a
@@ -99,7 +142,7 @@ async def preconditions(ctx: Context, p: PreconditionParameters) -> dict[str, ob
     """
     manager, storages = ctx.service(GuestManager), ctx.service(Storages)
     config = manager.registry.config(p.vmid)
-    local = []
+    local: list[LocalDisk] = []
     for volume, ref in {ref.volume: ref for ref in volume_references(config) if not ref.snapshot}.items():
         entry, disk = storages.config().get(volume.storage), ref.disk
         if not entry.shared:
@@ -110,16 +153,18 @@ async def preconditions(ctx: Context, p: PreconditionParameters) -> dict[str, ob
     by_node = await verdicts(manager, storages, config, others)
     refused = {node: _refusal(verdict.obstacles) for node, verdict in by_node.items() if verdict.obstacles}
     allowed = [node for node in others if node not in refused]
-    answer: dict[str, object] = {"running": manager.running(p.vmid) is not None, "local_disks": local}
-    answer |= {
+    return {
+        "running": manager.running(p.vmid) is not None,
+        "local_disks": local,
         "local_resources": [*config.host_usbs],
         "mapped-resources": [],
         "mapped-resource-info": {},
         "has-dbus-vmstate": False,
         "warnings": {node: _rows(verdict.warnings) for node, verdict in by_node.items() if verdict.warnings},
         "unknown": {node: _rows(verdict.unknown) for node, verdict in by_node.items() if verdict.unknown},
+        "allowed_nodes": allowed,
+        "not_allowed_nodes": refused,
     }
-    return {**answer, "allowed_nodes": allowed, "not_allowed_nodes": refused}
 
 
 @method("POST", _PATH, permission=_MIGRATE, where=Where.NODE, protected=True, task=True,
@@ -152,13 +197,13 @@ def _check_target_storages(ctx: Context, storages: Mapping[str, str]) -> None:
             ctx.require(f"/storage/{target}", "Datastore.AllocateSpace")
 
 
-def _refusal(obstacles: tuple[Finding, ...]) -> dict[str, object]:
+def _refusal(obstacles: tuple[Finding, ...]) -> Refusal:
     storages = sorted(found.value for found in obstacles if found.code is Code.STORAGE)
-    refusal: dict[str, object] = {"unavailable_storages": storages, "obstacles": _rows(obstacles)}
+    refusal: Refusal = {"unavailable_storages": storages, "obstacles": _rows(obstacles)}
     if cpu := [str(found) for found in obstacles if found.code in _CPU_CODES]:
         refusal["cpu_obstacles"] = cpu
     return refusal
 
 
-def _rows(findings: Iterable[Finding]) -> list[dict[str, str]]:
+def _rows(findings: Iterable[Finding]) -> list[FindingRow]:
     return [{"code": str(f.code), "message": f.message, "remedy": f.remedy} for f in findings]

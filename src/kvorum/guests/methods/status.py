@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
-from typing import Annotated
+from typing import Annotated, Literal, NotRequired, TypedDict
 
 from pydantic import Field
 
@@ -25,6 +25,7 @@ from kvorum.interface import (
     Command,
     Context,
     Encoded,
+    Fields,
     LoggedIn,
     NodeName,
     Parameters,
@@ -146,6 +147,50 @@ class ResumeParameters(_PowerParameters):
     nocheck: Boolean = Field(False, description="Has no effect.")
 
 
+class HaState(TypedDict):
+    """Whether HA manages a VM, and the VM's state there."""
+
+    managed: bool
+    state: NotRequired[str]
+
+
+StatusRow = Annotated[
+    dict[str, object],
+    Fields(
+        {
+            "vmid": int,
+            "name": str,
+            "status": Literal["running", "stopped"],
+            "qmpstatus": str,
+            "cpu": float,
+            "cpus": int,
+            "mem": int,
+            "maxmem": int,
+            "disk": int,
+            "maxdisk": int,
+            "uptime": int,
+            "diskread": int,
+            "diskwrite": int,
+            "netin": int,
+            "netout": int,
+            "pid": int | None,
+            "memhost": int | None,
+            "template": bool | None,
+            "agent": bool | None,
+            "serial": bool | None,
+            "lock": str | None,
+            "tags": str | None,
+            "running-machine": str | None,
+            "running-qemu": str | None,
+            "kvorum-trouble": str | None,
+            "kvorum-limits": str | None,
+            "ha": HaState | None,
+        }
+    ),
+]
+"""A VM's state and usage. Sizes are in bytes, and ``cpu`` is a share of ``cpus``, from 0 to 1."""
+
+
 @method(
     "GET",
     "/nodes/{node}/qemu",
@@ -188,7 +233,7 @@ async def status_directory(ctx: Context, p: GuestPath) -> list[Row]:
     protected=True,
     commands=(Command("qm status", "vmid", output="qm_status"),),
 )
-async def current(ctx: Context, p: GuestPath) -> Row:
+async def current(ctx: Context, p: GuestPath) -> StatusRow:
     """Tell whether a VM runs, and get its resource usage and HA state."""
     manager = ctx.service(GuestManager)
     row = guest_row(manager.record(p.vmid))

@@ -15,6 +15,7 @@ import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from enum import Enum
+from typing import NotRequired, TypedDict
 
 from kvorum.core import plain_text
 from kvorum.core.ids import VolumeId
@@ -25,7 +26,20 @@ from kvorum.guests.config.reading import read
 from kvorum.guests.errors import GuestConfigError, GuestError
 from kvorum.storage import snapshot_name
 
-Row = dict[str, object]
+
+class Row(TypedDict):
+    """A snapshot, or the present state with ``digest`` and ``running``."""
+
+    name: str
+    description: str
+    vmstate: NotRequired[bool]
+    snaptime: NotRequired[int]
+    parent: NotRequired[str]
+    snapstate: NotRequired[str]
+    digest: NotRequired[str]
+    running: NotRequired[int]
+
+
 CURRENT = "current"
 _SNAPSHOT_KEYS = frozenset({
     "description", "parent", "runningcpu", "runningmachine", "running-nets-host-mtu", "snapstate", "snaptime",

@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 from collections.abc import Mapping
 from dataclasses import replace
-from typing import Literal, TypedDict
+from typing import Annotated, Literal, TypedDict
 
 from pydantic import Field
 
@@ -38,7 +38,7 @@ from kvorum.ha.model import State
 from kvorum.ha.moves import refuse_in_error
 from kvorum.ha.replica_age import schedule_warning
 from kvorum.ha.reports import daemons_run
-from kvorum.interface import Boolean, Command, Context, NoParameters, Parameters, method
+from kvorum.interface import Boolean, Command, Context, Fields, NoParameters, Parameters, method
 from kvorum.store import Store
 from kvorum.store.node_versions import need_feature
 
@@ -117,6 +117,12 @@ class Remove(ResourcePath):
     )
 
 
+ResourceRow = Annotated[
+    dict[str, object], Fields({"sid": str, "type": str, "state": str, "digest": str | None}, Create)
+]
+"""A guest's HA settings."""
+
+
 @method("GET", "/cluster/ha", permission=AUDIT)
 async def index(ctx: Context, p: NoParameters) -> list[Row]:
     """List the subpaths of high availability (HA)."""
@@ -124,14 +130,14 @@ async def index(ctx: Context, p: NoParameters) -> list[Row]:
 
 
 @method("GET", "/cluster/ha/resources", permission=AUDIT, commands=(Command("ha-manager config"),))
-async def resources(ctx: Context, p: Resources) -> list[Row]:
+async def resources(ctx: Context, p: Resources) -> list[ResourceRow]:
     """List the guests that HA manages, with their requested states and other settings."""
     sections = read_file(ctx.store, RESOURCES).file.sections
     return [_row(section) for section in sections if section.id and p.type in (None, section.type)]
 
 
 @method("GET", _PATH, permission=AUDIT)
-async def resource(ctx: Context, p: ResourcePath) -> Row:
+async def resource(ctx: Context, p: ResourcePath) -> ResourceRow:
     """Get a guest's HA settings, such as its requested state and its group."""
     return {**_row(read_file(ctx.store, RESOURCES).find(p.sid)), "digest": digest(ctx.store, RESOURCES)}
 

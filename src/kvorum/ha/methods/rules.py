@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import replace
-from typing import Literal
+from typing import Annotated, Literal
 
 from pydantic import Field
 
@@ -31,7 +31,7 @@ from kvorum.ha.methods.models import (
     settings,
 )
 from kvorum.ha.rules import group_rule
-from kvorum.interface import Boolean, Command, Context, Parameters, method, split_list
+from kvorum.interface import Boolean, Command, Context, Fields, Parameters, method, split_list
 
 TROUBLE, GROUP = "kvorum-trouble", "kvorum-group"
 _PATH = "/cluster/ha/rules/{rule}"
@@ -94,9 +94,16 @@ class Change(Update, RulePath):
     disable: Boolean | None = Field(None, description="Disable the rule without removing it.")
 
 
+RuleRow = Annotated[
+    Row,
+    Fields({"rule": str, "type": str, "digest": str | None, GROUP: str | None, TROUBLE: str | None}, Create),
+]
+"""A rule's settings."""
+
+
 @method("GET", "/cluster/ha/rules", permission=AUDIT,
         commands=(Command("ha-manager rules config"), Command("ha-manager rules list")))  # fmt: skip
-async def rules(ctx: Context, p: Rules) -> list[Row]:
+async def rules(ctx: Context, p: Rules) -> list[RuleRow]:
     """List the HA rules, which control where guests run. If HA ignores a rule because of a conflict,
     'kvorum-trouble' gives the reason.
 
@@ -113,7 +120,7 @@ async def rules(ctx: Context, p: Rules) -> list[Row]:
 
 
 @method("GET", _PATH, permission=AUDIT)
-async def rule(ctx: Context, p: RulePath) -> Row:
+async def rule(ctx: Context, p: RulePath) -> RuleRow:
     """Get an HA rule's type, its guests and its other settings."""
     files = read(ctx.store)
     section = _of_groups(files).get(p.rule) or files.rules.find(p.rule)

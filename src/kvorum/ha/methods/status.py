@@ -23,6 +23,7 @@ from kvorum.ha.methods.models import AUDIT, Row
 from kvorum.ha.model import sid_of
 from kvorum.ha.node_loss import Consequence, OnShutdown
 from kvorum.ha.overview import Facts, overview
+from kvorum.ha.overview import Row as StatusRow
 from kvorum.ha.prospects import Prospects
 from kvorum.ha.protection import Gaps, Kind
 from kvorum.ha.reports import crm_reports, lrm_reports
@@ -41,7 +42,7 @@ class StatusQuestion(Parameters):
 
 
 @method("GET", "/cluster/ha/status/current", permission=AUDIT, commands=(Command("ha-manager status"),))
-async def current(ctx: Context, p: StatusQuestion) -> list[Row]:
+async def current(ctx: Context, p: StatusQuestion) -> list[StatusRow]:
     """Get the state of the quorum, the HA manager, each node's HA daemon and each HA guest."""
     store = ctx.store
     file, record = read_file(store, RESOURCES), _record(store)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Literal
+from typing import Literal, TypedDict
 
 from pydantic import Field
 
@@ -18,8 +18,16 @@ class ArchFilter(NodePath):
     )
 
 
+class CpuModel(TypedDict):
+    """A CPU model that a VM can use."""
+
+    name: str
+    vendor: str
+    custom: bool
+
+
 @method("GET", "/nodes/{node}/capabilities/qemu/cpu", permission=LoggedIn())
-async def cpu_models(ctx: Context, p: ArchFilter) -> list[Row]:
+async def cpu_models(ctx: Context, p: ArchFilter) -> list[CpuModel]:
     """List the CPU models that a VM can use, with their vendors.
 
     The list is fixed: it does not depend on the node's CPU, and has no custom models.
@@ -34,7 +42,7 @@ async def cpu_models(ctx: Context, p: ArchFilter) -> list[Row]:
 @method(
     "GET", "/nodes/{node}/capabilities/qemu/machines", permission=LoggedIn(), where=Where.NODE, protected=True
 )
-async def machines(ctx: Context, p: ArchFilter) -> list[Row]:
+async def machines(ctx: Context, p: ArchFilter) -> list[capabilities.MachineRow]:
     """List the q35 and i440fx machine versions of the node's QEMU, newest first."""
     if p.arch == "aarch64":
         return []

@@ -7,7 +7,7 @@ from pydantic import Field
 from kvorum.core.errors import Conflict
 from kvorum.interface import Boolean, Command, Context, LoggedIn, Where, method
 from kvorum.node import certificates
-from kvorum.node.methods.models import MODIFY, NodePath, Row
+from kvorum.node.methods.models import MODIFY, NodePath
 from kvorum.store import Edit, edit_files
 
 
@@ -48,7 +48,7 @@ class Removal(NodePath):
     where=Where.NODE,
     commands=(Command("pvenode cert info"),),
 )
-async def info(ctx: Context, p: NodePath) -> list[Row]:
+async def info(ctx: Context, p: NodePath) -> list[certificates.Row]:
     """List the cluster's CA certificate, the node's own certificate and its custom one, if any.
 
     A node that has joined a cluster may still have its certificate from before the join, former-ssl.pem. That
@@ -75,7 +75,7 @@ async def info(ctx: Context, p: NodePath) -> list[Row]:
     protected=True,
     commands=(Command("pvenode cert set", "certificates", "key"),),
 )
-async def upload(ctx: Context, p: Upload) -> Row:
+async def upload(ctx: Context, p: Upload) -> certificates.Row:
     """Install a custom certificate and its private key for a node's web page and API."""
     path, chain = f"nodes/{p.node}/pveproxy-ssl", p.certificates.encode()
 

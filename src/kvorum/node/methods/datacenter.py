@@ -11,7 +11,16 @@ from pydantic_core import CoreSchema, core_schema
 
 from kvorum.core.features import REPLICA_AGE
 from kvorum.core.options_file import OptionsFile
-from kvorum.interface import Context, LoggedIn, NoParameters, Parameters, SchemaPattern, TextList, method
+from kvorum.interface import (
+    Context,
+    Fields,
+    LoggedIn,
+    NoParameters,
+    Parameters,
+    SchemaPattern,
+    TextList,
+    method,
+)
 from kvorum.node import datacenter
 from kvorum.node.methods.models import CLUSTER_MODIFY, Row
 from kvorum.node.methods.option_edits import option_edit
@@ -136,8 +145,11 @@ class Options(Parameters):
     )
 
 
+OptionsRow = Annotated[Row, Fields({}, Options, datacenter.api_types(), hidden=("delete", "digest"))]
+
+
 @method("GET", "/cluster/options", permission=LoggedIn())
-async def read_options(ctx: Context, p: NoParameters) -> Row:
+async def read_options(ctx: Context, p: NoParameters) -> OptionsRow:
     """Get the options that apply to the whole cluster, from datacenter.cfg.
 
     Without Sys.Audit on /, you get only 'console', 'consent-text', 'description', 'keyboard', 'language' and

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Literal, TypedDict
+from typing import Annotated, Literal, TypedDict
 
 from pydantic import Field
 
@@ -10,6 +10,7 @@ from kvorum.core.errors import ParameterError
 from kvorum.interface import (
     Context,
     Download,
+    Fields,
     NodeName,
     Parameters,
     Privilege,
@@ -83,14 +84,19 @@ class Picture(TypedDict):
     filename: str
 
 
+NodeSample = Annotated[Row, Fields({"time": int}, dict.fromkeys(NODE.columns, float))]
+GuestSample = Annotated[Row, Fields({"time": int}, dict.fromkeys(GUEST.columns, float))]
+StorageSample = Annotated[Row, Fields({"time": int}, dict.fromkeys(STORAGE.columns, float))]
+
+
 @method("GET", "/nodes/{node}/rrddata", permission=AUDIT, where=Where.NODE, protected=True)
-async def node(ctx: Context, p: NodeRrdQuery) -> list[Row]:
+async def node(ctx: Context, p: NodeRrdQuery) -> list[NodeSample]:
     """Get the history of a node's CPU, memory, root file system and network usage."""
     return await ctx.service(Recorder).rows(NODE, p.node, p.timeframe, p.cf)
 
 
 @method("GET", "/nodes/{node}/qemu/{vmid}/rrddata", permission=_GUEST, where=Where.NODE, protected=True)
-async def guest(ctx: Context, p: GuestRrdQuery) -> list[Row]:
+async def guest(ctx: Context, p: GuestRrdQuery) -> list[GuestSample]:
     """Get the history of a VM's CPU, memory, disk and network usage."""
     return await ctx.service(Recorder).rows(GUEST, str(p.vmid), p.timeframe, p.cf)
 
@@ -98,7 +104,7 @@ async def guest(ctx: Context, p: GuestRrdQuery) -> list[Row]:
 @method(
     "GET", "/nodes/{node}/storage/{storage}/rrddata", permission=_STORAGE, where=Where.NODE, protected=True
 )
-async def storage(ctx: Context, p: StorageRrdQuery) -> list[Row]:
+async def storage(ctx: Context, p: StorageRrdQuery) -> list[StorageSample]:
     """Get the history of a storage's total and used bytes, as seen by one node."""
     return await ctx.service(Recorder).rows(STORAGE, f"{p.node}/{p.storage}", p.timeframe, p.cf)
 

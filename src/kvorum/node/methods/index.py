@@ -15,7 +15,7 @@ from kvorum.interface import Context, Encoded, LoggedIn, NoParameters, Parameter
 from kvorum.node import datacenter, pools, record, resources
 from kvorum.node.record import NodeRecord
 from kvorum.node.resource_rows import ResourceRows
-from kvorum.node.resources import Row, Snapshot
+from kvorum.node.resources import GuestRow, NodeRow, PoolRow, Snapshot, StorageRow
 from kvorum.storage import read_records as read_storages
 from kvorum.store import Store
 
@@ -34,7 +34,7 @@ class NextId(Parameters):
 
 
 @method("GET", "/nodes", permission=LoggedIn())
-async def list_nodes(ctx: Context, p: NoParameters) -> list[Row]:
+async def list_nodes(ctx: Context, p: NoParameters) -> list[NodeRow]:
     """List the nodes of the cluster with their status, usage and certificate fingerprint.
 
     The usage of a node is only included if you have Sys.Audit on it.
@@ -51,7 +51,9 @@ async def list_nodes(ctx: Context, p: NoParameters) -> list[Row]:
 
 
 @method("GET", "/cluster/resources", permission=LoggedIn())
-async def cluster_resources(ctx: Context, p: ResourceFilter) -> Encoded[list[Row]]:
+async def cluster_resources(
+    ctx: Context, p: ResourceFilter
+) -> Encoded[list[GuestRow | NodeRow | StorageRow | PoolRow]]:
     """List the guests, nodes, storages and pools of the cluster that you may see."""
     cache, is_allowed, rows = ctx.service(ResourceRows), ctx.rights(), list[bytes]()
     if p.type in (None, "vm"):

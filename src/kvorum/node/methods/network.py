@@ -17,9 +17,11 @@ from kvorum.core import durable
 from kvorum.core.errors import Conflict, ParameterError
 from kvorum.corosync.configuration import Configuration
 from kvorum.interface import (
+    Beside,
     Boolean,
     Command,
     Context,
+    Fields,
     Identity,
     LoggedIn,
     Page,
@@ -306,8 +308,31 @@ class Apply(Reverting):
     )
 
 
+InterfaceRow = Annotated[
+    dict[str, object],
+    Fields(
+        {
+            "iface": str,
+            "type": str,
+            "priority": int,
+            "families": list[str],
+            "active": bool | None,
+            "exists": bool | None,
+            "method": str | None,
+            "method6": str | None,
+            "options": list[str] | None,
+            "options6": list[str] | None,
+            "netmask6": int | None,
+        },
+        Interface,
+        hidden=("node", "delete", "digest"),
+    ),
+]
+"""An interface's settings and state."""
+
+
 @method("GET", "/nodes/{node}/network", permission=LoggedIn(), where=Where.NODE, protected=True)
-async def index(ctx: Context, p: NetworkFilter) -> Page[Row]:
+async def index(ctx: Context, p: NetworkFilter) -> Annotated[Page[InterfaceRow], Beside(changes=str)]:
     """List a node's network interfaces, with the pending changes included.
 
     If changes are pending, the field 'changes' shows them as a diff.

@@ -5,7 +5,7 @@ The methods that change pools are in the package ``access``.
 
 from __future__ import annotations
 
-from typing import Literal
+from typing import Annotated, Literal
 
 from msgspec import json
 from pydantic import Field
@@ -13,11 +13,12 @@ from pydantic import Field
 from kvorum.access import Pool, read_users
 from kvorum.access.files.names import PoolName
 from kvorum.core.errors import KvorumError, ParameterError
-from kvorum.interface import Command, Context, LoggedIn, Parameters, Privilege, method
+from kvorum.interface import Command, Context, Fields, LoggedIn, Parameters, Privilege, method
 from kvorum.node import pools
 from kvorum.node.methods.index import may_see_storage
+from kvorum.node.pools import Row
 from kvorum.node.resource_rows import ResourceRows
-from kvorum.node.resources import Row
+from kvorum.node.resources import GuestRow, StorageRow
 
 Kind = Literal["qemu", "lxc", "storage"]
 
@@ -39,8 +40,15 @@ class PoolPath(Parameters):
     )
 
 
+PoolDetails = Annotated[
+    dict[str, object],
+    Fields({"poolid": str, "comment": str | None, "members": list[GuestRow | StorageRow] | None}),
+]
+"""A pool. It has ``members`` if the request names the pool."""
+
+
 @method("GET", "/pools", permission=LoggedIn(), commands=(Command("pveum pool list"),))
-async def list_pools(ctx: Context, p: PoolFilter) -> list[Row]:
+async def list_pools(ctx: Context, p: PoolFilter) -> list[PoolDetails]:
     """List the pools that you may see, or one pool with its guests and storages."""
     if p.type is not None and p.poolid is None:
         raise ParameterError({"type": "needs 'poolid'"})

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Mapping
-from typing import Literal
+from typing import Annotated, Literal
 
 from pydantic import Field
 
@@ -14,7 +14,17 @@ from kvorum.access.directory.sync import SyncOptions
 from kvorum.core.calendar_event import CalendarEvent
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.sections import Section, SectionFile
-from kvorum.interface import AllOf, Boolean, Context, NoParameters, Parameters, Privilege, Schedule, method
+from kvorum.interface import (
+    AllOf,
+    Boolean,
+    Context,
+    Fields,
+    NoParameters,
+    Parameters,
+    Privilege,
+    Schedule,
+    method,
+)
 from kvorum.interface.formats import TextList
 from kvorum.node.methods.models import CLUSTER_AUDIT, CLUSTER_MODIFY, Row
 from kvorum.node.realm_sync import OPTIONS, TYPE
@@ -96,8 +106,24 @@ class ChangedJob(SyncJob):
     )
 
 
+JobRow = Annotated[
+    dict[str, object],
+    Fields(
+        {
+            "id": str,
+            "enabled": bool,
+            "remove-vanished": str | None,
+            "last-run": int | None,
+            "next-run": int | None,
+        },
+        NewJob,
+    ),
+]
+"""A job's settings. The list also has the times of its runs, in Unix seconds."""
+
+
 @method("GET", "/cluster/jobs/realm-sync", permission=CLUSTER_AUDIT)
-async def list_jobs(ctx: Context, p: NoParameters) -> list[Row]:
+async def list_jobs(ctx: Context, p: NoParameters) -> list[JobRow]:
     """List the jobs that sync a realm's users and groups, with their last and next run times."""
     runs = shared_runs(ctx.store)
     rows = []
@@ -111,7 +137,7 @@ async def list_jobs(ctx: Context, p: NoParameters) -> list[Row]:
 
 
 @method("GET", "/cluster/jobs/realm-sync/{id}", permission=CLUSTER_AUDIT)
-async def read_job(ctx: Context, p: JobId) -> Row:
+async def read_job(ctx: Context, p: JobId) -> JobRow:
     """Get the realm, the schedule and the options of a sync job."""
     return _row(_job(ctx, p.id))
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from typing import Literal
+from typing import Annotated, Literal
 
 import psutil
 from pydantic import Field
@@ -11,7 +11,7 @@ from pydantic import Field
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.options_file import OptionsFile
 from kvorum.guests.lifecycle.host_boot import LONGEST_DELAY_S
-from kvorum.interface import Command, Context, LoggedIn, Privilege, TextList, Where, method
+from kvorum.interface import Command, Context, Fields, LoggedIn, Privilege, TextList, Where, method
 from kvorum.node import facts, node_config, record, report, wake
 from kvorum.node.methods.models import AUDIT, CLUSTER_AUDIT, CLUSTER_MODIFY, NodePath, Row
 from kvorum.node.methods.option_edits import option_edit
@@ -88,8 +88,41 @@ class Config(NodePath):
     )
 
 
+NodeStatus = Annotated[
+    Row,
+    Fields(
+        {
+            "cpu": float,
+            "wait": float,
+            "ksm": {"shared": int},
+            "uptime": int,
+            "loadavg": list[str],
+            "kversion": str,
+            "current-kernel": {"sysname": str, "release": str, "version": str, "machine": str},
+            "boot-info": {"mode": str, "secureboot": bool | None},
+            "cpuinfo": {
+                "cpus": int,
+                "cores": int,
+                "sockets": int,
+                "model": str,
+                "mhz": str,
+                "flags": str,
+                "hvm": str,
+                "user_hz": int,
+            },
+            "memory": {"total": int, "used": int, "free": int, "available": int},
+            "swap": {"total": int, "used": int, "free": int},
+            "rootfs": {"total": int, "used": int, "free": int, "avail": int},
+            "pveversion": str,
+            "kvorum": {"accelerator": str},
+        }
+    ),
+]
+"""A node's status. Sizes are in bytes."""
+
+
 @method("GET", "/nodes/{node}/status", permission=AUDIT, where=Where.NODE)
-async def node_status(ctx: Context, p: NodePath) -> Row:
+async def node_status(ctx: Context, p: NodePath) -> NodeStatus:
     """Get a node's uptime, kernel, CPU model, and usage of CPU, memory, swap and root disk."""
     published = record.decode(ctx.store.published(record.KEY).get(ctx.store.node, b""))
     return facts.status(published or facts.Sampler(lambda: "").record)

@@ -9,9 +9,9 @@ from typing import Annotated, Any, Literal
 from pydantic import AfterValidator, Field
 
 from kvorum.core.errors import KvorumError, ParameterError
-from kvorum.interface import Context, NoParameters, Parameters, Requirement, SchemaPattern, method
+from kvorum.interface import Context, Fields, NoParameters, Parameters, Requirement, SchemaPattern, method
 from kvorum.notifications import webhook
-from kvorum.notifications.configuration import SECRETS, Configuration, Entry
+from kvorum.notifications.configuration import SECRETS, Configuration, Entry, Origin
 from kvorum.notifications.methods.models import (
     AUDIT,
     CONNECT,
@@ -229,6 +229,13 @@ def _declare(kind: _Kind) -> None:
     async def delete(ctx: Context, p: Named) -> None:
         await write(ctx, lambda config: _without_target(config, p.name, kind.name))
 
+    fields = Fields(
+        {"name": str, "origin": Origin | None, "digest": str | None},
+        kind.create,
+        hidden=("password", "token"),
+    )
+    shown_row: Any = Annotated[Row, fields]
+    read.__annotations__["return"], list_targets.__annotations__["return"] = shown_row, list[shown_row]
     create.__annotations__["p"], change.__annotations__["p"] = kind.create, kind.change
     for verb, route, handler, permission, summary in (
         ("GET", path, list_targets, kind.list_permission, f"List the targets of the type {kind.name}."),

@@ -8,9 +8,9 @@ from pydantic import Field
 
 from kvorum.core import sections
 from kvorum.core.errors import KvorumError, ParameterError
-from kvorum.interface import Boolean, Command, Context, NoParameters, method
+from kvorum.interface import Boolean, Command, Context, Fields, NoParameters, method
 from kvorum.notifications import matching
-from kvorum.notifications.configuration import MATCHER, Configuration
+from kvorum.notifications.configuration import MATCHER, Configuration, Origin
 from kvorum.notifications.methods.models import (
     MODIFY,
     READ,
@@ -70,15 +70,21 @@ class MatcherChange(Changed, Matcher):
     pass
 
 
+MatcherRow = Annotated[
+    dict[str, object], Fields({"name": str, "origin": Origin | None, "digest": str | None}, Matcher)
+]
+"""A matcher's settings. The list has ``origin``, and a single matcher has ``digest``."""
+
+
 @method("GET", _PATH, permission=USE, protected=True, commands=(Command("pvecm notifications matchers"),))
-async def matchers(ctx: Context, p: NoParameters) -> list[Row]:
+async def matchers(ctx: Context, p: NoParameters) -> list[MatcherRow]:
     """List the matchers, whose rules decide which targets get a notification."""
     entries = configuration(ctx.store).matchers.values()
     return [{**row(matcher), "origin": matcher.origin} for matcher in entries]
 
 
 @method("GET", f"{_PATH}/{{name}}", permission=READ, protected=True)
-async def matcher(ctx: Context, p: Named) -> Row:
+async def matcher(ctx: Context, p: Named) -> MatcherRow:
     """Get a matcher's rules and targets."""
     return with_digest(ctx, row(find(configuration(ctx.store).matchers, p.name, MATCHER)))
 

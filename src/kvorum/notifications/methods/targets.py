@@ -3,24 +3,39 @@
 from __future__ import annotations
 
 import asyncio
+from typing import NotRequired, TypedDict
 
 from kvorum.interface import Command, Context, NoParameters, method
-from kvorum.notifications.methods.models import USE, Named, Row
+from kvorum.notifications.configuration import Origin
+from kvorum.notifications.methods.models import USE, Named
 from kvorum.notifications.notifier import Notifier, configuration
 from kvorum.notifications.senders import SENDMAIL
+
+
+class TargetRow(TypedDict):
+    """A row of the list of targets."""
+
+    name: str
+    type: str
+    origin: Origin
+    comment: NotRequired[str]
+    disable: NotRequired[bool]
 
 
 @method(
     "GET", "/cluster/notifications/targets", permission=USE, protected=True,
     commands=(Command("pvecm notifications targets"),),
 )  # fmt: skip
-async def targets(ctx: Context, p: NoParameters) -> list[Row]:
+async def targets(ctx: Context, p: NoParameters) -> list[TargetRow]:
     """List the notification targets of all types, including the built-in and disabled ones."""
     rows = []
     for target in configuration(ctx.store).targets.values():
-        row: Row = {"name": target.name, "type": target.type, "origin": target.origin}
-        row |= {"comment": target.get("comment")} if target.get("comment") else {}
-        rows.append(row | ({"disable": True} if target.disabled else {}))
+        row: TargetRow = {"name": target.name, "type": target.type, "origin": target.origin}
+        if target.get("comment"):
+            row["comment"] = target.get("comment")
+        if target.disabled:
+            row["disable"] = True
+        rows.append(row)
     return rows
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from typing import Annotated
+from typing import Annotated, Literal, NotRequired, TypedDict
 
 import msgspec
 from pydantic import Field, field_validator
@@ -26,7 +26,6 @@ from kvorum.interface import (
     method,
 )
 from kvorum.replication.inventory import Inventory
-from kvorum.replication.methods.jobs import Row
 from kvorum.replication.takeover import Takeovers
 
 COPY_ID = r"^([0-9a-f]{16}|last-state-\d{8}-\d{6}|disks)$"
@@ -59,6 +58,19 @@ class RecoverParameters(CopiesParameters):
         return value
 
 
+class CopyRow(TypedDict):
+    """A copy of a VM's disks. ``lacks`` has the keys of missing disks, and the word ``snapshots``."""
+
+    copy: NotRequired[str]
+    kind: Literal["replica", "restore-point", "last-state", "disks", "unknown"]
+    node: str
+    time: NotRequired[int]
+    disks: NotRequired[str]
+    lacks: NotRequired[str]
+    note: NotRequired[str]
+    job: NotRequired[str]
+
+
 @method(
     "GET",
     "/kvorum/copies/{vmid}",
@@ -66,7 +78,7 @@ class RecoverParameters(CopiesParameters):
     protected=True,
     commands=(Command("pvesr copies", "vmid"),),
 )
-async def copies(ctx: Context, p: CopiesParameters) -> list[Row]:
+async def copies(ctx: Context, p: CopiesParameters) -> list[CopyRow]:
     """List the copies of a VM's local disks on all nodes, the newest first.
     These are the replicas with their restore points, the last states, and disks that the VM has left behind.
     A node that does not answer has a row of the kind 'unknown'.
@@ -75,9 +87,9 @@ async def copies(ctx: Context, p: CopiesParameters) -> list[Row]:
     survey, config = await inventory.survey(p.vmid), inventory.config(p.vmid)
     snapshots = ["snapshots"] if config is not None and tree.snapshots(config) else []
     targets = {(job.id, job.target) for job in survey.jobs}
-    rows: list[Row] = []
+    rows: list[CopyRow] = []
     for copy in survey.copies:
-        row: Row = {"copy": copy.id, "kind": copy.kind, "node": copy.node, "time": int(copy.at)}
+        row: CopyRow = {"copy": copy.id, "kind": copy.kind, "node": copy.node, "time": int(copy.at)}
         row |= {"disks": " ".join(copy.volumes), "lacks": " ".join(survey.lacks(copy) + snapshots)}
         if survey.is_original(copy):
             row |= {"lacks": "", "note": "the VM's present disks"}
@@ -87,7 +99,7 @@ async def copies(ctx: Context, p: CopiesParameters) -> list[Row]:
             row["note"] = "from before a failover, a restore or a change of disks"
         elif copy.kind in ("replica", "restore-point") and (copy.job, copy.node) not in targets:
             row["note"] = "no job updates it"
-        rows.append(row | ({"job": copy.job} if copy.job else {}))
+        rows.append(row | {"job": copy.job} if copy.job else row)
     unknown = (("offline", survey.offline), ("does not answer", survey.silent))
     return rows + [
         {"kind": "unknown", "node": node, "note": note} for note, nodes in unknown for node in sorted(nodes)

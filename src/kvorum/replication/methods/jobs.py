@@ -16,6 +16,7 @@ from kvorum.interface import (
     Boolean,
     Command,
     Context,
+    Fields,
     LoggedIn,
     NodeName,
     NoParameters,
@@ -140,14 +141,18 @@ class DeleteParameters(ReplicationId):
     )
 
 
+JOB_FIELDS = {"id": str, "type": str, "guest": int, "jobnum": int, "digest": str | None}
+JobRow = Annotated[Row, Fields(JOB_FIELDS, CreateParameters)]
+
+
 @method("GET", "/cluster/replication", permission=LoggedIn(), commands=(Command("pvesr list"),))
-async def replication_jobs(ctx: Context, p: NoParameters) -> list[Row]:
+async def replication_jobs(ctx: Context, p: NoParameters) -> list[JobRow]:
     """List the replication jobs of all guests that the caller may see, with their settings."""
     return [row for row in rows(ctx.store) if ctx.allowed(f"/vms/{row['guest']}", "VM.Audit")]
 
 
 @method("GET", "/cluster/replication/{id}", permission=LoggedIn(), commands=(Command("pvesr read", "id"),))
-async def replication_job(ctx: Context, p: ReplicationId) -> Row:
+async def replication_job(ctx: Context, p: ReplicationId) -> JobRow:
     """Get the settings of a replication job, such as its target and schedule."""
     file = ctx.store.read(FILE)
     return {**job_row(ctx, p.id), "digest": file.digest if file else ""}

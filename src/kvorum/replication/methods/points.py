@@ -29,7 +29,8 @@ from kvorum.interface import (
 from kvorum.replication.clone import clone, clone_copy
 from kvorum.replication.jobs import Job, jobs
 from kvorum.replication.methods.copies import COPY_ID
-from kvorum.replication.methods.jobs import JobId, ReplicationId, Row, job_row
+from kvorum.replication.methods.jobs import JobId, ReplicationId, job_row
+from kvorum.replication.methods.receiving import PointRow
 from kvorum.replication.replicas import ReplicationError
 from kvorum.replication.rollback import Rollback
 from kvorum.replication.takeover import Takeovers
@@ -68,7 +69,7 @@ class CloneParameters(Parameters):
     protected=True,
     commands=(Command("pvesr points", "id"),),
 )
-async def points(ctx: Context, p: ReplicationId) -> list[Row]:
+async def points(ctx: Context, p: ReplicationId) -> list[PointRow]:
     """List the restore points that a job's target keeps, the newest first.
     'size' is roughly the number of bytes that the removal of a restore point would free.
     """

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import TypedDict
+
 import msgspec
 from pydantic import Field
 
@@ -49,6 +51,15 @@ class PointParameters(ReplicaPath):
     point: str = Field(max_length=16, description="The id of the restore point to serve.")
 
 
+class PointRow(TypedDict):
+    """A restore point. ``size`` is roughly the number of bytes that its removal would free."""
+
+    point: str
+    time: int
+    size: int
+    disks: str
+
+
 @method("POST", f"{_PATH}/newest", permission=NodeOnly(), where=Where.NODE, protected=True)
 async def newest(ctx: Context, p: ReplicaPath) -> str:
     """Get the ID of a replica's newest restore point, or an empty string if it has none."""
@@ -66,12 +77,12 @@ async def record(ctx: Context, p: ReplicaPath) -> dict[str, object] | None:
 
 
 @method("POST", f"{_PATH}/points", permission=NodeOnly(), where=Where.NODE, protected=True)
-async def points(ctx: Context, p: ReplicaPath) -> list[dict[str, object]]:
+async def points(ctx: Context, p: ReplicaPath) -> list[PointRow]:
     """List the restore points of a replica on a node, the newest first."""
     return point_rows(await ctx.service(Receiver).replicas.current(p.id))
 
 
-def point_rows(replica: Replica | None) -> list[dict[str, object]]:
+def point_rows(replica: Replica | None) -> list[PointRow]:
     """Returns the restore points as rows of the API, the newest first."""
     if replica is None:
         return []

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import time
+from typing import Annotated, Literal
 
 from pydantic import Field
 
@@ -16,6 +17,7 @@ from kvorum.interface import (
     Boolean,
     Command,
     Context,
+    Fields,
     LoggedIn,
     NodeName,
     Parameters,
@@ -31,7 +33,7 @@ from kvorum.replication.freshness import NO_RUNS, Freshness
 from kvorum.replication.freshness_reader import FreshnessReader
 from kvorum.replication.jobless import JoblessReplicas
 from kvorum.replication.methods.copies import SourceIsOff, require_take_over
-from kvorum.replication.methods.jobs import JobId, Row, job_row, rows
+from kvorum.replication.methods.jobs import JOB_FIELDS, CreateParameters, JobId, Row, job_row, rows
 from kvorum.replication.replicas import ReplicationError
 from kvorum.replication.runner import Runner
 from kvorum.replication.takeover import Takeovers
@@ -69,6 +71,34 @@ class LogParameters(NodeJob):
     limit: int = Field(50, ge=0, description="How many lines to return at most. 0 returns all of them.")
 
 
+StatusRow = Annotated[
+    Row,
+    Fields(
+        {
+            **JOB_FIELDS,
+            "vmtype": str,
+            "last_sync": int | None,
+            "last_try": int | None,
+            "next_sync": int | None,
+            "fail_count": int | None,
+            "pid": int | None,
+            "duration": float | None,
+            "error": str | None,
+            "replica_state": Literal["complete", "behind", "unusable"] | None,
+            "replica_text": str | None,
+            "replica_unusable": str | None,
+            "replica_neglect": str | None,
+            "replica_behind": int | None,
+            "boot_tested": int | None,
+            "boot_ok": bool | None,
+            "boot_text": str | None,
+        },
+        CreateParameters,
+    ),
+]
+"""A job with its runs and its replica. Times are in Unix seconds, and 0 means never."""
+
+
 @method(
     "GET",
     _PATH,
@@ -77,7 +107,7 @@ class LogParameters(NodeJob):
     protected=True,
     commands=(Command("pvesr status"),),
 )
-async def node_replication(ctx: Context, p: NodeReplication) -> list[Row]:
+async def node_replication(ctx: Context, p: NodeReplication) -> list[StatusRow]:
     """List the replication jobs of a node's guests, with their runs and the state of their replicas."""
     owner_of = owners(ctx.store.guests())
     test_results = read_results(ctx.store)
@@ -97,7 +127,7 @@ async def index(ctx: Context, p: NodeJob) -> list[Row]:
 
 
 @method("GET", f"{_PATH}/{{id}}/status", permission=LoggedIn(), where=Where.NODE, protected=True)
-async def job_status(ctx: Context, p: NodeJob) -> Row:
+async def job_status(ctx: Context, p: NodeJob) -> StatusRow:
     """Get a replication job's settings, the result of its last run, and the time of its next run."""
     return _status(ctx, job_row(ctx, p.id))
 

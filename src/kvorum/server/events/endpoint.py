@@ -21,6 +21,7 @@ from aiohttp import web
 from kvorum.core.errors import AuthenticationError, KvorumError, PermissionDenied
 from kvorum.core.waiting import until_first
 from kvorum.interface import ROOT, Authority, Identity, to_json
+from kvorum.node.event_data import End, Line, Notice, Progress
 from kvorum.node.resource_rows import ResourceRows
 from kvorum.server.events.ring import Lagged, Right, Ring
 from kvorum.server.events.sources import Sources
@@ -149,7 +150,7 @@ class Events:
             try:
                 still_valid()
             except AuthenticationError as error:
-                await _try_write(response, request, _frame("expired", {"message": str(error)}))
+                await _try_write(response, request, _frame("expired", Notice(message=str(error))))
                 break
         return response
 
@@ -178,7 +179,7 @@ class Events:
                 return b": welcome back\n\n", cursor
             except Lagged as lagged:
                 return _frame(
-                    "reset", {"message": str(lagged)}, self._ring.id_at(self._ring.end)
+                    "reset", Notice(message=str(lagged)), self._ring.id_at(self._ring.end)
                 ), self._ring.end
         return b"id: %s\nevent: hello\ndata: {}\n\n" % self._ring.id_at(self._ring.end), self._ring.end
 
@@ -207,7 +208,7 @@ class Events:
                 )
             except (Lagged, AuthenticationError) as error:
                 name = "cut" if isinstance(error, Lagged) else "expired"
-                await _try_write(response, request, _frame(name, {"message": str(error)}))
+                await _try_write(response, request, _frame(name, Notice(message=str(error))))
                 return
             chunk = chunk or b"id: %s\n: still here\n\n" % self._ring.id_at(cursor)
 
@@ -246,8 +247,8 @@ def _frame(name: str, data: object, last_id: bytes = b"") -> bytes:
 def _task_frame(event: LogEvent) -> bytes:
     match event:
         case LogLine(number, text):
-            return _frame("log", {"n": number, "t": text}, str(number).encode())
+            return _frame("log", Line(n=number, t=text), str(number).encode())
         case LogProgress(fraction, doing):
-            return _frame("progress", {"progress": fraction, "doing": doing})
+            return _frame("progress", Progress(progress=fraction, doing=doing))
         case LogEnd(status, endtime):
-            return _frame("end", {"exitstatus": status, "endtime": endtime})
+            return _frame("end", End(exitstatus=status, endtime=endtime))

@@ -20,6 +20,7 @@ from collections.abc import Callable, Mapping
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import Upid
 from kvorum.interface import plain, to_json
+from kvorum.node.event_data import FileChange, MembershipChange, Removal
 from kvorum.node.resource_rows import ResourceRows
 from kvorum.server.events.ring import Right, Ring
 from kvorum.store import Store
@@ -81,7 +82,7 @@ class Sources:
         async for change in self._store.watch():
             if change.path == "priv" or change.path.startswith("priv/") or "/priv/" in f"{change.path}/":
                 continue
-            data: dict[str, object] = {"path": change.path, "version": change.version}
+            data: FileChange = {"path": change.path, "version": change.version}
             if change.file is None and not change.directory:
                 data["gone"] = 1
             guest = _GUEST.fullmatch(change.path)
@@ -96,11 +97,11 @@ class Sources:
             if membership == before:
                 continue
             before = membership
-            data: dict[str, object] = {
+            data: MembershipChange = {
                 "name": membership.cluster,
                 "quorate": membership.quorate,
                 "reason": membership.reason,
-                "online": membership.online,
+                "online": list(membership.online),
                 "offline": [member.name for member in membership.members if not member.online],
             }
             self._ring.add("cluster", to_json(plain(data)), _AUDIT)
@@ -132,7 +133,7 @@ class Sources:
             if self._resources.get(name) != row:
                 self._ring.add("resource", row, _right_of(name))
         for name in self._resources.keys() - rows.keys():
-            self._ring.add("resource", to_json({"id": name, "gone": 1}), _right_of(name))
+            self._ring.add("resource", to_json(Removal(id=name, gone=1)), _right_of(name))
         self._resources = rows
         rows, rights = self._task_rows()
         for name, row in rows.items():
@@ -153,7 +154,7 @@ class Sources:
             if self._basic_node_rows.get(name) != row:
                 self._ring.add("resource", row, _ANYBODY)
         for name in self._basic_node_rows.keys() - basic_rows.keys():
-            self._ring.add("resource", to_json({"id": f"node/{name}", "gone": 1}), _ANYBODY)
+            self._ring.add("resource", to_json(Removal(id=f"node/{name}", gone=1)), _ANYBODY)
         self._basic_node_rows = basic_rows
 
     def _task_rows(self) -> tuple[dict[str, bytes], dict[str, Right]]:

@@ -321,9 +321,9 @@ def _guest_name(text: str) -> str:
     return re.sub(r"[^A-Za-z0-9]+", "-", text).strip("-")[:63].strip("-")
 
 
-def settings(machine: Appliance) -> dict[str, object]:
+def settings(machine: Appliance) -> dict[str, str | int]:
     """Returns the guest settings for an imported appliance, except for its disks and network cards."""
-    config: dict[str, object] = {"cores": machine.cores, "memory": machine.memory_mib}
+    config: dict[str, str | int] = {"cores": machine.cores, "memory": machine.memory_mib}
     if machine.sockets > 1:
         config["sockets"] = machine.sockets
     if machine.name:

@@ -38,14 +38,21 @@ class ApplianceWarning(TypedDict):
     key: NotRequired[str]
 
 
+class Card(TypedDict):
+    """A network card of the appliance."""
+
+    model: str
+    macaddr: NotRequired[str]
+
+
 Metadata = TypedDict(  # the functional syntax allows keys that are not identifiers
     "Metadata",
     {
         "type": str,
         "source": str,
-        "create-args": dict[str, object],
+        "create-args": dict[str, str | int],
         "disks": dict[str, str],
-        "net": dict[str, dict[str, str]],
+        "net": dict[str, Card],
         "warnings": list[ApplianceWarning],
     },
 )
@@ -76,9 +83,9 @@ async def metadata(ctx: Context, p: MetadataParameters) -> Metadata:
     }
 
 
-def _card(machine: ovf.Appliance, number: int) -> dict[str, str]:
-    address = {"macaddr": machine.macs[number]} if number in machine.macs else {}
-    return {"model": machine.nics[number], **address}
+def _card(machine: ovf.Appliance, number: int) -> Card:
+    card = Card(model=machine.nics[number])
+    return card | {"macaddr": machine.macs[number]} if number in machine.macs else card
 
 
 def _warnings(machine: ovf.Appliance) -> list[ApplianceWarning]:

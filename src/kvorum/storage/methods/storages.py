@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from typing import Annotated, Any
+from typing import Annotated, Any, TypedDict
 
 import msgspec
 from pydantic import ConfigDict, Field
@@ -15,6 +15,7 @@ from kvorum.interface import (
     Boolean,
     Command,
     Context,
+    Fields,
     LoggedIn,
     NodeName,
     Parameters,
@@ -26,7 +27,15 @@ from kvorum.interface import (
     method,
     split_list,
 )
-from kvorum.storage.config import BOOLEANS, CONTENT_TYPES, FILE, NUMBERS, OTHER_BOOLEANS, StorageConfig
+from kvorum.storage.config import (
+    API_TYPES,
+    BOOLEANS,
+    CONTENT_TYPES,
+    FILE,
+    NUMBERS,
+    OTHER_BOOLEANS,
+    StorageConfig,
+)
 from kvorum.storage.entry import StorageEntry, is_on
 from kvorum.storage.errors import StorageError
 from kvorum.storage.kinds.registry import KINDS, entry_of
@@ -156,8 +165,52 @@ class NodeParameters(Parameters):
     )
 
 
+EntryRow = Annotated[
+    dict[str, object], Fields({"storage": str, "type": str, "content": str, "digest": str | None}, API_TYPES)
+]
+"""A storage's settings. A kind that Kvorum does not support may have others."""
+
+
+class Stored(TypedDict):
+    """The storage that was added or changed."""
+
+    storage: str
+    type: str
+
+
+class Formats(TypedDict):
+    """The formats of disk images that a storage can hold."""
+
+    supported: list[str]
+    default: str
+
+
+StateRow = Annotated[
+    dict[str, object],
+    Fields(
+        {
+            "storage": str,
+            "type": str,
+            "content": str,
+            "enabled": bool,
+            "shared": bool,
+            "active": bool,
+            "total": int,
+            "used": int,
+            "avail": int,
+            "used_fraction": float | None,
+            "error": str | None,
+            "notice": str | None,
+            "formats": Formats | None,
+            "select_existing": bool | None,
+        }
+    ),
+]
+"""A storage's state on a node. Sizes are in bytes."""
+
+
 @method("GET", "/storage", permission=LoggedIn(), protected=True)
-async def index(ctx: Context, p: IndexParameters) -> list[Row]:
+async def index(ctx: Context, p: IndexParameters) -> list[EntryRow]:
     """List the cluster's storages that the caller may see, with their settings."""
     entries = ctx.service(Storages).config().entries
     return [_row(ctx, e) for e in entries if (p.type is None or e.type == p.type) and is_visible(ctx, e.id)]
@@ -170,7 +223,7 @@ async def index(ctx: Context, p: IndexParameters) -> list[Row]:
     protected=True,
     commands=(Command("pvesm add", "type", "storage"),),
 )
-async def create(ctx: Context, p: CreateParameters) -> Row:
+async def create(ctx: Context, p: CreateParameters) -> Stored:
     """Add a storage to the cluster."""
     storages = ctx.service(Storages)
     if p.type not in storages.kinds():
@@ -197,7 +250,7 @@ async def create(ctx: Context, p: CreateParameters) -> Row:
     permission=Privilege("/storage/{storage}", "Datastore.Allocate"),
     protected=True,
 )
-async def read(ctx: Context, p: StoragePath) -> Row:
+async def read(ctx: Context, p: StoragePath) -> EntryRow:
     """Get the settings of a storage, without its passwords."""
     return _row(ctx, ctx.service(Storages).config().get(p.storage))
 
@@ -209,7 +262,7 @@ async def read(ctx: Context, p: StoragePath) -> Row:
     protected=True,
     commands=(Command("pvesm set", "storage"),),
 )
-async def update(ctx: Context, p: UpdateParameters) -> Row:
+async def update(ctx: Context, p: UpdateParameters) -> Stored:
     """Change the settings of a storage. Its type and path can't be changed."""
     storages = ctx.service(Storages)
     old = storages.config()
@@ -266,7 +319,7 @@ async def delete(ctx: Context, p: StoragePath) -> None:
     protected=True,
     commands=(Command("pvesm status", output="storage_status"),),
 )
-async def node_index(ctx: Context, p: NodeParameters) -> list[Row]:
+async def node_index(ctx: Context, p: NodeParameters) -> list[StateRow]:
     """List a node's storages, with their state and their total, used and free bytes."""
     storages = ctx.service(Storages)
     rows = []

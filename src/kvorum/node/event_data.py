@@ -1,0 +1,77 @@
+"""Declares the data of the events of ``/api2/events``, for the OpenAPI document and the web page."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Literal, NotRequired, TypedDict
+
+from kvorum.node.resources import GuestRow, NodeRow, StorageRow
+from kvorum.tasks.record import TaskRow
+
+
+class FileChange(TypedDict):
+    """A file of the configuration has changed, or is gone."""
+
+    path: str
+    version: int
+    gone: NotRequired[Literal[1]]
+
+
+class MembershipChange(TypedDict):
+    """The quorum or the nodes that are online have changed. ``reason`` says why changes are refused."""
+
+    name: str | None
+    quorate: bool
+    reason: str
+    online: list[str]
+    offline: list[str]
+
+
+class Removal(TypedDict):
+    """A row of ``/cluster/resources`` is gone."""
+
+    id: str
+    gone: Literal[1]
+
+
+class Notice(TypedDict):
+    """Says why a stream ends or starts over."""
+
+    message: str
+
+
+class Line(TypedDict):
+    """A line of a task's log. ``n`` counts from 1."""
+
+    n: int
+    t: str
+
+
+class Progress(TypedDict):
+    """A task's progress from 0 to 1, and its current step."""
+
+    progress: float
+    doing: str
+
+
+class End(TypedDict):
+    """A task has ended."""
+
+    exitstatus: str
+    endtime: int
+
+
+EVENTS: Mapping[str, object] = {
+    "hello": dict[str, str],
+    "reset": Notice,
+    "cut": Notice,
+    "expired": Notice,
+    "store": FileChange,
+    "cluster": MembershipChange,
+    "resource": GuestRow | NodeRow | StorageRow | Removal,
+    "task": TaskRow,
+    "log": Line,
+    "progress": Progress,
+    "end": End,
+}
+"""The type of each event's data, by the event's name."""

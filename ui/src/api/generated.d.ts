@@ -1,0 +1,1886 @@
+// `make generate` writes this file from the declarations of the API's methods. Don't edit it.
+
+/** The body of each answer, without `warnings`. `{}` stands for a parameter. */
+export interface Answers {
+  "GET /": { data: Array<{ name: string; subdir: string }> };
+  "GET /access": { data: Array<{ name: string; subdir: string }> };
+  "GET /access/acl": {
+    data: Array<{
+      path: string;
+      type: string;
+      ugid: string;
+      roleid: string;
+      propagate: 0 | 1;
+    }>;
+  };
+  "PUT /access/acl": { data: null };
+  "GET /access/domains": {
+    data: Array<{ realm: string; type: string; comment: string; default?: 0 | 1 }>;
+  };
+  "POST /access/domains": { data: null };
+  "DELETE /access/domains/{}": { data: null };
+  "GET /access/domains/{}": {
+    data: {
+      "acr-values"?: string;
+      autocreate?: 0 | 1;
+      base_dn?: string;
+      bind_dn?: string;
+      capath?: string;
+      "case-sensitive"?: 0 | 1;
+      cert?: string;
+      certkey?: string;
+      "check-connection"?: 0 | 1;
+      "client-id"?: string;
+      comment?: string;
+      default?: 0 | 1;
+      domain?: string;
+      filter?: string;
+      group_classes?: string;
+      group_dn?: string;
+      group_filter?: string;
+      group_name_attr?: string;
+      "groups-autocreate"?: 0 | 1;
+      "groups-claim"?: string;
+      "groups-overwrite"?: 0 | 1;
+      "issuer-url"?: string;
+      mode?: string;
+      port?: number | string;
+      prompt?: string;
+      "query-userinfo"?: 0 | 1;
+      scopes?: string;
+      secure?: 0 | 1;
+      server1?: string;
+      server2?: string;
+      sslversion?: string;
+      "sync-defaults-options"?: string;
+      sync_attributes?: string;
+      tfa?: string;
+      user_attr?: string;
+      user_classes?: string;
+      verify?: 0 | 1;
+      type: string;
+      "username-claim"?: string;
+      digest?: string;
+    };
+  };
+  "PUT /access/domains/{}": { data: null };
+  "POST /access/domains/{}/sync": { data: string };
+  "GET /access/groups": { data: Array<{ groupid: string; comment?: string; users: string }> };
+  "POST /access/groups": { data: null };
+  "DELETE /access/groups/{}": { data: null };
+  "PUT /access/groups/{}": { data: null };
+  "GET /access/openid": { data: Array<{ subdir: string }> };
+  "POST /access/openid/auth-url": { data: string };
+  "POST /access/openid/login": {
+    data: {
+      username: string;
+      ticket: string;
+      CSRFPreventionToken: string;
+      cap?: { [key: string]: { [key: string]: number } };
+      clustername?: string;
+      NeedTFA?: number;
+    };
+  };
+  "PUT /access/password": { data: null };
+  "GET /access/permissions": { data: { [key: string]: { [key: string]: number } } };
+  "GET /access/roles": { data: Array<{ roleid: string; privs: string; special?: 0 | 1 }> };
+  "POST /access/roles": { data: null };
+  "DELETE /access/roles/{}": { data: null };
+  "GET /access/roles/{}": { data: { [key: string]: 0 | 1 } };
+  "PUT /access/roles/{}": { data: null };
+  "GET /access/tfa/{}": {
+    data: Array<{
+      id: string;
+      type: string;
+      description: string;
+      created: number;
+      enable: 0 | 1;
+    }>;
+  };
+  "POST /access/tfa/{}": { data: { id: string; challenge?: string; recovery?: Array<string> } };
+  "DELETE /access/tfa/{}/{}": { data: null };
+  "GET /access/tfa/{}/{}": {
+    data: {
+      id: string;
+      type: string;
+      description: string;
+      created: number;
+      enable: 0 | 1;
+    };
+  };
+  "PUT /access/tfa/{}/{}": { data: null };
+  "GET /access/ticket": { data: null };
+  "POST /access/ticket": {
+    data: {
+      username: string;
+      ticket: string;
+      CSRFPreventionToken: string;
+      cap?: { [key: string]: { [key: string]: number } };
+      clustername?: string;
+      NeedTFA?: number;
+    };
+  };
+  "GET /access/users": {
+    data: Array<{
+      userid: string;
+      enable: 0 | 1;
+      expire: number;
+      firstname?: string;
+      lastname?: string;
+      email?: string;
+      comment?: string;
+      keys?: string;
+      groups?: string;
+      tokens?: Array<{ tokenid: string; comment?: string; expire: number; privsep: 0 | 1 }>;
+      "realm-type"?: string;
+      "totp-locked"?: 0 | 1;
+    }>;
+  };
+  "POST /access/users": { data: null };
+  "DELETE /access/users/{}": { data: null };
+  "PUT /access/users/{}": { data: null };
+  "GET /access/users/{}/token": {
+    data: Array<{ tokenid: string; comment?: string; expire: number; privsep: 0 | 1 }>;
+  };
+  "DELETE /access/users/{}/token/{}": { data: null };
+  "GET /access/users/{}/token/{}": { data: { expire: number; privsep: 0 | 1; comment?: string } };
+  "POST /access/users/{}/token/{}": {
+    data: {
+      "full-tokenid": string;
+      value: string;
+      info: { expire: number; privsep: 0 | 1; comment?: string };
+    };
+  };
+  "PUT /access/users/{}/token/{}": { data: { expire: number; privsep: 0 | 1; comment?: string } };
+  "PUT /access/users/{}/unlock-tfa": { data: 0 | 1 };
+  "POST /access/vncticket": { data: null };
+  "GET /cluster": { data: Array<{ name: string; subdir: string }> };
+  "GET /cluster/acme": { data: Array<{ name: string; subdir: string }> };
+  "GET /cluster/backup": {
+    data: Array<{
+      vmid?: string;
+      all?: 0 | 1;
+      exclude?: string;
+      pool?: string;
+      node?: string;
+      mode: string;
+      storage: string;
+      dumpdir?: string;
+      compress?: string;
+      zstd?: number | string;
+      pigz?: number | string;
+      bwlimit?: number | string;
+      ionice?: number | string;
+      lockwait?: number | string;
+      stopwait?: number | string;
+      script?: string;
+      "notes-template"?: string;
+      protected?: 0 | 1;
+      "prune-backups"?: string;
+      remove?: 0 | 1;
+      "restore-test"?: 0 | 1;
+      maxfiles?: number | string;
+      fleecing?: string;
+      performance?: string;
+      mailto?: string;
+      mailnotification?: string;
+      "notification-mode"?: string;
+      quiet?: 0 | 1;
+      stdexcludes?: 0 | 1;
+      "exclude-path"?: string;
+      tmpdir?: string;
+      "pbs-change-detection-mode"?: string;
+      schedule?: string;
+      starttime?: string;
+      dow?: string;
+      enabled: 0 | 1;
+      "repeat-missed"?: 0 | 1;
+      stop?: 0 | 1;
+      comment?: string;
+      id: string;
+      type: string;
+      digest?: string;
+      "next-run"?: number;
+    }>;
+  };
+  "POST /cluster/backup": { data: null };
+  "GET /cluster/backup-info": { data: Array<{ name: string; subdir: string }> };
+  "GET /cluster/backup-info/not-backed-up": { data: Array<{ vmid: number; type: string; name?: string }> };
+  "DELETE /cluster/backup/{}": { data: null };
+  "GET /cluster/backup/{}": {
+    data: {
+      vmid?: string;
+      all?: 0 | 1;
+      exclude?: string;
+      pool?: string;
+      node?: string;
+      mode: string;
+      storage: string;
+      dumpdir?: string;
+      compress?: string;
+      zstd?: number | string;
+      pigz?: number | string;
+      bwlimit?: number | string;
+      ionice?: number | string;
+      lockwait?: number | string;
+      stopwait?: number | string;
+      script?: string;
+      "notes-template"?: string;
+      protected?: 0 | 1;
+      "prune-backups"?: string;
+      remove?: 0 | 1;
+      "restore-test"?: 0 | 1;
+      maxfiles?: number | string;
+      fleecing?: string;
+      performance?: string;
+      mailto?: string;
+      mailnotification?: string;
+      "notification-mode"?: string;
+      quiet?: 0 | 1;
+      stdexcludes?: 0 | 1;
+      "exclude-path"?: string;
+      tmpdir?: string;
+      "pbs-change-detection-mode"?: string;
+      schedule?: string;
+      starttime?: string;
+      dow?: string;
+      enabled: 0 | 1;
+      "repeat-missed"?: 0 | 1;
+      stop?: 0 | 1;
+      comment?: string;
+      id: string;
+      type: string;
+      digest?: string;
+      "next-run"?: number;
+    };
+  };
+  "PUT /cluster/backup/{}": { data: null };
+  "GET /cluster/bulk-action": { data: Array<{ name: string; subdir: string }> };
+  "GET /cluster/bulk-action/guest": { data: Array<{ name: string; subdir: string }> };
+  "POST /cluster/bulk-action/guest/migrate": { data: string };
+  "POST /cluster/bulk-action/guest/shutdown": { data: string };
+  "POST /cluster/bulk-action/guest/start": { data: string };
+  "POST /cluster/bulk-action/guest/suspend": { data: string };
+  "GET /cluster/ceph": { data: Array<{ name: string; subdir: string }> };
+  "GET /cluster/config": { data: Array<{ name: string }> };
+  "POST /cluster/config": { data: string };
+  "GET /cluster/config/apiversion": { data: number };
+  "GET /cluster/config/join": {
+    data: {
+      nodelist: Array<{
+        ring0_addr?: string;
+        ring1_addr?: string;
+        ring2_addr?: string;
+        ring3_addr?: string;
+        ring4_addr?: string;
+        ring5_addr?: string;
+        ring6_addr?: string;
+        ring7_addr?: string;
+        name: string;
+        nodeid: number;
+        quorum_votes: number;
+        pve_addr: string;
+        pve_fp?: string;
+      }>;
+      preferred_node: string;
+      totem: {
+        interface: { [key: string]: { [key: string]: string } };
+        [key: string]: string | { [key: string]: { [key: string]: string } };
+      };
+      config_digest: string;
+    };
+  };
+  "POST /cluster/config/join": { data: string };
+  "GET /cluster/config/nodes": {
+    data: Array<{
+      ring0_addr?: string;
+      ring1_addr?: string;
+      ring2_addr?: string;
+      ring3_addr?: string;
+      ring4_addr?: string;
+      ring5_addr?: string;
+      ring6_addr?: string;
+      ring7_addr?: string;
+      node: string;
+      name: string;
+      nodeid: number;
+      quorum_votes: number;
+    }>;
+  };
+  "DELETE /cluster/config/nodes/{}": { data: { warnings: Array<string> } | null };
+  "POST /cluster/config/nodes/{}": {
+    data: {
+      corosync_authkey: string;
+      corosync_conf: string;
+      warnings: Array<string>;
+      withdrawal?: string;
+    };
+  };
+  "GET /cluster/config/qdevice": { data: { [key: string]: string } };
+  "GET /cluster/firewall": { data: Array<{ name: string; subdir: string }> };
+  "POST /cluster/ha/groups": { data: null };
+  "DELETE /cluster/ha/groups/{}": { data: null };
+  "PUT /cluster/ha/groups/{}": { data: null };
+  "GET /cluster/ha/resources": {
+    data: Array<{
+      comment?: string;
+      sid: string;
+      type: string;
+      state: string;
+      group?: string;
+      max_restart?: number | string;
+      max_relocate?: number | string;
+      failback?: 0 | 1;
+      max_replica_age?: number | string;
+      digest?: string;
+    }>;
+  };
+  "POST /cluster/ha/resources": { data: { warnings: Array<string> } | null };
+  "DELETE /cluster/ha/resources/{}": { data: null };
+  "GET /cluster/ha/resources/{}": {
+    data: {
+      comment?: string;
+      sid: string;
+      type: string;
+      state: string;
+      group?: string;
+      max_restart?: number | string;
+      max_relocate?: number | string;
+      failback?: 0 | 1;
+      max_replica_age?: number | string;
+      digest?: string;
+    };
+  };
+  "PUT /cluster/ha/resources/{}": { data: null };
+  "POST /cluster/ha/resources/{}/migrate": {
+    data: {
+      sid: string;
+      "requested-node": string;
+      "comigrated-resources"?: Array<string>;
+      "blocking-resources"?: Array<{ sid: string; cause: string }>;
+    };
+  };
+  "POST /cluster/ha/resources/{}/relocate": {
+    data: {
+      sid: string;
+      "requested-node": string;
+      "comigrated-resources"?: Array<string>;
+      "blocking-resources"?: Array<{ sid: string; cause: string }>;
+    };
+  };
+  "GET /cluster/ha/rules": {
+    data: Array<{
+      comment?: string;
+      rule: string;
+      type: string;
+      resources?: string;
+      nodes?: string;
+      strict?: 0 | 1;
+      affinity?: string;
+      disable?: 0 | 1;
+      digest?: string;
+      "kvorum-group"?: string;
+      "kvorum-trouble"?: string;
+    }>;
+  };
+  "POST /cluster/ha/rules": { data: null };
+  "DELETE /cluster/ha/rules/{}": { data: null };
+  "GET /cluster/ha/rules/{}": {
+    data: {
+      comment?: string;
+      rule: string;
+      type: string;
+      resources?: string;
+      nodes?: string;
+      strict?: 0 | 1;
+      affinity?: string;
+      disable?: 0 | 1;
+      digest?: string;
+      "kvorum-group"?: string;
+      "kvorum-trouble"?: string;
+    };
+  };
+  "PUT /cluster/ha/rules/{}": { data: null };
+  "GET /cluster/ha/status": { data: Array<{ name: string; subdir: string }> };
+  "POST /cluster/ha/status/arm-ha": { data: null };
+  "GET /cluster/ha/status/current": {
+    data: Array<{
+      id: string;
+      type: "quorum" | "master" | "fencing" | "lrm" | "service" | "full";
+      node: string;
+      status: string;
+      quorate?: 0 | 1;
+      timestamp?: number;
+      "armed-state"?: string;
+      resource_mode?: string;
+      sid?: string;
+      state?: string;
+      crm_state?: string;
+      request_state?: string;
+      max_restart?: number;
+      max_relocate?: number;
+      failback?: 0 | 1;
+      comment?: string;
+      "kvorum-trouble"?: string;
+      "kvorum-error"?: string;
+      "kvorum-lacks"?: string;
+      "kvorum-immovable"?: string;
+      "kvorum-maintenance"?: { leaving: Array<string>; staying: Array<string>; done: 0 | 1 };
+      "kvorum-failover"?: { node: string; point: number; lost: number };
+      "kvorum-waits"?: { cause: string; left?: number };
+      "kvorum-fencing"?: { silent?: number; left?: number; unprotected?: 1 };
+      full?: { [key: string]: unknown };
+    }>;
+  };
+  "POST /cluster/ha/status/disarm-ha": { data: null };
+  "GET /cluster/jobs": { data: Array<{ name: string; subdir: string }> };
+  "GET /cluster/jobs/realm-sync": {
+    data: Array<{
+      id: string;
+      schedule?: string;
+      scope?: string;
+      "remove-vanished"?: string;
+      "enable-new"?: 0 | 1;
+      enabled: 0 | 1;
+      comment?: string;
+      realm?: string;
+      "last-run"?: number;
+      "next-run"?: number;
+    }>;
+  };
+  "DELETE /cluster/jobs/realm-sync/{}": { data: null };
+  "GET /cluster/jobs/realm-sync/{}": {
+    data: {
+      id: string;
+      schedule?: string;
+      scope?: string;
+      "remove-vanished"?: string;
+      "enable-new"?: 0 | 1;
+      enabled: 0 | 1;
+      comment?: string;
+      realm?: string;
+      "last-run"?: number;
+      "next-run"?: number;
+    };
+  };
+  "POST /cluster/jobs/realm-sync/{}": { data: null };
+  "PUT /cluster/jobs/realm-sync/{}": { data: null };
+  "GET /cluster/log": {
+    data: Array<{
+      id: string;
+      uid: number;
+      time: number;
+      pri: number;
+      tag: string;
+      pid: number;
+      node: string;
+      user: string;
+      msg: string;
+    }>;
+  };
+  "GET /cluster/mapping": { data: Array<{ name: string; subdir: string }> };
+  "GET /cluster/metrics": { data: Array<{ name: string; subdir: string }> };
+  "GET /cluster/nextid": { data: string };
+  "GET /cluster/notifications": { data: Array<{ name: string; subdir: string }> };
+  "GET /cluster/notifications/endpoints": { data: Array<{ name: string; subdir: string }> };
+  "GET /cluster/notifications/endpoints/gotify": {
+    data: Array<{
+      name: string;
+      comment?: string;
+      disable?: 0 | 1;
+      server?: string;
+      origin?: "user-created" | "builtin" | "modified-builtin";
+      digest?: string;
+    }>;
+  };
+  "POST /cluster/notifications/endpoints/gotify": { data: null };
+  "DELETE /cluster/notifications/endpoints/gotify/{}": { data: null };
+  "GET /cluster/notifications/endpoints/gotify/{}": {
+    data: {
+      name: string;
+      comment?: string;
+      disable?: 0 | 1;
+      server?: string;
+      origin?: "user-created" | "builtin" | "modified-builtin";
+      digest?: string;
+    };
+  };
+  "PUT /cluster/notifications/endpoints/gotify/{}": { data: null };
+  "GET /cluster/notifications/endpoints/sendmail": {
+    data: Array<{
+      name: string;
+      comment?: string;
+      disable?: 0 | 1;
+      author?: string;
+      mailto?: Array<string>;
+      "mailto-user"?: Array<string>;
+      "from-address"?: string;
+      origin?: "user-created" | "builtin" | "modified-builtin";
+      digest?: string;
+    }>;
+  };
+  "POST /cluster/notifications/endpoints/sendmail": { data: null };
+  "DELETE /cluster/notifications/endpoints/sendmail/{}": { data: null };
+  "GET /cluster/notifications/endpoints/sendmail/{}": {
+    data: {
+      name: string;
+      comment?: string;
+      disable?: 0 | 1;
+      author?: string;
+      mailto?: Array<string>;
+      "mailto-user"?: Array<string>;
+      "from-address"?: string;
+      origin?: "user-created" | "builtin" | "modified-builtin";
+      digest?: string;
+    };
+  };
+  "PUT /cluster/notifications/endpoints/sendmail/{}": { data: null };
+  "GET /cluster/notifications/endpoints/smtp": {
+    data: Array<{
+      name: string;
+      comment?: string;
+      disable?: 0 | 1;
+      author?: string;
+      mailto?: Array<string>;
+      "mailto-user"?: Array<string>;
+      mode?: string;
+      username?: string;
+      port?: number | string;
+      server?: string;
+      "from-address"?: string;
+      origin?: "user-created" | "builtin" | "modified-builtin";
+      digest?: string;
+    }>;
+  };
+  "POST /cluster/notifications/endpoints/smtp": { data: null };
+  "DELETE /cluster/notifications/endpoints/smtp/{}": { data: null };
+  "GET /cluster/notifications/endpoints/smtp/{}": {
+    data: {
+      name: string;
+      comment?: string;
+      disable?: 0 | 1;
+      author?: string;
+      mailto?: Array<string>;
+      "mailto-user"?: Array<string>;
+      mode?: string;
+      username?: string;
+      port?: number | string;
+      server?: string;
+      "from-address"?: string;
+      origin?: "user-created" | "builtin" | "modified-builtin";
+      digest?: string;
+    };
+  };
+  "PUT /cluster/notifications/endpoints/smtp/{}": { data: null };
+  "GET /cluster/notifications/endpoints/webhook": {
+    data: Array<{
+      name: string;
+      comment?: string;
+      disable?: 0 | 1;
+      header?: Array<string>;
+      body?: string;
+      secret?: Array<string>;
+      method?: string;
+      url?: string;
+      origin?: "user-created" | "builtin" | "modified-builtin";
+      digest?: string;
+    }>;
+  };
+  "POST /cluster/notifications/endpoints/webhook": { data: null };
+  "DELETE /cluster/notifications/endpoints/webhook/{}": { data: null };
+  "GET /cluster/notifications/endpoints/webhook/{}": {
+    data: {
+      name: string;
+      comment?: string;
+      disable?: 0 | 1;
+      header?: Array<string>;
+      body?: string;
+      secret?: Array<string>;
+      method?: string;
+      url?: string;
+      origin?: "user-created" | "builtin" | "modified-builtin";
+      digest?: string;
+    };
+  };
+  "PUT /cluster/notifications/endpoints/webhook/{}": { data: null };
+  "GET /cluster/notifications/matchers": {
+    data: Array<{
+      name: string;
+      comment?: string;
+      disable?: 0 | 1;
+      "match-severity"?: Array<string>;
+      "match-field"?: Array<string>;
+      "match-calendar"?: Array<string>;
+      mode?: string;
+      "invert-match"?: 0 | 1;
+      target?: Array<string>;
+      origin?: "user-created" | "builtin" | "modified-builtin";
+      digest?: string;
+    }>;
+  };
+  "POST /cluster/notifications/matchers": { data: null };
+  "DELETE /cluster/notifications/matchers/{}": { data: null };
+  "GET /cluster/notifications/matchers/{}": {
+    data: {
+      name: string;
+      comment?: string;
+      disable?: 0 | 1;
+      "match-severity"?: Array<string>;
+      "match-field"?: Array<string>;
+      "match-calendar"?: Array<string>;
+      mode?: string;
+      "invert-match"?: 0 | 1;
+      target?: Array<string>;
+      origin?: "user-created" | "builtin" | "modified-builtin";
+      digest?: string;
+    };
+  };
+  "PUT /cluster/notifications/matchers/{}": { data: null };
+  "GET /cluster/notifications/targets": {
+    data: Array<{
+      name: string;
+      type: string;
+      origin: "user-created" | "builtin" | "modified-builtin";
+      comment?: string;
+      disable?: 0 | 1;
+    }>;
+  };
+  "GET /cluster/notifications/targets/{}": { data: Array<{ name: string; subdir: string }> };
+  "POST /cluster/notifications/targets/{}/test": { data: null };
+  "GET /cluster/options": {
+    data: {
+      bwlimit?: string;
+      "consent-text"?: string;
+      console?: string;
+      crs?: { [key: string]: string } | string;
+      description?: string;
+      email_from?: string;
+      fencing?: string;
+      ha?: { [key: string]: string } | string;
+      http_proxy?: string;
+      keyboard?: string;
+      language?: string;
+      mac_prefix?: string;
+      max_workers?: number | string;
+      migration?: { [key: string]: string } | string;
+      migration_unsecure?: 0 | 1 | string;
+      "next-id"?: { [key: string]: string } | string;
+      notify?: { [key: string]: string } | string;
+      "registered-tags"?: Array<string>;
+      replication?: { [key: string]: string } | string;
+      "tag-style"?: { [key: string]: string } | string;
+      u2f?: { [key: string]: string } | string;
+      "user-tag-access"?: { [key: string]: string } | string;
+      webauthn?: { [key: string]: string } | string;
+    };
+  };
+  "PUT /cluster/options": { data: null };
+  "GET /cluster/problems": {
+    data: Array<{
+      code: string;
+      severity: "error" | "warning" | "notice";
+      object: { type: "cluster" | "node" | "storage" | "guest"; id: string };
+      nodes: Array<string>;
+      message: string;
+      remedy: string;
+      values: { [key: string]: string | number };
+    }>;
+  };
+  "POST /cluster/problems": {
+    data: Array<{
+      code: string;
+      severity: "error" | "warning" | "notice";
+      object: { type: "cluster" | "node" | "storage" | "guest"; id: string };
+      nodes: Array<string>;
+      message: string;
+      remedy: string;
+      values: { [key: string]: string | number };
+    }>;
+  };
+  "GET /cluster/replication": {
+    data: Array<{
+      id: string;
+      type: string;
+      target?: string;
+      schedule?: string;
+      rate?: number | string;
+      points?: number | string;
+      "boot-test"?: string;
+      disable?: 0 | 1;
+      comment?: string;
+      source?: string;
+      remove_job?: string;
+      guest: number;
+      jobnum: number;
+      digest?: string;
+    }>;
+  };
+  "POST /cluster/replication": { data: null };
+  "DELETE /cluster/replication/{}": { data: null };
+  "GET /cluster/replication/{}": {
+    data: {
+      id: string;
+      type: string;
+      target?: string;
+      schedule?: string;
+      rate?: number | string;
+      points?: number | string;
+      "boot-test"?: string;
+      disable?: 0 | 1;
+      comment?: string;
+      source?: string;
+      remove_job?: string;
+      guest: number;
+      jobnum: number;
+      digest?: string;
+    };
+  };
+  "PUT /cluster/replication/{}": { data: null };
+  "GET /cluster/resources": {
+    data: Array<{
+      id: string;
+      type: "qemu";
+      vmid: number;
+      node: string;
+      status: string;
+      name?: string;
+      cpu?: number;
+      maxcpu?: number;
+      mem?: number;
+      maxmem?: number;
+      disk?: number;
+      maxdisk?: number;
+      uptime?: number;
+      template?: number;
+      netin?: number;
+      netout?: number;
+      diskread?: number;
+      diskwrite?: number;
+      tags?: string;
+      lock?: string;
+      pool?: string;
+      hastate?: string;
+      "kvorum-trouble"?: string;
+    } | {
+      id: string;
+      type: "node";
+      node: string;
+      level: string;
+      status: string;
+      cpu?: number;
+      maxcpu?: number;
+      mem?: number;
+      maxmem?: number;
+      disk?: number;
+      maxdisk?: number;
+      uptime?: number;
+      ssl_fingerprint?: string;
+    } | {
+      id: string;
+      type: "storage";
+      storage: string;
+      node: string;
+      plugintype: string;
+      content: string;
+      shared: 0 | 1;
+      status: string;
+      disk?: number;
+      maxdisk?: number;
+    } | { id: string; type: "pool"; pool: string }>;
+  };
+  "GET /cluster/status": {
+    data: Array<{
+      type: "cluster" | "node";
+      id: string;
+      name: string;
+      version?: number;
+      nodes?: number;
+      quorate?: 0 | 1;
+      nodeid?: number;
+      ip?: string;
+      online?: 0 | 1;
+      local?: 0 | 1;
+      level?: string;
+      pveversion?: string;
+    }>;
+  };
+  "GET /cluster/tasks": {
+    data: Array<{
+      upid: string;
+      node: string;
+      pid: number;
+      pstart: number;
+      starttime: number;
+      type: string;
+      id: string;
+      user: string;
+      tokenid?: string;
+      endtime?: number;
+      status?: string;
+    }>;
+  };
+  "GET /kvorum": { data: Array<{ name: string; subdir: string }> };
+  "GET /kvorum/access": { data: Array<{ name: string; subdir: string }> };
+  "GET /kvorum/access/users": { data: Array<{ name: string; subdir: string }> };
+  "GET /kvorum/access/users/{}": { data: Array<{ name: string; subdir: string }> };
+  "POST /kvorum/access/users/{}/logout": { data: null };
+  "GET /kvorum/cluster": { data: Array<{ name: string; subdir: string }> };
+  "GET /kvorum/cluster/adopt": { data: string };
+  "POST /kvorum/cluster/adopt": { data: string };
+  "GET /kvorum/cluster/backups": {
+    data: Array<{
+      vmid: number;
+      node: string;
+      overdue: 0 | 1;
+      name?: string;
+      last?: number;
+      failed?: number;
+    }>;
+  };
+  "GET /kvorum/cluster/clock": { data: number };
+  "POST /kvorum/cluster/expected": { data: null };
+  "GET /kvorum/cluster/fingerprint": { data: string };
+  "GET /kvorum/cluster/ha": { data: Array<{ name: string; subdir: string }> };
+  "POST /kvorum/cluster/ha/fence-confirm": { data: null };
+  "DELETE /kvorum/cluster/ha/fence-devices/{}": { data: null };
+  "PUT /kvorum/cluster/ha/fence-devices/{}": { data: null };
+  "POST /kvorum/cluster/ha/fence-test": {
+    data: Array<{
+      device: string;
+      agent: string;
+      level: number;
+      power?: string;
+      error?: string;
+    }>;
+  };
+  "POST /kvorum/cluster/ha/maintenance": { data: null };
+  "GET /kvorum/cluster/ha/outlook": {
+    data: Array<{
+      node: string;
+      quorate: 0 | 1;
+      guests: Array<{
+        vmid: number;
+        target?: string;
+        cause?: string;
+        reason?: string;
+        remarks?: Array<string>;
+        replica?: {
+          job: string;
+          point: number;
+          behind: number;
+          complete: 0 | 1;
+          neglect?: string;
+        };
+        immovable?: string;
+      }>;
+      shutdown: "recover" | "wait" | "move";
+      reboot: "recover" | "wait" | "move";
+      online: 0 | 1;
+      stopped: Array<{
+        vmid: number;
+        target?: string;
+        cause?: string;
+        reason?: string;
+        remarks?: Array<string>;
+        replica?: {
+          job: string;
+          point: number;
+          behind: number;
+          complete: 0 | 1;
+          neglect?: string;
+        };
+        immovable?: string;
+      }>;
+      resets: Array<{ node: string; guests: Array<number> }>;
+      shutdown_resets: 0 | 1;
+    }>;
+  };
+  "GET /kvorum/cluster/ha/resources": { data: Array<{ name: string; subdir: string }> };
+  "GET /kvorum/cluster/ha/resources/{}": { data: Array<{ name: string; subdir: string }> };
+  "POST /kvorum/cluster/ha/resources/{}/stop": { data: null };
+  "GET /kvorum/cluster/ha/watchdog-test": { data: string };
+  "POST /kvorum/cluster/ha/watchdog-test": { data: string };
+  "GET /kvorum/cluster/join": { data: Array<{ name: string; subdir: string }> };
+  "POST /kvorum/cluster/join/admit": {
+    data: {
+      corosync_authkey: string;
+      corosync_conf: string;
+      warnings: Array<string>;
+      withdrawal?: string;
+    };
+  };
+  "POST /kvorum/cluster/join/withdraw": { data: null };
+  "GET /kvorum/cluster/keys": { data: Array<{ name: string; subdir: string }> };
+  "POST /kvorum/cluster/keys": { data: { nodes: Array<string>; warnings?: Array<string> } };
+  "POST /kvorum/cluster/keys/corosync": { data: string };
+  "POST /kvorum/cluster/leave": { data: string };
+  "GET /kvorum/cluster/links": { data: Array<{ name: string; subdir: string }> };
+  "POST /kvorum/cluster/links": { data: string };
+  "PUT /kvorum/cluster/links": { data: string };
+  "DELETE /kvorum/cluster/links/{}": { data: string };
+  "GET /kvorum/cluster/nodes": { data: Array<{ name: string; subdir: string }> };
+  "GET /kvorum/cluster/nodes/{}": { data: Array<{ name: string; subdir: string }> };
+  "DELETE /kvorum/cluster/nodes/{}/page-certificate": { data: 0 | 1 };
+  "GET /kvorum/cluster/nodes/{}/page-certificate": {
+    data: { shows: string; fingerprint: string; cluster_fingerprint: string };
+  };
+  "POST /kvorum/cluster/nodes/{}/withdraw": { data: null };
+  "GET /kvorum/cluster/notifications": { data: Array<{ name: string; subdir: string }> };
+  "GET /kvorum/cluster/notifications/sendmail": { data: 0 | 1 };
+  "DELETE /kvorum/cluster/qdevice": { data: string };
+  "GET /kvorum/cluster/qdevice": { data: Array<{ name: string; subdir: string }> };
+  "POST /kvorum/cluster/qdevice": { data: string };
+  "GET /kvorum/cluster/qdevice/hostkey": { data: string };
+  "GET /kvorum/cluster/removed": { data: { node: string; time: number; by: string } | null };
+  "POST /kvorum/cluster/shutdown": { data: string };
+  "GET /kvorum/cluster/tokens": {
+    data: Array<{ id: string; by: string; expires: number; state: string }>;
+  };
+  "POST /kvorum/cluster/tokens": {
+    data: { id: string; token: string; expires: number; hostname: string };
+  };
+  "DELETE /kvorum/cluster/tokens/{}": { data: null };
+  "GET /kvorum/cluster/votes": {
+    data: {
+      quorate: 0 | 1;
+      writable: 0 | 1;
+      total: number;
+      present: number;
+      needed: number;
+      may_fail: number;
+      fatal: Array<string>;
+      missing: Array<string>;
+      losses: Array<Array<{ count: number; of: Array<string> }>>;
+      returns: Array<Array<{ count: number; of: Array<string> }>>;
+      cautions: Array<{ kind: string; sentence: string; node?: string }>;
+      sentence: string;
+      sentences: Array<string>;
+      reason?: string;
+      refused?: { [key: string]: string };
+      refusals: Array<string>;
+    };
+  };
+  "POST /kvorum/cluster/votes": { data: string };
+  "GET /kvorum/copies": { data: Array<{ name: string; subdir: string }> };
+  "GET /kvorum/copies/{}": {
+    data: Array<{
+      copy?: string;
+      kind: "replica" | "restore-point" | "last-state" | "disks" | "unknown";
+      node: string;
+      time?: number;
+      disks?: string;
+      lacks?: string;
+      note?: string;
+      job?: string;
+    }>;
+  };
+  "GET /kvorum/links": {
+    data: {
+      links: Array<{
+        node: string;
+        to: string;
+        link: number;
+        address: string;
+        to_address: string;
+        connected: 0 | 1;
+        latency_us: number;
+        loss_percent?: number;
+        downs: number;
+      }>;
+      clocks: Array<{
+        node: string;
+        to: string;
+        ahead_ms: number;
+        unsure_ms: number;
+        asked: number;
+      }>;
+      warnings: Array<{
+        kind: string;
+        nodes: Array<string>;
+        link?: number;
+        sentence: string;
+      }>;
+      silent: Array<string>;
+    };
+  };
+  "GET /kvorum/metrics": { data: string };
+  "GET /kvorum/nodes": { data: Array<{ name: string; subdir: string }> };
+  "GET /kvorum/nodes/{}": { data: Array<{ name: string; subdir: string }> };
+  "POST /kvorum/nodes/{}/certificates": { data: { renewed: 0 | 1; fingerprint: string; page: string } };
+  "GET /kvorum/nodes/{}/copies": { data: Array<{ name: string; subdir: string }> };
+  "GET /kvorum/nodes/{}/copies/{}": { data: Array<{ name: string; subdir: string }> };
+  "POST /kvorum/nodes/{}/copies/{}/recover": { data: string };
+  "GET /kvorum/nodes/{}/ha": { data: Array<{ name: string; subdir: string }> };
+  "POST /kvorum/nodes/{}/ha/enable": { data: null };
+  "GET /kvorum/nodes/{}/ha/watchdogs": {
+    data: Array<{
+      device: string;
+      driver: string;
+      used: 0 | 1;
+      timeout?: number;
+      counted?: number;
+      measured?: number;
+      problem?: string;
+    }>;
+  };
+  "GET /kvorum/nodes/{}/history": {
+    data: Array<{
+      revision: number;
+      until: number;
+      size?: number;
+      node: string;
+      who: string;
+      version: number;
+    }>;
+  };
+  "GET /kvorum/nodes/{}/history/{}": {
+    data: { path: string; revision: number; until: number; content: string };
+  };
+  "GET /kvorum/nodes/{}/history/{}/diff": {
+    data: {
+      path: string;
+      revision: number;
+      until: number;
+      digest: string;
+      diff: string;
+    };
+  };
+  "POST /kvorum/nodes/{}/history/{}/restore": { data: string };
+  "GET /kvorum/nodes/{}/host": { data: Array<{ name: string; subdir: string }> };
+  "POST /kvorum/nodes/{}/host/down": { data: string };
+  "POST /kvorum/nodes/{}/host/up": { data: string };
+  "POST /kvorum/nodes/{}/leftovers": { data: string };
+  "GET /kvorum/nodes/{}/network": { data: Array<{ name: string; subdir: string }> };
+  "POST /kvorum/nodes/{}/network/bridge": { data: string };
+  "POST /kvorum/nodes/{}/network/confirm": { data: null };
+  "GET /kvorum/nodes/{}/qemu": { data: Array<{ name: string; subdir: string }> };
+  "GET /kvorum/nodes/{}/qemu/{}": { data: Array<{ name: string; subdir: string }> };
+  "POST /kvorum/nodes/{}/qemu/{}/import-disk": { data: string };
+  "POST /kvorum/nodes/{}/qemu/{}/import-ovf": { data: string };
+  "POST /kvorum/nodes/{}/qemu/{}/restore": { data: string };
+  "GET /kvorum/nodes/{}/qemu/{}/screenshot": { data: { filename: string } };
+  "GET /kvorum/nodes/{}/qemu/{}/showcmd": { data: Array<string | Array<string>> };
+  "POST /kvorum/nodes/{}/qemu/{}/unlock": { data: null };
+  "POST /kvorum/nodes/{}/rename": { data: string };
+  "DELETE /kvorum/nodes/{}/replicas/{}": { data: null };
+  "GET /kvorum/nodes/{}/replicas/{}": { data: Array<{ name: string; subdir: string }> };
+  "POST /kvorum/nodes/{}/replicas/{}/boot-test": { data: string };
+  "POST /kvorum/nodes/{}/replicas/{}/clone": { data: string };
+  "POST /kvorum/nodes/{}/replicas/{}/take-over": { data: string };
+  "GET /kvorum/nodes/{}/replication": { data: Array<{ name: string; subdir: string }> };
+  "GET /kvorum/nodes/{}/replication/{}": { data: Array<{ name: string; subdir: string }> };
+  "POST /kvorum/nodes/{}/replication/{}/rollback": { data: string };
+  "POST /kvorum/nodes/{}/replication/{}/run": { data: string };
+  "POST /kvorum/nodes/{}/rescan": { data: string };
+  "POST /kvorum/nodes/{}/restore-test": { data: string };
+  "GET /kvorum/nodes/{}/volume-path": { data: string };
+  "GET /kvorum/quorum": {
+    data: {
+      quorate: 0 | 1;
+      writable: 0 | 1;
+      total: number;
+      present: number;
+      needed: number;
+      may_fail: number;
+      fatal: Array<string>;
+      missing: Array<string>;
+      losses: Array<Array<{ count: number; of: Array<string> }>>;
+      returns: Array<Array<{ count: number; of: Array<string> }>>;
+      cautions: Array<{ kind: string; sentence: string; node?: string }>;
+      sentence: string;
+      sentences: Array<string>;
+      reason?: string;
+      refused?: { [key: string]: string };
+    };
+  };
+  "GET /kvorum/replication": { data: Array<{ name: string; subdir: string }> };
+  "GET /kvorum/replication/{}": { data: Array<{ name: string; subdir: string }> };
+  "GET /kvorum/replication/{}/points": {
+    data: Array<{ point: string; time: number; size: number; disks: string }>;
+  };
+  "GET /nodes": {
+    data: Array<{
+      id: string;
+      type: "node";
+      node: string;
+      level: string;
+      status: string;
+      cpu?: number;
+      maxcpu?: number;
+      mem?: number;
+      maxmem?: number;
+      disk?: number;
+      maxdisk?: number;
+      uptime?: number;
+      ssl_fingerprint?: string;
+    }>;
+  };
+  "GET /nodes/{}": { data: Array<{ name: string; subdir: string }> };
+  "GET /nodes/{}/apt": { data: Array<{ name: string; subdir: string }> };
+  "GET /nodes/{}/capabilities": { data: Array<{ name: string; subdir: string }> };
+  "GET /nodes/{}/capabilities/qemu": { data: Array<{ name: string; subdir: string }> };
+  "GET /nodes/{}/capabilities/qemu/cpu": { data: Array<{ name: string; vendor: string; custom: 0 | 1 }> };
+  "GET /nodes/{}/capabilities/qemu/machines": { data: Array<{ id: string; type: string; version: string }> };
+  "GET /nodes/{}/ceph": { data: Array<{ name: string; subdir: string }> };
+  "GET /nodes/{}/certificates": { data: Array<{ name: string; subdir: string }> };
+  "DELETE /nodes/{}/certificates/custom": { data: null };
+  "POST /nodes/{}/certificates/custom": {
+    data: {
+      filename: string;
+      pem: string;
+      san?: Array<string>;
+      fingerprint?: string;
+      subject?: string;
+      issuer?: string;
+      notbefore?: number;
+      notafter?: number;
+      "public-key-type"?: string;
+      "public-key-bits"?: number;
+    };
+  };
+  "GET /nodes/{}/certificates/info": {
+    data: Array<{
+      filename: string;
+      pem: string;
+      san?: Array<string>;
+      fingerprint?: string;
+      subject?: string;
+      issuer?: string;
+      notbefore?: number;
+      notafter?: number;
+      "public-key-type"?: string;
+      "public-key-bits"?: number;
+    }>;
+  };
+  "PUT /nodes/{}/config": { data: null };
+  "GET /nodes/{}/disks": { data: Array<{ name: string; subdir: string }> };
+  "PUT /nodes/{}/dns": { data: null };
+  "GET /nodes/{}/firewall": { data: Array<{ name: string; subdir: string }> };
+  "POST /nodes/{}/hosts": { data: null };
+  "GET /nodes/{}/journal": { data: Array<string> };
+  "POST /nodes/{}/migrateall": { data: string };
+  "DELETE /nodes/{}/network": { data: null };
+  "GET /nodes/{}/network": {
+    data: Array<{
+      iface: string;
+      type: string;
+      address?: string;
+      address6?: string;
+      autostart?: 0 | 1;
+      "bond-primary"?: string;
+      bond_mode?: string;
+      bond_xmit_hash_policy?: string;
+      bridge_ports?: Array<string>;
+      bridge_vids?: string;
+      bridge_vlan_aware?: 0 | 1;
+      cidr?: string;
+      cidr6?: string;
+      comments?: string;
+      comments6?: string;
+      gateway?: string;
+      gateway6?: string;
+      mtu?: number | string;
+      netmask?: string;
+      netmask6?: number;
+      ovs_bonds?: Array<string>;
+      ovs_bridge?: string;
+      ovs_options?: string;
+      ovs_ports?: Array<string>;
+      ovs_tag?: number | string;
+      slaves?: Array<string>;
+      "vlan-id"?: number | string;
+      "vlan-raw-device"?: string;
+      priority: number;
+      families: Array<string>;
+      active?: 0 | 1;
+      exists?: 0 | 1;
+      method?: string;
+      method6?: string;
+      options?: Array<string>;
+      options6?: Array<string>;
+    }>;
+    changes?: string;
+    total?: number;
+  };
+  "POST /nodes/{}/network": { data: null };
+  "PUT /nodes/{}/network": { data: string };
+  "DELETE /nodes/{}/network/{}": { data: null };
+  "PUT /nodes/{}/network/{}": { data: null };
+  "POST /nodes/{}/qemu": { data: string };
+  "DELETE /nodes/{}/qemu/{}": { data: string };
+  "POST /nodes/{}/qemu/{}/agent/file-write": { data: null };
+  "GET /nodes/{}/qemu/{}/agent/network-get-interfaces": {
+    data: {
+      result: Array<{
+        name: string;
+        "hardware-address"?: string;
+        "ip-addresses"?: Array<{ "ip-address": string; "ip-address-type"?: string; prefix?: number }>;
+        [key: string]: unknown;
+      }>;
+    };
+  };
+  "POST /nodes/{}/qemu/{}/clone": { data: string };
+  "GET /nodes/{}/qemu/{}/cloudinit": {
+    data: Array<{
+      key: string;
+      value?: string | number;
+      pending?: string | number;
+      delete?: 1 | 2;
+    }>;
+  };
+  "PUT /nodes/{}/qemu/{}/cloudinit": { data: null };
+  "GET /nodes/{}/qemu/{}/cloudinit/dump": { data: string };
+  "GET /nodes/{}/qemu/{}/config": {
+    data: {
+      digest: string;
+      description?: string;
+      "kvorum-trouble"?: string;
+      [key: string]: string | number;
+    };
+  };
+  "POST /nodes/{}/qemu/{}/config": { data: string };
+  "PUT /nodes/{}/qemu/{}/config": { data: null };
+  "GET /nodes/{}/qemu/{}/firewall": { data: Array<{ name: string; subdir: string }> };
+  "GET /nodes/{}/qemu/{}/migrate": {
+    data: {
+      running: 0 | 1;
+      local_disks: Array<{ volid: string; cdrom: 0 | 1; is_unused: 0 | 1; size: number }>;
+      local_resources: Array<string>;
+      "mapped-resources": Array<string>;
+      "mapped-resource-info": { [key: string]: string };
+      "has-dbus-vmstate": 0 | 1;
+      warnings: {
+        [key: string]: Array<{ code: string; message: string; remedy: string }>;
+      };
+      unknown: {
+        [key: string]: Array<{ code: string; message: string; remedy: string }>;
+      };
+      allowed_nodes: Array<string>;
+      not_allowed_nodes: {
+        [key: string]: {
+          unavailable_storages: Array<string>;
+          obstacles: Array<{ code: string; message: string; remedy: string }>;
+          cpu_obstacles?: Array<string>;
+        };
+      };
+    };
+  };
+  "POST /nodes/{}/qemu/{}/migrate": { data: string };
+  "POST /nodes/{}/qemu/{}/monitor": { data: string };
+  "POST /nodes/{}/qemu/{}/move_disk": { data: string };
+  "GET /nodes/{}/qemu/{}/pending": {
+    data: Array<{
+      key: string;
+      value?: string | number;
+      pending?: string | number;
+      delete?: 1 | 2;
+    }>;
+  };
+  "PUT /nodes/{}/qemu/{}/resize": { data: string };
+  "GET /nodes/{}/qemu/{}/rrd": { data: { filename: string } };
+  "GET /nodes/{}/qemu/{}/rrddata": {
+    data: Array<{
+      maxcpu?: number;
+      cpu?: number;
+      maxmem?: number;
+      mem?: number;
+      maxdisk?: number;
+      disk?: number;
+      netin?: number;
+      netout?: number;
+      diskread?: number;
+      diskwrite?: number;
+      time: number;
+    }>;
+  };
+  "PUT /nodes/{}/qemu/{}/sendkey": { data: null };
+  "GET /nodes/{}/qemu/{}/snapshot": {
+    data: Array<{
+      name: string;
+      description: string;
+      vmstate?: 0 | 1;
+      snaptime?: number;
+      parent?: string;
+      snapstate?: string;
+      digest?: string;
+      running?: number;
+    }>;
+  };
+  "POST /nodes/{}/qemu/{}/snapshot": { data: string };
+  "DELETE /nodes/{}/qemu/{}/snapshot/{}": { data: string };
+  "GET /nodes/{}/qemu/{}/snapshot/{}": { data: Array<{ [key: string]: string }> };
+  "PUT /nodes/{}/qemu/{}/snapshot/{}/config": { data: null };
+  "POST /nodes/{}/qemu/{}/snapshot/{}/rollback": { data: string };
+  "POST /nodes/{}/qemu/{}/spiceproxy": {
+    data: {
+      type: string;
+      title: string;
+      host: string;
+      proxy: string;
+      "tls-port": number;
+      "host-subject": string;
+      ca: string;
+      password: string;
+      "delete-this-file": number;
+      "secure-attention": string;
+      "release-cursor": string;
+      "toggle-fullscreen": string;
+    };
+  };
+  "GET /nodes/{}/qemu/{}/status/current": {
+    data: {
+      vmid: number;
+      name: string;
+      status: "running" | "stopped";
+      qmpstatus: string;
+      cpu: number;
+      cpus: number;
+      mem: number;
+      maxmem: number;
+      disk: number;
+      maxdisk: number;
+      uptime: number;
+      diskread: number;
+      diskwrite: number;
+      netin: number;
+      netout: number;
+      pid?: number;
+      memhost?: number;
+      template?: 0 | 1;
+      agent?: 0 | 1;
+      serial?: 0 | 1;
+      lock?: string;
+      tags?: string;
+      "running-machine"?: string;
+      "running-qemu"?: string;
+      "kvorum-trouble"?: string;
+      "kvorum-limits"?: string;
+      ha?: { managed: 0 | 1; state?: string };
+    };
+  };
+  "POST /nodes/{}/qemu/{}/status/reboot": { data: string };
+  "POST /nodes/{}/qemu/{}/status/reset": { data: string };
+  "POST /nodes/{}/qemu/{}/status/resume": { data: string };
+  "POST /nodes/{}/qemu/{}/status/shutdown": { data: string };
+  "POST /nodes/{}/qemu/{}/status/start": { data: string };
+  "POST /nodes/{}/qemu/{}/status/stop": { data: string };
+  "POST /nodes/{}/qemu/{}/status/suspend": { data: string };
+  "POST /nodes/{}/qemu/{}/template": { data: string };
+  "POST /nodes/{}/qemu/{}/termproxy": { data: { port: number; ticket: string; upid: string; user: string } };
+  "PUT /nodes/{}/qemu/{}/unlink": { data: null };
+  "POST /nodes/{}/qemu/{}/vncproxy": {
+    data: {
+      port: number;
+      ticket: string;
+      upid: string;
+      user: string;
+      cert: string;
+      password?: string;
+    };
+  };
+  "GET /nodes/{}/query-url-metadata": { data: { filename?: string; mimetype?: string; size?: number } };
+  "GET /nodes/{}/replication": {
+    data: Array<{
+      id: string;
+      type: string;
+      target?: string;
+      schedule?: string;
+      rate?: number | string;
+      points?: number | string;
+      "boot-test"?: string;
+      disable?: 0 | 1;
+      comment?: string;
+      source?: string;
+      remove_job?: string;
+      guest: number;
+      jobnum: number;
+      digest?: string;
+      vmtype: string;
+      last_sync?: number;
+      last_try?: number;
+      next_sync?: number;
+      fail_count?: number;
+      pid?: number;
+      duration?: number;
+      error?: string;
+      replica_state?: "complete" | "behind" | "unusable";
+      replica_text?: string;
+      replica_unusable?: string;
+      replica_neglect?: string;
+      replica_behind?: number;
+      boot_tested?: number;
+      boot_ok?: 0 | 1;
+      boot_text?: string;
+    }>;
+  };
+  "POST /nodes/{}/replication/{}/schedule_now": { data: string };
+  "GET /nodes/{}/replication/{}/status": {
+    data: {
+      id: string;
+      type: string;
+      target?: string;
+      schedule?: string;
+      rate?: number | string;
+      points?: number | string;
+      "boot-test"?: string;
+      disable?: 0 | 1;
+      comment?: string;
+      source?: string;
+      remove_job?: string;
+      guest: number;
+      jobnum: number;
+      digest?: string;
+      vmtype: string;
+      last_sync?: number;
+      last_try?: number;
+      next_sync?: number;
+      fail_count?: number;
+      pid?: number;
+      duration?: number;
+      error?: string;
+      replica_state?: "complete" | "behind" | "unusable";
+      replica_text?: string;
+      replica_unusable?: string;
+      replica_neglect?: string;
+      replica_behind?: number;
+      boot_tested?: number;
+      boot_ok?: 0 | 1;
+      boot_text?: string;
+    };
+  };
+  "GET /nodes/{}/report": { data: string };
+  "GET /nodes/{}/rrd": { data: { filename: string } };
+  "GET /nodes/{}/rrddata": {
+    data: Array<{
+      loadavg?: number;
+      maxcpu?: number;
+      cpu?: number;
+      iowait?: number;
+      memtotal?: number;
+      memused?: number;
+      memavailable?: number;
+      swaptotal?: number;
+      swapused?: number;
+      roottotal?: number;
+      rootused?: number;
+      pressurecpusome?: number;
+      pressureiosome?: number;
+      pressureiofull?: number;
+      pressurememorysome?: number;
+      pressurememoryfull?: number;
+      netin?: number;
+      netout?: number;
+      time: number;
+    }>;
+  };
+  "GET /nodes/{}/scan": { data: Array<{ [key: string]: string }> };
+  "GET /nodes/{}/scan/cifs": { data: Array<{ share: string; description: string }> };
+  "GET /nodes/{}/scan/nfs": { data: Array<{ path: string; options: string }> };
+  "GET /nodes/{}/scan/zfs": { data: Array<{ pool: string }> };
+  "GET /nodes/{}/sdn": { data: Array<{ name: string; subdir: string }> };
+  "POST /nodes/{}/services/{}/reload": { data: string };
+  "POST /nodes/{}/services/{}/restart": { data: string };
+  "POST /nodes/{}/services/{}/start": { data: string };
+  "POST /nodes/{}/services/{}/stop": { data: string };
+  "POST /nodes/{}/spiceshell": { data: { port: number; ticket: string; upid: string; user: string } };
+  "POST /nodes/{}/startall": { data: string };
+  "GET /nodes/{}/status": {
+    data: {
+      cpu: number;
+      wait: number;
+      ksm: { shared: number };
+      uptime: number;
+      loadavg: Array<string>;
+      kversion: string;
+      "current-kernel": { sysname: string; release: string; version: string; machine: string };
+      "boot-info": { mode: string; secureboot?: 0 | 1 };
+      cpuinfo: {
+        cpus: number;
+        cores: number;
+        sockets: number;
+        model: string;
+        mhz: string;
+        flags: string;
+        hvm: string;
+        user_hz: number;
+      };
+      memory: { total: number; used: number; free: number; available: number };
+      swap: { total: number; used: number; free: number };
+      rootfs: { total: number; used: number; free: number; avail: number };
+      pveversion: string;
+      kvorum: { accelerator: string };
+    };
+  };
+  "POST /nodes/{}/status": { data: null };
+  "POST /nodes/{}/stopall": { data: string };
+  "GET /nodes/{}/storage": {
+    data: Array<{
+      storage: string;
+      type: string;
+      content: string;
+      enabled: 0 | 1;
+      shared: 0 | 1;
+      active: 0 | 1;
+      total: number;
+      used: number;
+      avail: number;
+      used_fraction?: number;
+      error?: string;
+      notice?: string;
+      formats?: { supported: Array<string>; default: string };
+      select_existing?: 0 | 1;
+    }>;
+  };
+  "GET /nodes/{}/storage/{}/content": {
+    data: Array<{
+      volid: string;
+      content: string;
+      format: string;
+      size: number;
+      used: number;
+      vmid?: number;
+      ctime: number;
+      parent?: string;
+      notes?: string;
+      protected?: 0 | 1;
+      verification?: { state: "ok" | "failed"; time: number; text: string };
+    }>;
+  };
+  "POST /nodes/{}/storage/{}/content": { data: string };
+  "DELETE /nodes/{}/storage/{}/content/{}": { data: string };
+  "POST /nodes/{}/storage/{}/content/{}": { data: string };
+  "PUT /nodes/{}/storage/{}/content/{}": { data: null };
+  "POST /nodes/{}/storage/{}/download-url": { data: string };
+  "GET /nodes/{}/storage/{}/import-metadata": {
+    data: {
+      type: string;
+      source: string;
+      "create-args": { [key: string]: string | number };
+      disks: { [key: string]: string };
+      net: { [key: string]: { model: string; macaddr?: string } };
+      warnings: Array<{ type: string; key?: string }>;
+    };
+  };
+  "DELETE /nodes/{}/storage/{}/prunebackups": { data: string };
+  "GET /nodes/{}/storage/{}/prunebackups": {
+    data: Array<{
+      ctime: number;
+      mark: string;
+      type: string;
+      volid: string;
+      vmid?: number;
+    }>;
+  };
+  "GET /nodes/{}/storage/{}/rrd": { data: { filename: string } };
+  "GET /nodes/{}/storage/{}/rrddata": { data: Array<{ total?: number; used?: number; time: number }> };
+  "POST /nodes/{}/storage/{}/upload": { data: string };
+  "POST /nodes/{}/suspendall": { data: string };
+  "GET /nodes/{}/tasks": {
+    data: Array<{
+      upid: string;
+      node: string;
+      pid: number;
+      pstart: number;
+      starttime: number;
+      type: string;
+      id: string;
+      user: string;
+      tokenid?: string;
+      endtime?: number;
+      status?: string;
+    }>;
+    total?: number;
+  };
+  "DELETE /nodes/{}/tasks/{}": { data: null };
+  "GET /nodes/{}/tasks/{}": { data: Array<{ [key: string]: string }> };
+  "GET /nodes/{}/tasks/{}/log": { data: Array<{ n: number; t: string }>; total?: number };
+  "GET /nodes/{}/tasks/{}/status": {
+    data: {
+      upid: string;
+      node: string;
+      pid: number;
+      pstart: number;
+      starttime: number;
+      type: string;
+      id: string;
+      user: string;
+      status: string;
+      tokenid?: string;
+      exitstatus?: string;
+      failure?: string;
+      endtime?: number;
+      progress?: number;
+      doing?: string;
+    };
+  };
+  "POST /nodes/{}/termproxy": { data: { port: number; ticket: string; upid: string; user: string } };
+  "PUT /nodes/{}/time": { data: null };
+  "GET /nodes/{}/version": {
+    data: { version: string; release: string; repoid: string; console?: string };
+  };
+  "POST /nodes/{}/vncshell": { data: { port: number; ticket: string; upid: string; user: string } };
+  "GET /nodes/{}/vzdump": { data: Array<{ name: string; subdir: string }> };
+  "POST /nodes/{}/vzdump": { data: string };
+  "GET /nodes/{}/vzdump/defaults": {
+    data: {
+      all?: 0 | 1;
+      bwlimit?: number;
+      compress?: "0" | "1" | "gzip" | "lzo" | "zstd";
+      dumpdir?: string;
+      exclude?: string;
+      "exclude-path"?: Array<string>;
+      fleecing?: string;
+      ionice?: number;
+      lockwait?: number;
+      mailnotification?: "always" | "failure";
+      mailto?: string;
+      mode?: "snapshot" | "suspend" | "stop";
+      "notes-template"?: string;
+      "notification-mode"?: string;
+      "pbs-change-detection-mode"?: string;
+      performance?: string;
+      pigz?: number;
+      pool?: string;
+      protected?: 0 | 1;
+      "prune-backups"?: string;
+      quiet?: 0 | 1;
+      remove?: 0 | 1;
+      script?: string;
+      stdexcludes?: 0 | 1;
+      stop?: 0 | 1;
+      stopwait?: number;
+      storage?: string;
+      tmpdir?: string;
+      zstd?: number;
+    };
+  };
+  "GET /nodes/{}/vzdump/extractconfig": { data: string };
+  "POST /nodes/{}/wakeonlan": { data: string };
+  "DELETE /pools": { data: null };
+  "GET /pools": {
+    data: Array<{
+      poolid: string;
+      comment?: string;
+      members?: Array<{
+        id: string;
+        type: "qemu";
+        vmid: number;
+        node: string;
+        status: string;
+        name?: string;
+        cpu?: number;
+        maxcpu?: number;
+        mem?: number;
+        maxmem?: number;
+        disk?: number;
+        maxdisk?: number;
+        uptime?: number;
+        template?: number;
+        netin?: number;
+        netout?: number;
+        diskread?: number;
+        diskwrite?: number;
+        tags?: string;
+        lock?: string;
+        pool?: string;
+        hastate?: string;
+        "kvorum-trouble"?: string;
+      } | {
+        id: string;
+        type: "storage";
+        storage: string;
+        node: string;
+        plugintype: string;
+        content: string;
+        shared: 0 | 1;
+        status: string;
+        disk?: number;
+        maxdisk?: number;
+      }>;
+    }>;
+  };
+  "POST /pools": { data: null };
+  "PUT /pools": { data: null };
+  "DELETE /pools/{}": { data: null };
+  "PUT /pools/{}": { data: null };
+  "GET /storage": {
+    data: Array<{
+      content: string;
+      nodes?: string;
+      disable?: 0 | 1;
+      bwlimit?: string;
+      path?: string;
+      format?: string;
+      preallocation?: string;
+      mkdir?: 0 | 1;
+      "create-base-path"?: 0 | 1;
+      "create-subdirs"?: 0 | 1;
+      is_mountpoint?: string;
+      "content-dirs"?: string;
+      "prune-backups"?: string;
+      maxfiles?: number | string;
+      "max-protected-backups"?: number | string;
+      nocow?: 0 | 1;
+      server?: string;
+      share?: string;
+      username?: string;
+      domain?: string;
+      smbversion?: string;
+      subdir?: string;
+      options?: string;
+      shared?: 0 | 1;
+      "snapshot-as-volume-chain"?: 0 | 1;
+      export?: string;
+      repository?: string;
+      pool?: string;
+      sparse?: 0 | 1;
+      blocksize?: string;
+      mountpoint?: string;
+      fuse?: 0 | 1;
+      krbd?: 0 | 1;
+      nowritecache?: 0 | 1;
+      saferemove?: 0 | 1;
+      "skip-cert-verification"?: 0 | 1;
+      tagged_only?: 0 | 1;
+      port?: number | string;
+      "saferemove-stepsize"?: number | string;
+      storage: string;
+      type: string;
+      digest?: string;
+    }>;
+  };
+  "POST /storage": { data: { storage: string; type: string } };
+  "DELETE /storage/{}": { data: null };
+  "GET /storage/{}": {
+    data: {
+      content: string;
+      nodes?: string;
+      disable?: 0 | 1;
+      bwlimit?: string;
+      path?: string;
+      format?: string;
+      preallocation?: string;
+      mkdir?: 0 | 1;
+      "create-base-path"?: 0 | 1;
+      "create-subdirs"?: 0 | 1;
+      is_mountpoint?: string;
+      "content-dirs"?: string;
+      "prune-backups"?: string;
+      maxfiles?: number | string;
+      "max-protected-backups"?: number | string;
+      nocow?: 0 | 1;
+      server?: string;
+      share?: string;
+      username?: string;
+      domain?: string;
+      smbversion?: string;
+      subdir?: string;
+      options?: string;
+      shared?: 0 | 1;
+      "snapshot-as-volume-chain"?: 0 | 1;
+      export?: string;
+      repository?: string;
+      pool?: string;
+      sparse?: 0 | 1;
+      blocksize?: string;
+      mountpoint?: string;
+      fuse?: 0 | 1;
+      krbd?: 0 | 1;
+      nowritecache?: 0 | 1;
+      saferemove?: 0 | 1;
+      "skip-cert-verification"?: 0 | 1;
+      tagged_only?: 0 | 1;
+      port?: number | string;
+      "saferemove-stepsize"?: number | string;
+      storage: string;
+      type: string;
+      digest?: string;
+    };
+  };
+  "PUT /storage/{}": { data: { storage: string; type: string } };
+  "GET /version": {
+    data: { version: string; release: string; repoid: string; console?: string };
+  };
+}
+
+/** The data of each event. */
+export interface Events {
+  hello: { [key: string]: string };
+  reset: { message: string };
+  cut: { message: string };
+  expired: { message: string };
+  store: { path: string; version: number; gone?: 1 };
+  cluster: {
+    name?: string;
+    quorate: 0 | 1;
+    reason: string;
+    online: Array<string>;
+    offline: Array<string>;
+  };
+  resource: {
+    id: string;
+    type: "qemu";
+    vmid: number;
+    node: string;
+    status: string;
+    name?: string;
+    cpu?: number;
+    maxcpu?: number;
+    mem?: number;
+    maxmem?: number;
+    disk?: number;
+    maxdisk?: number;
+    uptime?: number;
+    template?: number;
+    netin?: number;
+    netout?: number;
+    diskread?: number;
+    diskwrite?: number;
+    tags?: string;
+    lock?: string;
+    pool?: string;
+    hastate?: string;
+    "kvorum-trouble"?: string;
+  } | {
+    id: string;
+    type: "node";
+    node: string;
+    level: string;
+    status: string;
+    cpu?: number;
+    maxcpu?: number;
+    mem?: number;
+    maxmem?: number;
+    disk?: number;
+    maxdisk?: number;
+    uptime?: number;
+    ssl_fingerprint?: string;
+  } | {
+    id: string;
+    type: "storage";
+    storage: string;
+    node: string;
+    plugintype: string;
+    content: string;
+    shared: 0 | 1;
+    status: string;
+    disk?: number;
+    maxdisk?: number;
+  } | { id: string; gone: 1 };
+  task: {
+    upid: string;
+    node: string;
+    pid: number;
+    pstart: number;
+    starttime: number;
+    type: string;
+    id: string;
+    user: string;
+    tokenid?: string;
+    endtime?: number;
+    status?: string;
+  };
+  log: { n: number; t: string };
+  progress: { progress: number; doing: string };
+  end: { exitstatus: string; endtime: number };
+}
