@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from kvorum.access import read_users
+from kvorum.core import outgoing_tls
 from kvorum.core.connection_errors import describe
 from kvorum.core.errors import KvorumError
 from kvorum.interface import ROOT
@@ -125,6 +126,7 @@ class Senders:
             local_hostname=self.hostname,
             use_tls=mode == "tls",
             start_tls=mode == "starttls",
+            tls_context=outgoing_tls.context(),
             timeout=DEADLINE_S,
         )
         try:
@@ -159,6 +161,7 @@ class Senders:
                     headers=request.headers,
                     data=request.body,
                     proxy=proxy or None,
+                    ssl=outgoing_tls.context(),
                     allow_redirects=False,
                 ) as response,
             ):

@@ -10,6 +10,7 @@ from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import unquote, urlsplit, urlunsplit
 
+from kvorum.core import outgoing_tls
 from kvorum.core.connection_errors import describe
 from kvorum.storage.errors import StorageError
 
@@ -123,7 +124,7 @@ async def _request(
             session.request(
                 verb,
                 url,
-                ssl=verify,
+                ssl=outgoing_tls.context(verify=verify),
                 proxy=proxy or None,
                 max_redirects=MAX_REDIRECTS,
                 headers={"Accept-Encoding": "identity"},

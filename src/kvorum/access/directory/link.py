@@ -18,6 +18,7 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from kvorum.access.directory.settings import Directory
+from kvorum.core import outgoing_tls
 from kvorum.core.errors import KvorumError
 
 CONNECT_TIMEOUT_S = 5.0
@@ -65,19 +66,8 @@ async def connected(directory: Directory) -> AsyncIterator[Any]:
 
 def tls_context(directory: Directory) -> ssl.SSLContext:
     """Returns the directory's TLS context. Raises ``KvorumError`` if a certificate can't be read."""
-    ca_path = Path(directory.certificates)
     try:
-        if not directory.verify:
-            context = ssl.create_default_context()
-            context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-        elif ca_path.is_dir():
-            context = ssl.create_default_context(capath=str(ca_path))
-        else:
-            context = ssl.create_default_context(cafile=str(ca_path))
-        # The certificates of company CAs often fail the strict X.509 checks. The administrator may also trust
-        # the server's own certificate instead of a CA.
-        context.verify_flags &= ~ssl.VERIFY_X509_STRICT
-        context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+        context = outgoing_tls.new_context(verify=directory.verify, authorities=Path(directory.certificates))
         if directory.client_certificate:
             context.load_cert_chain(directory.client_certificate, directory.client_key or None)
         if directory.minimum_tls:

@@ -13,6 +13,7 @@ import msgspec
 
 from kvorum.access.files.domains_cfg import RealmEntry
 from kvorum.access.openid.state import Attempt
+from kvorum.core import outgoing_tls
 from kvorum.core.connection_errors import describe
 from kvorum.core.errors import AuthenticationError, KvorumError
 
@@ -169,7 +170,9 @@ async def _fetch_json(verb: str, url: str, **options: Any) -> dict[str, Any]:
     try:
         async with (
             aiohttp.ClientSession(timeout=_HTTP_TIMEOUT) as session,
-            session.request(verb, url, allow_redirects=False, **options) as response,
+            session.request(
+                verb, url, allow_redirects=False, ssl=outgoing_tls.context(), **options
+            ) as response,
         ):
             data = b""
             while len(data) < _MAX_RESPONSE_BYTES and (
