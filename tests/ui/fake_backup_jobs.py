@@ -6,12 +6,16 @@ from aiohttp import web
 from fake_digest import digest_of, expect_digest
 from fake_world import WORLD, Json, data, refuse
 
+from kvorum.storage import prune
+
 _FLAGS = frozenset({"all", "enabled", "protected", "repeat-missed", "restore-test"})
 _SELECTIONS = frozenset({"vmid", "all", "exclude", "pool"})
 
 
 def _row(id: str, job: Json) -> Json:
     defaults: Json = {"mode": "snapshot", "storage": "local", "enabled": True}
+    if rules := job.get("prune-backups"):
+        job = job | {"prune-backups": prune.parse(rules)}
     return defaults | {"id": id, "type": "vzdump", "next-run": 1_800_000_000} | job
 
 
@@ -40,6 +44,7 @@ async def write(request: web.Request) -> web.Response:
     expect_digest(job, form)
     settings = {key: str(value) for key, value in form.items() if key not in ("id", "digest", "delete")}
     replaced = _SELECTIONS if _SELECTIONS & settings.keys() else frozenset()
+    replaced -= {"all", "exclude"} if {"all", "exclude"} & settings.keys() else set()
     for key in {*replaced, *str(form.get("delete", "")).split(",")}:
         job.pop(key, None)
     job |= {key: value == "1" if key in _FLAGS else value for key, value in settings.items()}

@@ -246,15 +246,22 @@ def remove_pool(config: UserConfig, name: str) -> UserConfig:
     return replace(config, pools=_without(config.pools, name), grants=grants)
 
 
+def no_user(name: str) -> str:
+    """Returns the error message for a missing user. Clients know either its beginning or its end."""
+    return f"no such user ('{name}'): it does not exist"
+
+
 def require_user(config: UserConfig, name: str) -> User:
     """Returns a user. Raises ``KvorumError`` if it does not exist."""
-    return _require_entry(config.users, name, f"no such user ('{name}')")
+    return _require_entry(config.users, name, no_user(name))
 
 
 def require_token(config: UserConfig, user: str, name: str) -> Token:
     """Returns a token of a user. Raises ``KvorumError`` if it does not exist."""
     return _require_entry(
-        require_user(config, user).tokens, name, f"no such token '{name}' for user '{user}'"
+        require_user(config, user).tokens,
+        name,
+        f"no such token '{name}' for user '{user}': it does not exist",
     )
 
 

@@ -40,6 +40,8 @@ _KEYS: Mapping[str, Mapping[str, tuple[str, ...]]] = {
     FENCING: {"device": ("node", "agent", "options", "level", "timeout", "required", "comment")},
 }
 """Maps each file to its section types, and each section type to its allowed keys."""
+_NOUNS = {RESOURCES: "resource", RULES: "ha rule", GROUPS: "ha group", FENCING: "entry"}
+"""The words after "no such". Terraform's providers recognize a missing object by this beginning."""
 
 T = TypeVar("T")
 
@@ -69,7 +71,7 @@ class HaFile:
         for section in self.file.sections:
             if self._name(section) == name:
                 return section
-        raise KvorumError(f"no such entry '{name}' in {self.path}")
+        raise KvorumError(f"no such {_NOUNS[self.path]} '{name}' in {self.path}: it does not exist")
 
     def added(self, type: str, id: str, options: Mapping[str, str]) -> HaFile:
         """Returns the file with a new section. Raises ``KvorumError`` for a wrong value or a name in use."""

@@ -27,6 +27,11 @@ _SELECTIONS = frozenset({"vmid", "vms"})
 
 Omitting them selects all guests, so an empty value must not be treated as omitted.
 """
+_PROPERTY_STRINGS = frozenset({
+    "crs", "fleecing", "ha", "migration", "next-id", "notify", "performance", "prune-backups", "replication",
+    "tag-style", "u2f", "user-tag-access", "webauthn",
+})  # fmt: skip
+"""The ``key=value,…`` parameters that a GET returns as objects. A JSON body may send them back as objects."""
 MAX_PARAMETERS = 4096
 """The maximum number of parameters in a request. No method has this many.
 
@@ -51,7 +56,8 @@ def read_json(body: bytes) -> Pairs:
     """Convert a JSON object to (name, text) pairs.
 
     An array gives one pair per element, booleans become 1 and 0, and ``null`` is left out. Raises
-    ``ParameterError`` if the body is not a JSON object, or contains nested objects.
+    ``ParameterError`` if the body is not a JSON object, or has other nested objects than
+    ``_PROPERTY_STRINGS``.
     """
     if not body.strip():
         return ()
@@ -63,6 +69,9 @@ def read_json(body: bytes) -> Pairs:
         raise ParameterError({}, "the body must be a JSON object of parameters")
     pairs: list[tuple[str, str]] = []
     for name, item in value.items():
+        if name in _PROPERTY_STRINGS and _is_flat_object(item):
+            pairs.append((name, ",".join(f"{key}={_text(part)}" for key, part in item.items())))
+            continue
         for part in item if isinstance(item, list) else [item]:
             if isinstance(part, dict | list):
                 raise ParameterError(
@@ -73,6 +82,10 @@ def read_json(body: bytes) -> Pairs:
     if len(pairs) > MAX_PARAMETERS:
         raise ParameterError({}, f"at most {MAX_PARAMETERS} parameters are allowed")
     return pairs
+
+
+def _is_flat_object(value: object) -> bool:
+    return isinstance(value, dict) and all(isinstance(part, str | int | float) for part in value.values())
 
 
 def _text(value: object) -> str:

@@ -184,7 +184,7 @@ def without_password(text: str) -> str:
 def api_types() -> dict[str, object]:
     """Returns the type of each option that ``api_options`` does not always return as text."""
     return {
-        **{key: dict[str, str] | str for key in _FORMATS if key != "bwlimit"},
+        **{key: dict[str, str | bool] | str for key in _FORMATS if key != "bwlimit"},
         "registered-tags": list[str],
         "max_workers": int | str,
         "migration_unsecure": bool | str,
@@ -194,7 +194,8 @@ def api_types() -> dict[str, object]:
 def api_options(file: OptionsFile) -> dict[str, object]:
     """Returns the options in the API's format.
 
-    A property string (``key=value,…``) becomes a dict. ``bwlimit`` and unparsable values stay text.
+    A property string (``key=value,…``) becomes a dict, with booleans as such. ``bwlimit`` and unparsable
+    values stay text.
     """
     result: dict[str, object] = {}
     for key, text in file.values.items():
@@ -208,7 +209,12 @@ def api_options(file: OptionsFile) -> dict[str, object]:
                 result[key] = property_string.boolean(text)
         elif key in _FORMATS and key != "bwlimit":
             try:
-                result[key] = property_string.parse(text, _FORMATS[key][0])
+                default_key, kinds = _FORMATS[key]
+                properties = property_string.parse(text, default_key)
+                result[key] = {
+                    name: property_string.boolean(value) if kinds.get(name) == "boolean" else value
+                    for name, value in properties.items()
+                }
             except ValueError:
                 continue
     if file.description:

@@ -73,6 +73,7 @@ def _disk_fields(folder: Path, udev: Path) -> Row:
     row: Row = {
         "type": "nvme" if folder.name.startswith("nvme") else "hdd" if is_rotational else "ssd",
         "health": "UNKNOWN",
+        "wearout": "N/A",
     }
     identifiers = {
         "vendor": _text(folder / "device/vendor"),

@@ -252,7 +252,7 @@ async def task_log(ctx: Context, p: TaskLogPart) -> Page[LogLine] | Download[Non
             raise ParameterError(dict.fromkeys(conflicts, reason))
         file = archive.log_file(upid)
         if not await asyncio.to_thread(file.is_file):
-            raise KvorumError(f"no such task '{p.upid}' on node '{p.node}'")
+            raise KvorumError(f"no such task '{p.upid}' on node '{p.node}': it does not exist")
         timestamp = time.strftime("%Y-%m-%dT%H-%M-%SZ", time.gmtime(upid.starttime))
         return Download(file, "text/plain; charset=utf-8", f"task-{upid.node}-{upid.type}-{timestamp}.log")
     lines = await ctx.service(TaskRunner).lines(p.upid)

@@ -162,7 +162,7 @@ class TaskRunner:
         if record_on_disk is not None:
             return record_on_disk
         if not self._archive.log_file(parsed).exists():
-            raise KvorumError(f"no such task '{upid}' on node '{self._node()}'")
+            raise KvorumError(f"no such task '{upid}' on node '{self._node()}': it does not exist")
         return TaskRecord(parsed).ended(parsed.starttime, "unknown")
 
     def notify_polled(self, upid: str, identity: Identity) -> None:

@@ -70,7 +70,7 @@ def test_an_edit_refuses_wrong_values(settings: dict[str, str], message: str) ->
 
 def test_an_edit_of_an_unknown_or_duplicate_entry_is_refused() -> None:
     file = HaFile.parse(RESOURCES, WRITTEN)
-    with pytest.raises(KvorumError, match="no such entry 'vm:7'"):
+    with pytest.raises(KvorumError, match="no such resource 'vm:7'"):
         file.removed("vm:7")
     with pytest.raises(KvorumError, match="'vm:100' is already in ha/resources"):
         file.added("vm", "100", {})

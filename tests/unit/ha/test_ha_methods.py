@@ -300,7 +300,7 @@ async def test_a_group_with_resources_is_listed_as_the_rule_that_it_stands_for(a
         "rule": "ha-group-fast", "type": "node-affinity", "resources": "vm:100", "nodes": "n1:2,n2",
         "strict": True, "comment": "The fast nodes", "kvorum-group": "fast",
     }  # fmt: skip
-    assert await api("GET", "rules") == await api("GET", "rules", resource="100") == [rule]
+    assert await api("GET", "rules") == await api("GET", "rules", resource="100") == [{**rule, "order": 1}]
     assert (await api("GET", "rules/ha-group-fast")).items() >= rule.items()
     other = {"type": "node-affinity", "nodes": "n3", "resources": "100"}
     with pytest.raises(Conflict, match=r"is the HA group 'fast'.*groupset fast"):
@@ -412,7 +412,7 @@ async def test_orders_wait_for_the_manager_in_their_order(api: Api) -> None:
         "disarm-ha freeze",
         "arm-ha",
     ]
-    with pytest.raises(KvorumError, match="no such entry 'vm:101' in"):
+    with pytest.raises(KvorumError, match="no such resource 'vm:101' in"):
         await api("POST", "resources/101/migrate", node="n2")
     with pytest.raises(ParameterError, match="node: the cluster has no node 'n9'"):
         await api("POST", "resources/100/migrate", node="n9")

@@ -17,7 +17,15 @@ export interface BackupJob {
   schedule?: string;
   /** In Unix seconds. */
   "next-run"?: number;
-  [setting: string]: string | number | boolean | undefined;
+  digest?: string;
+  comment?: string;
+  dumpdir?: string;
+  mode?: string;
+  node?: string;
+  pool?: string;
+  storage?: string;
+  vmid?: string;
+  [setting: string]: unknown;
 }
 
 /** A VM that no job backs up. */
@@ -38,7 +46,7 @@ export const changeJob = (id: string, settings: Parameters) => callAndRefresh("P
 /** Adds a VM to the list of a job's VMs. */
 export async function addToJob(id: string, vmid: number): Promise<void> {
   const job = await call<BackupJob>("GET", jobPath(id));
-  await changeJob(id, { vmid: `${job.vmid},${vmid}`, digest: job.digest?.toString() });
+  await changeJob(id, { vmid: `${job.vmid},${vmid}`, digest: job.digest });
 }
 
 export const removeJob = (id: string) => callAndRefresh("DELETE", jobPath(id));

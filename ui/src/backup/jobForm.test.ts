@@ -74,7 +74,19 @@ describe("printJob", () => {
       retention: "storage" as const,
       values: { ...before.values, comment: "", "restore-test": "" },
     };
-    expect(printJob(after, before)).toEqual({ all: 1, delete: "comment,restore-test,prune-backups" });
+    expect(printJob(after, before)).toEqual({ all: 1, delete: "comment,restore-test,prune-backups,exclude" });
+  });
+
+  it("reads structured settings like the texts of older nodes", () => {
+    const texts = { ...NIGHTLY, fleecing: "enabled=0", "exclude-path": "/a,/b" };
+    const structured = {
+      ...NIGHTLY,
+      "prune-backups": { "keep-daily": 7, "keep-weekly": 4 },
+      fleecing: { enabled: 0 },
+      "exclude-path": ["/a", "/b"],
+    };
+    expect(readJob(structured)).toEqual(readJob(texts));
+    expect(printRun(structured)).toEqual(printRun(texts));
   });
 
   it("deletes remove=0 when a job that kept every backup gets retention rules", () => {

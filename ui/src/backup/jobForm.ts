@@ -68,13 +68,13 @@ export function readJob(job: BackupJob): JobForm {
   );
   const { "keep-all": keepAll, ...rules } = pruneOptions;
   const keepsAll = isOn(keepAll) || job.remove === false || job.remove === 0;
-  const texts = TEXTS.map((name) => [name, String(job[name] ?? "")] as const);
+  const texts = TEXTS.map((name) => [name, textOf(job[name])] as const);
   const flags = FLAGS.map((name) => [name, isOn(job[name]) ? "1" : ""] as const);
   return {
     enabled: Boolean(job.enabled),
     choice: selectionModeOf(job),
     vmids,
-    pool: String(job.pool ?? ""),
+    pool: job.pool ?? "",
     retention: keepsAll ? "all" : Object.keys(rules).length > 0 ? "rules" : "storage",
     rules: Object.keys(rules).length > 0 ? rules : NEW_JOB.rules,
     values: Object.fromEntries([...texts, ...flags, ["remove", keepsAll && !isOn(keepAll) ? "0" : ""]]),
@@ -102,7 +102,7 @@ export function selectionText(
     vmid: chosen.vmid(names),
     pool: chosen.pool(String(job.pool)),
   }[selectionModeOf(job)];
-  return job.node === undefined ? text : chosen.onNode(text, String(job.node));
+  return job.node === undefined ? text : chosen.onNode(text, job.node);
 }
 
 /**
@@ -127,6 +127,7 @@ export function printJob(form: JobForm, before?: JobForm): Parameters {
     before !== undefined && JSON.stringify(selection) === JSON.stringify(selectionOf(before));
   const changed = Object.entries(newSettings).filter(([key, value]) => value !== oldSettings[key]);
   const deleted = Object.keys(oldSettings).filter((key) => !(key in newSettings));
+  if (before?.choice === "exclude" && form.choice === "all") deleted.push("exclude");
   return {
     ...(sameSelection ? {} : selection),
     ...Object.fromEntries(changed),
@@ -142,7 +143,7 @@ export function printRun(job: BackupJob): Parameters {
   return Object.fromEntries(
     options.map(([key, value]) => [
       key,
-      typeof value === "boolean" ? Number(value) : (value as string | number),
+      typeof value === "boolean" || typeof value === "number" ? Number(value) : textOf(value),
     ]),
   );
 }
@@ -167,7 +168,7 @@ const JOB_ONLY_KEYS: ReadonlySet<string> = new Set([
 
 /**
  * Returns the parameters that select the VMs.
- * The server treats them as one setting, so they replace the old selection.
+ * They replace the old selection, except that `all` keeps `exclude`.
  */
 function selectionOf({ choice, vmids, pool }: JobForm): Parameters {
   if (choice === "pool") return { pool };
@@ -190,7 +191,18 @@ function settingsOf({ enabled, retention, rules, values }: JobForm): Record<stri
 }
 
 const isOn = (value: unknown): boolean => value === true || /^(1|on|yes|true)$/.test(String(value));
-const splitList = (text: BackupJob[string]): string[] =>
-  String(text ?? "")
+
+/** Returns a setting as a parameter. The API returns some settings as objects or lists, and Kvorum 0.2 as text. */
+function textOf(value: unknown): string {
+  if (typeof value === "string" || typeof value === "number") return String(value);
+  if (typeof value !== "object" || value === null) return "";
+  if (Array.isArray(value)) return value.join();
+  return Object.entries(value)
+    .map((pair) => pair.join("="))
+    .join();
+}
+
+const splitList = (text: unknown): string[] =>
+  textOf(text)
     .split(/[\s,;]+/)
     .filter(Boolean);

@@ -197,7 +197,7 @@ function backupSteps(
   const enabled = backupJobs.filter((job) => job.enabled);
   const own = enabled.find((job) => covers(job, guest));
   const isFresh = lastBackup?.last !== undefined && !lastBackup.failed && !lastBackup.overdue;
-  if (own) return isFresh || !own.storage ? [] : [{ kind: "backUp", storage: String(own.storage) }];
+  if (own) return isFresh || !own.storage ? [] : [{ kind: "backUp", storage: own.storage }];
   const storage = (
     storages.find(({ name }) => name === choices.storage) ??
     storages.find(({ isLocal }) => !isLocal) ??

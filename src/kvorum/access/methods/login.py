@@ -12,6 +12,7 @@ from kvorum.access.authentication import Authentication
 from kvorum.access.authority import AccessAuthority, capabilities
 from kvorum.access.changes import read_realms
 from kvorum.access.configured_realms import canonical_user_id
+from kvorum.access.edits import no_user
 from kvorum.access.files import names
 from kvorum.access.files.names import UserId
 from kvorum.access.methods.users import require_root_for_root
@@ -322,7 +323,7 @@ async def change_password(ctx: Context, p: NewPassword) -> None:
     await confirm_password(ctx, p.confirmation_password, "confirmation-password")
     user, _, realm = p.userid.rpartition("@")
     if ctx.authority.groups(p.userid) is None:
-        raise KvorumError(f"no such user ('{p.userid}')")
+        raise KvorumError(no_user(p.userid))
     await ctx.service(Realms).get(realm).change_password(user, p.password, ctx.identity.name)
     await end_sessions(ctx.store, p.userid, who=ctx.identity.name)
 
@@ -377,7 +378,7 @@ async def permissions(ctx: Context, p: PermissionsOf) -> dict[str, dict[str, int
     user, _, token = name.partition("!")
     identity = Identity(user=user, token=token or None)
     if ctx.authority.groups(user) is None:
-        raise KvorumError(f"no such user ('{user}')")
+        raise KvorumError(no_user(user))
     authority = _access_authority(ctx.authority)
     if p.path:
         try:

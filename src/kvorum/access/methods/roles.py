@@ -98,14 +98,14 @@ async def read_role(ctx: Context, p: RolePath) -> dict[str, bool]:
 )
 async def update_role(ctx: Context, p: ChangedRole) -> None:
     """Replace a role's privileges, or add to them with 'append'.
-    Without 'privs', the role loses all its privileges. Built-in roles can't be changed.
+    An empty 'privs' removes all privileges. Built-in roles can't be changed.
     """
     if p.append and p.privs is None:
         raise ParameterError({"append": "needs 'privs'"})
 
     def edit(draft: Draft) -> None:
         draft.users = edits.put_role(
-            draft.users, p.roleid, names.unique_values(p.privs), new=False, append=p.append
+            draft.users, p.roleid, names.unique_values(p.privs), new=False, append=p.append or p.privs is None
         )
 
     await change(ctx.store, edit, who=ctx.identity.name)

@@ -12,6 +12,7 @@ from pydantic import Field
 
 from kvorum.access import read_users
 from kvorum.backup.jobs import backup_jobs, coverage
+from kvorum.backup.jobs.settings import structured
 from kvorum.backup.methods.options import CHOOSE_GUESTS, BackupParameters, format_value
 from kvorum.backup.restore_test.isolation import is_test_vm
 from kvorum.backup.vzdump.defaults import BUILT_IN, DEFAULT_STORAGE, DefaultsFile
@@ -28,7 +29,8 @@ from kvorum.tasks.scheduler import FILE, change_jobs
 
 Row = dict[str, object]
 AUDIT, MODIFY = Privilege("/", "Sys.Audit"), Privilege("/", "Sys.Modify")
-_SELECTIONS = ("vmid", "all", "exclude", "pool")
+_SELECTIONS = (("vmid",), ("pool",), ("all", "exclude"))
+"""The settings of each way to select guests."""
 _NUMBERS = frozenset({"bwlimit", "ionice", "lockwait", "maxfiles", "pigz", "stopwait", "zstd"})
 _FLAGS = frozenset({"all", "enabled", "protected", "quiet", "remove", "repeat-missed", "restore-test",
                     "stdexcludes", "stop"})  # fmt: skip
@@ -112,7 +114,8 @@ JobRow = Annotated[
             "enabled": bool,
             "vmid": str | None,
             "exclude": str | None,
-            "exclude-path": str | None,
+            "exclude-path": list[str] | None,
+            **dict.fromkeys(("fleecing", "performance", "prune-backups"), dict[str, int | str] | str | None),
             "digest": str | None,
             "next-run": int | None,
         },
@@ -167,7 +170,9 @@ async def create(ctx: Context, p: CreateParameters) -> None:
 
 @method("PUT", "/cluster/backup/{id}", permission=MODIFY, protected=True)
 async def update(ctx: Context, p: UpdateParameters) -> None:
-    """Change the settings of a backup job. A new selection of guests replaces the old one."""
+    """Change the settings of a backup job. Another way to select guests replaces the old one.
+    'all' keeps the job's 'exclude'.
+    """
     settings = p.settings()
     for name in ("delete", "digest"):
         settings.pop(name, None)
@@ -187,8 +192,9 @@ def _updated(
     ]:
         raise PermissionDenied(f"only root can delete '{forbidden[0]}' of a backup job")
     if coverage.selections(settings):
-        # A new selection of guests replaces the former one.
-        deleted |= {name for name in _SELECTIONS if name not in settings}
+        for names in _SELECTIONS:
+            if not coverage.selections({name: settings[name] for name in names if name in settings}):
+                deleted |= set(names) - settings.keys()
     if conflicts := deleted & settings.keys():
         raise ParameterError(dict.fromkeys(conflicts, "can't be set and deleted at the same time"))
     if "schedule" in deleted:
@@ -272,6 +278,7 @@ def _row(job: Section, defaults: Mapping[str, object]) -> Row:
             row[key] = text not in OFF
         else:
             row[key] = int(text) if key in _NUMBERS and text.isdigit() else text
+    row |= structured(job)
     row |= {"id": job.id, "type": "vzdump", "enabled": enabled(job)}
     try:
         next_run = CalendarEvent.parse(job.options.get("schedule", "")).next_after(datetime.datetime.now())
@@ -284,7 +291,7 @@ def _row(job: Section, defaults: Mapping[str, object]) -> Row:
 
 def _job(ctx: Context, id: str) -> Section:
     if (job := backup_jobs(ctx.store).get(id)) is None:
-        raise KvorumError(f"no such backup job '{id}' in {FILE}")
+        raise KvorumError(f"no such backup job '{id}' in {FILE}: it does not exist")
     return job
 
 

@@ -10,7 +10,7 @@ from kvorum.cli.arguments import Presentation
 from kvorum.cli.failures import CommandFailure
 from kvorum.cli.output.formats import encode
 
-_NO_SETTINGS = frozenset({"type", "digest", "kvorum-trouble"})
+_NO_SETTINGS = frozenset({"type", "digest", "order", "kvorum-trouble"})
 _NAMES = ("sid", "rule", "group")
 """The keys that hold the name of an HA resource, rule or group.
 

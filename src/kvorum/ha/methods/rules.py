@@ -96,7 +96,17 @@ class Change(Update, RulePath):
 
 RuleRow = Annotated[
     Row,
-    Fields({"rule": str, "type": str, "digest": str | None, GROUP: str | None, TROUBLE: str | None}, Create),
+    Fields(
+        {
+            "rule": str,
+            "type": str,
+            "order": int | None,
+            "digest": str | None,
+            GROUP: str | None,
+            TROUBLE: str | None,
+        },
+        Create,
+    ),
 ]
 """A rule's settings."""
 
@@ -108,13 +118,16 @@ async def rules(ctx: Context, p: Rules) -> list[RuleRow]:
     'kvorum-trouble' gives the reason.
 
     Each HA group that contains guests appears as a node rule. 'kvorum-group' gives the group's name.
+    'order' is a rule's position, counted from 1.
     """
     sid = _resource(p.resource) if p.resource else ""
     files = read(ctx.store)
     conflicts = dict(files.constraints(ctx.store.membership.nodes).conflicts)
     return [
-        _row(section) | ({TROUBLE: conflicts[section.id]} if section.id in conflicts else {})
-        for section in (*files.rules.file.sections, *_of_groups(files).values())
+        _row(section)
+        | {"order": order}
+        | ({TROUBLE: conflicts[section.id]} if section.id in conflicts else {})
+        for order, section in enumerate((*files.rules.file.sections, *_of_groups(files).values()), 1)
         if section.id and p.type in (None, section.type) and (not sid or sid in members(section))
     ]
 

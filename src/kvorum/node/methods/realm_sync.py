@@ -207,7 +207,7 @@ def _next_run_time(job: Section) -> float | None:
 
 def _job(ctx: Context, id: str) -> Section:
     if (job := jobs_of_type(ctx.store, TYPE).get(id)) is None:
-        raise KvorumError(f"no such realm-sync job '{id}' in {FILE}")
+        raise KvorumError(f"no such realm-sync job '{id}' in {FILE}: it does not exist")
     return job
 
 

@@ -285,7 +285,7 @@ def job_row(ctx: Context, id: str) -> Row:
     for row in rows(ctx.store):
         if row["id"] == id and ctx.allowed(f"/vms/{row['guest']}", "VM.Audit"):
             return row
-    raise KvorumError(f"no such replication job '{id}' in {FILE}")
+    raise KvorumError(f"no such replication job '{id}' in {FILE}: it does not exist")
 
 
 def _number(text: str) -> float | str:

@@ -276,7 +276,7 @@ def _status(ctx: Context, row: Row) -> Row:
     # Clients take a job without an error for a good one.
     if "pid" not in runs and state is not None and (not state.usable or state.neglect in NO_RUNS):
         runs.setdefault("error", state.text())
-    return {**row, "vmtype": "qemu", **runs, **_replica_fields(state)}
+    return {**row, "vmtype": "qemu", "fail_count": 0, "duration": 0, **runs, **_replica_fields(state)}
 
 
 def _replica_fields(state: Freshness | None) -> Row:
