@@ -37,6 +37,7 @@ from kvorum.access.tickets import (
     user_ticket,
     verified_nonce,
 )
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import AuthenticationError
 from kvorum.interface import Identity
 
@@ -117,9 +118,9 @@ class Authentication:
             return None
         user = self.ticket_user(credentials.ticket)
         if user is None:
-            raise AuthenticationError(INVALID_TICKET)
+            raise AuthenticationError(INVALID_TICKET).because(ErrorCode.SESSION_EXPIRED)
         if modifies and not csrf_valid(self._keys.csrf_secret, user, credentials.csrf, self._clock()):
-            raise AuthenticationError(INVALID_CSRF)
+            raise AuthenticationError(INVALID_CSRF).because(ErrorCode.SESSION_EXPIRED)
         return Identity(user=user, address=address)
 
     def still_valid(self, credentials: Credentials, identity: Identity) -> bool:

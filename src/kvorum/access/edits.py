@@ -15,6 +15,7 @@ from kvorum.access.files.names import fits_in_list
 from kvorum.access.files.user_cfg import Grant, Group, Pool, Role, Token, User, UserConfig
 from kvorum.access.rights.privileges import PRIVILEGES
 from kvorum.access.rights.roles import BUILT_IN, all_roles
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import Conflict, KvorumError, ParameterError
 from kvorum.interface import ROOT
 
@@ -24,7 +25,7 @@ T = TypeVar("T")
 def add_user(config: UserConfig, name: str, user: User, groups: Iterable[str]) -> UserConfig:
     """Add a user, and make it a member of ``groups``."""
     if name in config.users:
-        raise Conflict(f"user '{name}' already exists")
+        raise Conflict(f"user '{name}' already exists").because(ErrorCode.NAME_TAKEN, name=name)
     return set_groups(replace(config, users={**config.users, name: user}), name, groups)
 
 
@@ -86,7 +87,7 @@ def remove_token(config: UserConfig, user: str, name: str) -> UserConfig:
 def put_group(config: UserConfig, name: str, comment: str | None, *, new: bool) -> UserConfig:
     """Create a group, or set its comment."""
     if new and name in config.groups:
-        raise Conflict(f"group '{name}' already exists")
+        raise Conflict(f"group '{name}' already exists").because(ErrorCode.NAME_TAKEN, name=name)
     group = Group() if new else require_group(config, name)
     if comment is not None:
         group = replace(group, comment=comment)
@@ -122,7 +123,7 @@ def put_role(
     if name in BUILT_IN:
         raise Conflict(f"role '{name}' is built in and can't be changed; create your own role")
     if new and name in config.roles:
-        raise Conflict(f"role '{name}' already exists")
+        raise Conflict(f"role '{name}' already exists").because(ErrorCode.NAME_TAKEN, name=name)
     role = Role() if new else config.roles.get(name)
     if role is None:
         raise KvorumError(f"role '{name}' does not exist")
@@ -165,7 +166,7 @@ def put_pool(config: UserConfig, name: str, comment: str | None, *, new: bool) -
     """Create a pool, or set its comment."""
     parent = name.rpartition("/")[0]
     if new and name in config.pools:
-        raise Conflict(f"pool '{name}' already exists")
+        raise Conflict(f"pool '{name}' already exists").because(ErrorCode.NAME_TAKEN, name=name)
     if new and parent and parent not in config.pools:
         raise KvorumError(f"parent pool '{parent}' does not exist")
     pool = Pool() if new else require_pool(config, name)
@@ -241,7 +242,9 @@ def remove_pool(config: UserConfig, name: str) -> UserConfig:
     """Remove an empty pool and the permissions on it."""
     pool = require_pool(config, name)
     if pool.vms or pool.storages or any(other.startswith(f"{name}/") for other in config.pools):
-        raise Conflict(f"pool '{name}' is not empty; remove its members and the pools in it first")
+        raise Conflict(f"pool '{name}' is not empty; remove its members and the pools in it first").because(
+            ErrorCode.POOL_NOT_EMPTY, pool=name
+        )
     grants = frozenset(g for g in config.grants if g.path != f"/pool/{name}")
     return replace(config, pools=_without(config.pools, name), grants=grants)
 

@@ -7,6 +7,7 @@ KvorumError
 
 from __future__ import annotations
 
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError
 
 
@@ -16,3 +17,5 @@ class BackupError(KvorumError):
 
 class DamagedArchive(BackupError):
     """A file is not a VMA archive, or is damaged or incomplete. The message says what is wrong with it."""
+
+    default_code = ErrorCode.BACKUP_DAMAGED

@@ -11,6 +11,7 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 
 from kvorum.cluster.link_options import Link, addresses
+from kvorum.core.error_codes import Cause, ErrorCode
 from kvorum.corosync import Configuration, ConfiguredNode
 
 JOIN_API_VERSION = 1
@@ -90,6 +91,17 @@ def join_refusals(facts: HostFacts, links: Mapping[int, Link], *, keep_guests: b
     if facts.corosync_running:
         refusals.append("corosync is already running: is this node part of a cluster?")
     return refusals + _link_refusals(facts, links)
+
+
+def guests_cause(facts: HostFacts, *, keep_guests: bool) -> Cause | None:
+    """Returns the cause of a refused join, if this node's guests are among the reasons."""
+    if facts.configuration_present:
+        return None  # no change of the guests would help
+    if keep_guests and facts.running:
+        return ErrorCode.JOIN_GUESTS_RUNNING.cause(vmids=", ".join(facts.running))
+    if facts.guests and not keep_guests:
+        return ErrorCode.JOIN_HAS_GUESTS.cause(guests=", ".join(facts.guests))
+    return None
 
 
 def clock_refusals(peer: str, ahead_s: float | None) -> list[str]:

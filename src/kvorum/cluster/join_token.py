@@ -22,6 +22,7 @@ from dataclasses import asdict, dataclass, field, replace
 
 import msgspec
 
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import AuthenticationError, ParameterError
 
 FILE = "priv/join-tokens.json"
@@ -137,16 +138,16 @@ class Tokens:
         if record is None:
             raise AuthenticationError(
                 "this join token is not valid for this cluster; create a new one with 'pvecm token'"
-            )
+            ).because(ErrorCode.JOIN_TOKEN_INVALID)
         if record.node and record.node != node:
             raise AuthenticationError(
                 f"this join token was used by node '{record.node}' at {_time(record.used)}; each token is "
                 "for one node, so create a new one with 'pvecm token'"
-            )
+            ).because(ErrorCode.JOIN_TOKEN_INVALID)
         if record.expires <= now:
             raise AuthenticationError(
                 f"this join token expired at {_time(record.expires)}; create a new one with 'pvecm token'"
-            )
+            ).because(ErrorCode.JOIN_TOKEN_INVALID)
         return record
 
     def check_allowing_used(self, secret: str, now: float) -> TokenRecord:

@@ -24,6 +24,7 @@ from kvorum.cluster.admission import (
 from kvorum.cluster.qdevice.local import LocalDevice
 from kvorum.cluster.reachability import Ring, reach_refusals, silent_links
 from kvorum.cluster.remote import PORT, RemoteNode
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import Conflict, KvorumError
 from kvorum.core.paths import Paths
 
@@ -43,6 +44,8 @@ async def check_cluster(
     """
     version, rows = await _information(remote, secret)
     refusals = clock_refusals(remote.host, remote.clock_ahead_s)
+    seconds = round(abs(remote.clock_ahead_s or 0))
+    cause = ErrorCode.JOIN_CLOCKS_DIFFER.cause(host=remote.host, seconds=seconds) if refusals else None
     if isinstance(version, int) and version != JOIN_API_VERSION:
         refusals.append(
             f"{remote.host} uses version {version} of the join protocol, this node uses version "
@@ -54,6 +57,7 @@ async def check_cluster(
     # If this node is listed but has no certificate, its earlier join was interrupted and may be repeated.
     if not force and any(row.get("name") == node and row.get("pve_fp") for row in rows):
         refusals.append(f"the cluster already has a node '{node}'; rename this node first")
+        cause = ErrorCode.JOIN_NAME_TAKEN.cause(node=node)
     rings = {str(row.get("name")): _ring(row) for row in rows}
     others = {name: ring for name, ring in rings.items() if name != node}
     refusals += address_refusals(others, addresses)
@@ -63,7 +67,7 @@ async def check_cluster(
     elif not refusals:
         refusals += reach_refusals(addresses, others, await silent_links(addresses, others))
     if refusals:
-        raise Conflict(format_refusals(refusals))
+        raise Conflict(format_refusals(refusals)).with_cause(cause)
 
 
 async def cluster_guests(remote: RemoteNode, node: str, secret: str | None) -> dict[str, str]:

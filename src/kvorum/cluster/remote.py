@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import hashlib
 import re
 import socket
@@ -16,6 +17,7 @@ import aiohttp
 
 from kvorum.cluster.certificates import format_fingerprint
 from kvorum.core.connection_errors import describe
+from kvorum.core.error_codes import Cause, ErrorCode, read_cause
 from kvorum.core.errors import AuthenticationError, KvorumError, Unreachable
 
 PORT = 8006
@@ -90,7 +92,9 @@ class RemoteNode:
             ) as response:
                 self._compare_clocks(response.headers.get("Date", ""))
                 if response.status == 401:
-                    raise AuthenticationError(f"{self.host}: {response.reason}")
+                    raise AuthenticationError(f"{self.host}: {response.reason}").with_cause(
+                        await _token_refusal(response)
+                    )
                 body = await response.json(content_type=None) if response.status < 600 else {}
                 if response.status != 200:
                     raise KvorumError(f"{self.host}: {_error_message(body, response.reason)}")
@@ -100,6 +104,8 @@ class RemoteNode:
                 f"{self.host} has an unexpected certificate: its fingerprint is "
                 f"{format_fingerprint(error.got)} instead of {self._fingerprint}; compare it with "
                 "'pvenode cert info' on that node"
+            ).because(
+                ErrorCode.JOIN_WRONG_FINGERPRINT, host=self.host, fingerprint=format_fingerprint(error.got)
             ) from None
         except (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError) as error:
             raise _cannot_connect(self.host, self._port, error) from None
@@ -110,7 +116,9 @@ class RemoteNode:
         try:
             answer = await self.call("POST", "/access/ticket", {"username": "root@pam", "password": password})
         except AuthenticationError:
-            raise AuthenticationError(f"{self.host} refuses the password of root@pam") from None
+            raise AuthenticationError(f"{self.host} refuses the password of root@pam").because(
+                ErrorCode.JOIN_WRONG_PASSWORD, host=self.host
+            ) from None
         if not isinstance(answer, dict) or not {"ticket", "CSRFPreventionToken"} <= answer.keys():
             raise KvorumError(f"{self.host} did not answer the login with a ticket")
         self._headers = {
@@ -125,11 +133,20 @@ class RemoteNode:
             self.clock_ahead_s = None
 
 
+async def _token_refusal(response: aiohttp.ClientResponse) -> Cause | None:
+    """Returns the cause of a 401 if it is about a join token. Other causes would blame this node."""
+    with contextlib.suppress(ValueError, AttributeError, aiohttp.ClientError):
+        cause = read_cause((await response.json(content_type=None)).get("cause"))
+        if cause == ErrorCode.JOIN_TOKEN_INVALID.cause():
+            return cause
+    return None
+
+
 def _cannot_connect(host: str, port: int, error: Exception) -> Unreachable:
     return Unreachable(
         f"can't connect to {host}:{port}: {describe(error)}; check the address, and that Kvorum runs there "
         f"and its firewall allows TCP port {port}"
-    )
+    ).because(ErrorCode.JOIN_UNREACHABLE, host=host, port=port)
 
 
 def _keepalive_socket(info: aiohttp.AddrInfoType) -> socket.socket:

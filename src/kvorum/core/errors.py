@@ -13,13 +13,22 @@
 
 ``code`` is the HTTP status of the API's answer. The first line of the message (at most 1,000 bytes) becomes
 the HTTP reason phrase, and the body contains the whole message.
+
+``cause`` is the stable code by which clients recognize an error (``core/error_codes.py``). It is optional.
 """
 
 from __future__ import annotations
 
+import errno
+import os
+import re
 from collections.abc import Collection, Mapping
 from enum import StrEnum
-from typing import Self
+from typing import ClassVar, Self
+
+from kvorum.core.error_codes import Cause, ErrorCode
+
+_MISSING_PRIVILEGE = re.compile(r"Permission check failed \((/[^\s,]*), ([\w.|]+)(\)| or )")
 
 
 class Failure(StrEnum):
@@ -38,6 +47,28 @@ class KvorumError(Exception):
 
     code: int = 500
     failure: Failure = Failure.NOT_HERE
+    default_code: ClassVar[ErrorCode | None] = None
+    """The code of all errors of this class that get no other one. It must have no values."""
+    _cause: Cause | None = None
+
+    @property
+    def cause(self) -> Cause | None:
+        """The error's code and values, if it has any."""
+        if self._cause is not None:
+            return self._cause
+        if self.default_code is not None:
+            return self.default_code.cause()
+        # QEMU and other programs report a full disk only as text.
+        return ErrorCode.NO_SPACE.cause() if os.strerror(errno.ENOSPC) in str(self) else None
+
+    def because(self, code: ErrorCode, /, **values: str | int) -> Self:
+        """Set the error's code and values, and return the error. The values never contain a secret."""
+        return self.with_cause(code.cause(**values))
+
+    def with_cause(self, cause: Cause | None) -> Self:
+        """Take over the cause of another error, if it has one, and return this error."""
+        self._cause = cause or self._cause
+        return self
 
     def meaning(self, failure: Failure) -> Self:
         """Set the kind of failure, and return the error."""
@@ -46,14 +77,30 @@ class KvorumError(Exception):
 
 
 class ParameterError(KvorumError):
-    """One or more parameters are wrong. ``errors`` maps each parameter's name to its error message."""
+    """One or more parameters are wrong. ``errors`` maps each parameter's name to its error message.
+
+    ``causes`` has the codes of those messages that have one. ``because`` gives all parameters the same code.
+    """
 
     code = 400
     failure = Failure.NEVER
 
-    def __init__(self, errors: Mapping[str, str], message: str = "Parameter verification failed.") -> None:
+    def __init__(
+        self,
+        errors: Mapping[str, str],
+        message: str = "Parameter verification failed.",
+        *,
+        causes: Mapping[str, Cause | None] | None = None,
+    ) -> None:
         super().__init__(message)
         self.errors: dict[str, str] = dict(errors)
+        self.causes = {name: cause for name, cause in (causes or {}).items() if cause and name in errors}
+        self._cause = ErrorCode.INVALID_PARAMETERS.cause() if errors else None
+
+    def with_cause(self, cause: Cause | None) -> Self:
+        if cause is not None:
+            self.causes = dict.fromkeys(self.errors, cause)
+        return self
 
     def __str__(self) -> str:
         lines = [str(self.args[0]), *(f"{name}: {text}" for name, text in self.errors.items())]
@@ -65,12 +112,22 @@ class AuthenticationError(KvorumError):
 
     code = 401
 
+    def __init__(self, message: str) -> None:
+        super().__init__(message)
+        if message == "authentication failure":  # all failed logins must look the same, also in their code
+            self.because(ErrorCode.LOGIN_FAILED)
+
 
 class PermissionDenied(KvorumError):
     """The caller lacks a privilege. The message is like ``Permission check failed (/path, Priv)``."""
 
     code = 403
     failure = Failure.NEVER
+
+    def __init__(self, message: str) -> None:
+        super().__init__(message)
+        if match := _MISSING_PRIVILEGE.match(message):  # clients parse this form, so it can't change
+            self.because(ErrorCode.PRIVILEGE_MISSING, path=match[1], privileges=match[2])
 
 
 class NotImplementedHere(KvorumError):
@@ -82,12 +139,14 @@ class NotImplementedHere(KvorumError):
 class NoQuorum(KvorumError):
     """The node is not in a quorate partition, so nothing can be changed."""
 
+    default_code = ErrorCode.NO_QUORUM
     failure = Failure.TRY_AGAIN
 
 
 class OutcomeUnknown(KvorumError):
     """A change was sent, but it is unknown whether it took effect. Check before trying again."""
 
+    default_code = ErrorCode.OUTCOME_UNKNOWN
     failure = Failure.TRY_AGAIN
 
 

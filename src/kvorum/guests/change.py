@@ -18,6 +18,7 @@ import logging
 from collections.abc import Callable, Iterable, Mapping, Set
 from dataclasses import dataclass, field, replace
 
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.ids import VolumeId
 from kvorum.guests.cloudinit import CloudInit
@@ -27,7 +28,7 @@ from kvorum.guests.config.boot import boot_order_for_new_disk
 from kvorum.guests.config.devices import STATE_DISKS, parse_size, render_size
 from kvorum.guests.config.drives import is_cloudinit, is_disk_key, owned
 from kvorum.guests.config.references import replaced
-from kvorum.guests.errors import GuestError, GuestLocked, QmpRefused, RemovalRequested
+from kvorum.guests.errors import GuestError, QmpRefused, RemovalRequested
 from kvorum.guests.gate import Kind, Operation, Origin, locked
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.qemu import block_nodes
@@ -228,7 +229,7 @@ class Changes:
             released = await hotplug.missing_devices(config)
             for key in sorted(released & _pending_or_unplugging(config, guest)):
                 if config.lock:
-                    raise GuestLocked(locked(guest.vmid, config.lock))
+                    raise locked(guest.vmid, config.lock)
                 after = await self._apply_setting(guest, config, key, late=True)
                 config = await self._save_hotplugged(guest, config, after, key, "root@pam")
                 log.info("VM %d: %s: the guest has released the device", guest.vmid, key)
@@ -314,7 +315,7 @@ def _check_protection(config: GuestConfig, options: ConfigChange) -> None:
             raise GuestError(
                 f"can't remove {key} of VM {config.vmid} - protection mode enabled; run 'qm set "
                 f"{config.vmid} --protection 0' first"
-            )
+            ).because(ErrorCode.GUEST_PROTECTED, vmid=config.vmid)
 
 
 def _check_revert(config: GuestConfig, unplugging: Set[str]) -> None:

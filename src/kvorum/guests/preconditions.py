@@ -38,7 +38,7 @@ async def check_drives(storages: Storages, settings: Mapping[str, str]) -> None:
 
     Raises ``ParameterError`` with a message for each invalid drive.
     """
-    errors = {}
+    errors, causes = {}, {}
     for key, value in settings.items():
         if is_disk_key(key):
             try:
@@ -47,9 +47,9 @@ async def check_drives(storages: Storages, settings: Mapping[str, str]) -> None:
             except TimeoutError:
                 continue
             except KvorumError as error:
-                errors[key] = str(error)
+                errors[key], causes[key] = str(error), error.cause
     if errors:
-        raise ParameterError(errors)
+        raise ParameterError(errors, causes=causes)
 
 
 async def _check_drive(storages: Storages, disk: Disk) -> None:

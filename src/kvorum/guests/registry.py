@@ -10,6 +10,7 @@ import contextlib
 import re
 from collections.abc import Collection, Mapping, Sequence
 
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import Conflict, KvorumError
 from kvorum.core.memo import MemoEach
 from kvorum.guests import disk_ids
@@ -88,12 +89,17 @@ class Registry:
         if file is None:
             owner = self.owner(vmid)
             where = f"VM {vmid} is on node '{owner}'" if owner else f"no node has a VM {vmid}"
+            cause = (
+                ErrorCode.GUEST_MOVED.cause(vmid=vmid, node=owner)
+                if owner
+                else ErrorCode.GUEST_MISSING.cause(vmid=vmid)
+            )
             if owner in {*self.store.membership.nodes} - {*self.store.membership.online}:
                 where += (
                     f", which is offline; 'pvesr copies {vmid}' lists the copies from which 'pvesr recover' "
                     "can start it"
                 )
-            raise GuestError(f"Configuration file '{path}' does not exist: {where}")
+            raise GuestError(f"Configuration file '{path}' does not exist: {where}").with_cause(cause)
         return file
 
     def exists(self, vmid: int) -> bool:
@@ -134,7 +140,9 @@ class Registry:
     async def create(self, config: GuestConfig, who: str) -> None:
         """Write a new guest's configuration. Raises ``Conflict`` if any node uses the id."""
         if owner := self.owner(config.vmid):
-            raise Conflict(f"VM {config.vmid} already exists on node '{owner}'")
+            raise Conflict(f"VM {config.vmid} already exists on node '{owner}'").because(
+                ErrorCode.GUEST_ID_TAKEN, vmid=config.vmid, node=owner
+            )
         ids = disk_ids.following(self.store, None, config)
         await self._write(config, Expect(self.path(config.vmid), None), who, ids)
 

@@ -14,6 +14,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 from typing import TypeVar
 
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError
 from kvorum.ha import config, status_file
 from kvorum.ha.config import GROUPS, RESOURCES, RULES, HaFile
@@ -129,7 +130,9 @@ def require_armed(store: Store, action: str) -> None:
     order in the error message, for example ``move vm:100``.
     """
     if read_status(store).disarm is not None and not is_arm_pending(store):
-        raise KvorumError(f"Can't {action} while HA is disarmed; run 'ha-manager crm-command arm-ha' first.")
+        raise KvorumError(
+            f"Can't {action} while HA is disarmed; run 'ha-manager crm-command arm-ha' first."
+        ).because(ErrorCode.HA_DISARMED)
 
 
 async def queue_order(store: Store, order: Order, *, who: str) -> None:

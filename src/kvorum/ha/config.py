@@ -17,6 +17,7 @@ from dataclasses import dataclass, replace
 from typing import Generic, TypeVar
 
 from kvorum.core import ids, property_string
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError
 from kvorum.core.plain_text import visible
 from kvorum.core.sections import Problem, Section, SectionFile, duplicate_problem
@@ -78,7 +79,9 @@ class HaFile:
         file = self.file.with_section(type, id, options)
         new = file.sections[-1]
         if any(self._name(section) == self._name(new) for section in self.file.sections):
-            raise KvorumError(f"'{self._name(new)}' is already in {self.path}")
+            raise KvorumError(f"'{self._name(new)}' is already in {self.path}").because(
+                ErrorCode.NAME_TAKEN, name=self._name(new)
+            )
         return self._checked(file, new, options)
 
     def changed(self, name: str, settings: Mapping[str, str], delete: Collection[str] = ()) -> HaFile:

@@ -15,6 +15,7 @@ from collections.abc import Callable, Collection, Mapping
 
 from kvorum.cluster.fencing import Fencing
 from kvorum.core.background import cancelled_on_exit
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import Conflict, Failure, KvorumError
 from kvorum.core.memo import Memo
 from kvorum.guests.gate import Kind, Operation, Origin, Participant
@@ -85,12 +86,12 @@ class ManagedGuests(Participant, Fencing):
             raise Conflict(
                 f"VM {vmid} is managed by HA. Remove it from HA first (ha-manager remove vm:{vmid}), or "
                 "destroy it with --purge."
-            )
+            ).because(ErrorCode.HA_MANAGES_GUEST, vmid=vmid)
         if kind is Kind.TEMPLATE:
             raise Conflict(
                 f"VM {vmid} is managed by HA, so it can't become a template; remove it from HA first "
                 f"(ha-manager remove vm:{vmid})"
-            )
+            ).because(ErrorCode.HA_MANAGES_GUEST, vmid=vmid)
         if operation.starts_from and self._record_if_managed(vmid) is not None:
             raise Conflict(
                 f"snapshot '{operation.starts_from}' includes memory, so a rollback would start VM {vmid}, "
@@ -201,7 +202,9 @@ class ManagedGuests(Participant, Fencing):
             order = Move(State.MIGRATE, operation.target)
             move = await ask_to_move(store, sid, order, who=who)
             if move.blocking:
-                raise KvorumError(move.refusal)
+                raise KvorumError(move.refusal).because(
+                    ErrorCode.HA_CANNOT_MOVE, vmid=operation.vmid, node=operation.target
+                )
             for partner in move.companions:
                 log.line(f"{partner} moves to {operation.target} too, because a rule keeps them together.")
             if move.caution:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, replace
 
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import Failure, KvorumError
 from kvorum.ha import config
 from kvorum.ha.changes import COMMANDS, Draft, queue_order, read, read_status
@@ -71,21 +72,27 @@ def refuse_in_error(sid: str, record: ManagerStatus) -> None:
     """Raise ``KvorumError`` if a resource is in the state ``error``, in which HA ignores all orders."""
     if (status := record.resources.get(sid)) is not None and status.state is State.ERROR:
         cause = f" ({status.error})" if status.error else ""
-        raise KvorumError(
-            f"HA stopped trying to run {sid} after an error{cause}. Find out why it failed, then disable it "
-            f"(ha-manager set {sid} --state disabled) and start it again."
-        ).meaning(Failure.NEVER)
+        raise (
+            KvorumError(
+                f"HA stopped trying to run {sid} after an error{cause}. Find out why it failed, then "
+                f"disable it (ha-manager set {sid} --state disabled) and start it again."
+            )
+            .meaning(Failure.NEVER)
+            .because(ErrorCode.HA_GAVE_UP, vmid=vmid_of(sid))
+        )
 
 
 def _check_target(store: Store, sid: str, target: str, record: ManagerStatus) -> None:
     if not store.membership.is_online(target):
-        raise KvorumError(f"{sid} can't move to {target}, because that node is offline.")
+        raise KvorumError(f"{sid} can't move to {target}, because that node is offline.").because(
+            ErrorCode.NODE_OFFLINE, node=target
+        )
     queue = store.read(COMMANDS)  # an order in the queue may end the maintenance
     if target in record.maintenance and not (queue and queue.data):
         raise KvorumError(
             f"{sid} can't move to {target}, because that node is in maintenance. End it first: "
             f"ha-manager crm-command node-maintenance disable {target}"
-        )
+        ).because(ErrorCode.NODE_IN_MAINTENANCE, node=target)
 
 
 def _check_fit(facts: GuestFacts, sid: str, move: Move, record: ManagerStatus) -> None:
@@ -100,7 +107,9 @@ def _check_fit(facts: GuestFacts, sid: str, move: Move, record: ManagerStatus) -
         if runs and not live:
             obstacle = obstacle or facts.fits.start_obstacle(vmid_of(sid), file, move.target)
         if obstacle:
-            raise KvorumError(f"{sid} can't move to {move.target}. {obstacle}")
+            raise KvorumError(f"{sid} can't move to {move.target}. {obstacle}").because(
+                ErrorCode.HA_CANNOT_MOVE, vmid=vmid_of(sid), node=move.target
+            )
 
 
 def _moves_back(

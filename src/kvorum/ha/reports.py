@@ -17,6 +17,7 @@ from typing import TypeVar
 
 import msgspec
 
+from kvorum.core.error_codes import Cause, ErrorCode
 from kvorum.core.errors import Failure, KvorumError
 from kvorum.ha.model import NOTHING, Mode, Resource, Result, Usage
 from kvorum.ha.waits import Wait
@@ -91,12 +92,14 @@ class Waiver(msgspec.Struct, frozen=True):
     """The nodes whose leaving was the cause. This may be the node itself."""
 
 
-class FailedJob(msgspec.Struct, frozen=True):
+class FailedJob(msgspec.Struct, frozen=True, omit_defaults=True):
     """Says why an LRM could not start, stop or move a guest."""
 
     failure: str
     """A ``Failure``, or an unknown value from a later version of Kvorum."""
     reason: str
+    cause: Cause | None = None
+    """The error's code. Only the LRM's own node knows it."""
 
 
 class LrmReport(msgspec.Struct, frozen=True):
@@ -174,7 +177,7 @@ def require_daemons(store: Store) -> None:
         raise KvorumError(
             "No HA daemon runs in the cluster, so no node would follow the order. "
             f"Run on every node: {ENABLE}"
-        )
+        ).because(ErrorCode.HA_OFF)
 
 
 def _reports(store: Store, key: str, kind: type[_Report]) -> dict[str, _Report]:

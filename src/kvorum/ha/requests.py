@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import Failure, KvorumError
 from kvorum.ha.agent import Action, Job
 from kvorum.ha.model import MOVING, Move, Request, State, Status
@@ -84,7 +85,7 @@ def _has_moved(progress: Progress, status: Status, target: str) -> bool:
         if job.uid == status.uid or (failed is not None and is_under_way):
             return False
         if failed is not None:
-            raise KvorumError(failed.reason).meaning(Failure(failed.failure))
+            raise KvorumError(failed.reason).with_cause(failed.cause).meaning(Failure(failed.failure))
         return True
     if status.state is not State.ERROR and (status.order is not None or status.state in MOVING):
         return False
@@ -106,8 +107,13 @@ def _has_succeeded(progress: Progress, action: Action) -> bool:
 
 def _gave_up(progress: Progress, verb: str) -> KvorumError:
     failed = progress.reported or next((bad for _, bad in reversed(progress.ended) if bad), None)
-    return KvorumError(
-        f"HA could not {verb} {progress.sid}: {failed.reason if failed else 'see the log of its task'}; fix "
-        f"the cause, then disable the resource (ha-manager set {progress.sid} --state disabled)"
-        + (" and start it again" if verb == "start" else "")
-    ).meaning(Failure.NEVER)
+    reason = failed.reason if failed else "see the log of its task"
+    return (
+        KvorumError(
+            f"HA could not {verb} {progress.sid}: {reason}; fix "
+            f"the cause, then disable the resource (ha-manager set {progress.sid} --state disabled)"
+            + (" and start it again" if verb == "start" else "")
+        )
+        .meaning(Failure.NEVER)
+        .because(ErrorCode.HA_GAVE_UP, vmid=int(progress.sid.partition(":")[2]))
+    )

@@ -17,8 +17,10 @@ import msgspec
 from pydantic import ValidationError
 from pydantic_core import ErrorDetails
 
+from kvorum.core.error_codes import Cause, ErrorCode
 from kvorum.core.errors import ParameterError
 from kvorum.interface.declare import Parameters
+from kvorum.interface.formats import InvalidSchedule
 
 Pairs: TypeAlias = Sequence[tuple[str, str]]
 
@@ -140,7 +142,9 @@ class Decoder:
             name: f"the value is empty; to remove the setting, send delete={name}" for name in blank
         }
         if other_errors or not blank or self._has_delete:
-            raise ParameterError(_error_messages(other_errors) | (delete_hints if self._has_delete else {}))
+            messages = _error_messages(other_errors) | (delete_hints if self._has_delete else {})
+            causes = {_name(error): _cause(error) for error in reversed(other_errors)}
+            raise ParameterError(messages, causes=causes)
         # The only errors are empty values of optional parameters, such as numbers. Treat these as omitted.
         return self.decode(path_values, [(name, text) for name, text in pairs if name not in blank])
 
@@ -185,9 +189,24 @@ def _is_sequence(annotation: object) -> bool:
 def _error_messages(errors: Iterable[ErrorDetails]) -> dict[str, str]:
     messages: dict[str, str] = {}
     for error in errors:
-        name = str(error["loc"][0]) if error["loc"] else "parameters"
-        messages.setdefault(name, _error_message(error))
+        messages.setdefault(_name(error), _error_message(error))
     return messages
+
+
+def _name(error: ErrorDetails) -> str:
+    return str(error["loc"][0]) if error["loc"] else "parameters"
+
+
+def _cause(error: ErrorDetails) -> Cause | None:
+    context = error.get("ctx", {})
+    match error["type"]:
+        case "missing":
+            return ErrorCode.PARAMETER_MISSING.cause()
+        case "greater_than_equal":
+            return ErrorCode.TOO_SMALL.cause(minimum=str(context.get("ge")))
+        case "less_than_equal":
+            return ErrorCode.TOO_LARGE.cause(maximum=str(context.get("le")))
+    return ErrorCode.INVALID_SCHEDULE.cause() if isinstance(context.get("error"), InvalidSchedule) else None
 
 
 def _error_message(error: ErrorDetails) -> str:

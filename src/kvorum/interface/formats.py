@@ -73,8 +73,15 @@ TextList = Annotated[tuple[str, ...], BeforeValidator(_split_each)]
 """A ``-list`` parameter: ``a,b;c d`` becomes ``("a", "b", "c", "d")``."""
 
 
+class InvalidSchedule(ValueError):
+    """A parameter is not a calendar event."""
+
+
 def _schedule(text: str) -> str:
-    calendar_event.CalendarEvent.parse(text)
+    try:
+        calendar_event.CalendarEvent.parse(text)
+    except ValueError as error:
+        raise InvalidSchedule(str(error)) from None
     return text
 
 

@@ -13,6 +13,7 @@ from collections import Counter
 from collections.abc import Iterable, Mapping
 from typing import Any
 
+from kvorum.core.error_codes import ErrorCode
 from kvorum.interface.declare import Method, Where
 from kvorum.interface.requirements import (
     AllOf,
@@ -62,11 +63,28 @@ _FAILURE: Schema = {
             "additionalProperties": {"type": "string"},
             "description": "An error message for each invalid parameter.",
         },
+        "cause": {"$ref": "#/components/schemas/ErrorCause"},
+        "causes": {
+            "type": "object",
+            "additionalProperties": {"$ref": "#/components/schemas/ErrorCause"},
+            "description": "The cause for each invalid parameter whose error has a code.",
+        },
         "incident": {
             "type": "string",
             "description": "For an unexpected error, the id under which the daemon logged it.",
         },
     },
+}
+
+_ERROR_CAUSE: Schema = {
+    "type": "object",
+    "description": "The stable code of an error, and its names and numbers. Later versions may add codes.",
+    "required": ["code", "values"],
+    "properties": {
+        "code": {"type": "string"},
+        "values": {"type": "object", "additionalProperties": {"type": ["string", "integer"]}},
+    },
+    "x-codes": {code.code: {"meaning": code.meaning, "values": list(code.value_names)} for code in ErrorCode},
 }
 
 _SECURITY: Schema = {
@@ -107,7 +125,7 @@ def document(methods: Iterable[Method], version: str, events: Mapping[str, objec
         "servers": [{"url": "/api2/json"}],
         "paths": dict(sorted(paths.items())),
         "components": {
-            "schemas": {"Failure": _FAILURE, **of_events},
+            "schemas": {"ErrorCause": _ERROR_CAUSE, "Failure": _FAILURE, **of_events},
             "responses": {
                 f"Refusal{code}": {
                     "description": text,

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import AuthenticationError, PermissionDenied
 from kvorum.interface.declare import Authority, Identity
 from kvorum.interface.formats import split_list
@@ -53,10 +54,11 @@ def authorise(
     if isinstance(requirement, Anyone):
         return
     if identity is None:
-        raise AuthenticationError("No ticket")
+        raise AuthenticationError("No ticket").because(ErrorCode.SESSION_EXPIRED)
     reason = _denial_reason(requirement, identity, authority, values)
     if reason is not None:
-        raise PermissionDenied(f"Permission check failed ({reason})")
+        error = PermissionDenied(f"Permission check failed ({reason})")
+        raise error.because(ErrorCode.ROOT_ONLY) if isinstance(requirement, RootOnly) else error
 
 
 def _denial_reason(

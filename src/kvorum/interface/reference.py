@@ -8,6 +8,27 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+_ERRORS_LINK = "\nThe common errors have [codes](errors.md)."
+_ERRORS_INTRODUCTION = """# Error codes
+
+The answer to a failed request has the error's text in `message`. A common error also has a stable code in
+`cause`:
+
+```json
+{"data": null, "message": "VM 100 not running\\n",
+ "cause": {"code": "guest-not-running", "values": {"vmid": 100}}}
+```
+
+If parameters are wrong, `errors` has a text for each of them, and `causes` has the codes of those texts. A
+failed task has `cause` in its status, in the task lists, and in the event `end` of its log.
+
+Show `message` if the code is missing or unknown to you. A node with Kvorum 0.2 sends no codes, and later
+versions may add some.
+
+| code | values | meaning |
+|---|---|---|
+"""
+
 
 def pages(document: Mapping[str, Any]) -> dict[str, str]:
     """Returns the pages by file name: one for each top-level API path, and the index ``README.md``."""
@@ -24,9 +45,18 @@ def pages(document: Mapping[str, Any]) -> dict[str, str]:
     files["README.md"] = (
         "# The API\n\n`python -m kvorum.cli.generate` generates these pages from the source code, so don't "
         "edit them. Every node serves this reference as web pages at `/api2/html/`, and as an OpenAPI 3.1 "
-        "document at `/api2/openapi.json`.\n\n" + "\n".join(lines) + "\n"
+        "document at `/api2/openapi.json`.\n\n" + "\n".join([*lines, _ERRORS_LINK]) + "\n"
     )
+    files["errors.md"] = _errors(document["components"]["schemas"]["ErrorCause"]["x-codes"])
     return files
+
+
+def _errors(codes: Mapping[str, Any]) -> str:
+    rows = [
+        f"| `{code}` | {', '.join(f'`{name}`' for name in entry['values'])} | {entry['meaning']} |\n"
+        for code, entry in codes.items()
+    ]
+    return _ERRORS_INTRODUCTION + "".join(rows)
 
 
 def _operation(verb: str, path: str, operation: Mapping[str, Any]) -> str:

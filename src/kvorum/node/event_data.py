@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Literal, NotRequired, TypedDict
 
+from kvorum.core.error_codes import Cause
 from kvorum.node.resources import GuestRow, NodeRow, StorageRow
 from kvorum.tasks.record import TaskRow
 
@@ -59,6 +60,7 @@ class End(TypedDict):
 
     exitstatus: str
     endtime: int
+    cause: NotRequired[Cause]
 
 
 EVENTS: Mapping[str, object] = {

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.guests.config import Disk
 from kvorum.guests.gate import Kind, Operation, Origin, Participant
@@ -27,7 +28,7 @@ def check_storage(storages: Storages, key: str, storage: str, target: str) -> No
         raise ReplicationError(
             f"{key} is on storage '{entry.id}', which node '{target}' does not have; add the node to it "
             f"(pvesm set {entry.id} --nodes), or exclude the disk from replication with replicate=0"
-        )
+        ).because(ErrorCode.STORAGE_NOT_ON_NODE, storage=entry.id, node=target)
     snapshot_format(storages.open(entry))
 
 
@@ -67,7 +68,7 @@ class Requirements(Participant):
             raise ReplicationError(
                 f"VM {vmid} has replication job '{guest_jobs[0].id}'; remove the job first (pvesr delete "
                 f"{guest_jobs[0].id}), or destroy the VM with --purge"
-            )
+            ).because(ErrorCode.GUEST_HAS_REPLICATION, vmid=vmid, job=guest_jobs[0].id)
 
     def _jobs(self, vmid: int) -> list[Job]:
         return [job for job in jobs(self._store).values() if job.vmid == vmid and not job.removing]

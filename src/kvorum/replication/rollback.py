@@ -17,11 +17,11 @@ from pathlib import Path
 import msgspec
 
 from kvorum.core import durable
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError
 from kvorum.core.recovery import DaemonLog, Finisher, Pending, Urgency
 from kvorum.guests import GuestConfig, GuestManager
 from kvorum.guests.config.devices import render_size
-from kvorum.guests.errors import GuestLocked
 from kvorum.guests.gate import Kind, Operation, Origin, locked
 from kvorum.guests.point_in_time import Extent, PointDisk, storage_daemon
 from kvorum.guests.snapshots import tree
@@ -72,9 +72,11 @@ class Rollback:
                 "with 'pvesr clone'"
             )
         if config.lock and not self._has_own_lock(config):
-            raise GuestLocked(locked(vmid, config.lock))
+            raise locked(vmid, config.lock)
         if self._manager.running(vmid) is not None:
-            raise ReplicationError(f"VM {vmid} is running; shut it down first: 'qm shutdown {vmid}'")
+            raise ReplicationError(f"VM {vmid} is running; shut it down first: 'qm shutdown {vmid}'").because(
+                ErrorCode.GUEST_RUNNING, vmid=vmid
+            )
         return config
 
     def _has_own_lock(self, config: GuestConfig) -> bool:

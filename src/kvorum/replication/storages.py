@@ -11,6 +11,7 @@ import contextlib
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.ids import VolumeId
 from kvorum.guests import config_path
 from kvorum.guests.claims import guests_naming
@@ -133,4 +134,4 @@ def snapshot_format(kind: StorageKind) -> str:
     raise ReplicationError(
         f"storage '{kind.id}' ({kind.type}) does not support restore points, because it has no "
         "snapshots; move the disk to a storage that has them, such as dir, btrfs or zfspool"
-    )
+    ).because(ErrorCode.REPLICATION_UNSUPPORTED, storage=kind.id)

@@ -18,6 +18,7 @@ from aiohttp import hdrs, web
 
 from kvorum.access import Authentication, Credentials, NodeCall
 from kvorum.cluster.rename.names import FORMER, present_name
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import AuthenticationError, KvorumError, NotImplementedHere, ParameterError
 from kvorum.core.features import SIGNED_PARAMETERS
 from kvorum.core.ids import Upid
@@ -246,7 +247,7 @@ class Api:
 
         identity = identify()
         if identity is None or identity.node is not None:
-            raise AuthenticationError("No ticket")
+            raise AuthenticationError("No ticket").because(ErrorCode.SESSION_EXPIRED)
         parameters = dict(read_form(query))
         task = parameters.pop("task", None)
         if parameters:

@@ -14,6 +14,7 @@ from aiohttp import hdrs, web
 from multidict import CIMultiDict, CIMultiDictProxy
 
 from kvorum.core.connection_errors import describe
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import DeadlineExceeded, KvorumError, Unreachable
 from kvorum.server.credentials import FORWARDED_FOR
 from kvorum.server.liveness import LivenessProbe
@@ -100,7 +101,7 @@ class DaemonForwarder:
         except aiohttp.ClientConnectorError:
             raise KvorumError(
                 "pvedaemon does not answer on this node; see 'systemctl status pvedaemon'"
-            ) from None
+            ).because(ErrorCode.DAEMON_DOWN) from None
         except TimeoutError:
             raise DeadlineExceeded(f"pvedaemon did not answer within {ANSWER_TIMEOUT_S:g} s") from None
         except aiohttp.ClientError as error:
@@ -150,7 +151,7 @@ class NodeForwarder:
         except aiohttp.ClientError as error:
             raise Unreachable(
                 f"node '{node}' ({address}) did not complete its answer: {describe(error)}"
-            ) from None
+            ).because(ErrorCode.NODE_UNREACHABLE, node=node) from None
         except Unreachable as error:
             if request.transport is None or request.transport.is_closing():
                 raise ConnectionResetError(str(error)) from None  # too late to send an error response
@@ -216,14 +217,20 @@ def server_name(node: str) -> str:
 def unreachable(node: str, address: str, error: Exception) -> KvorumError:
     """Convert a failed connection to a node into an ``Unreachable`` or ``DeadlineExceeded`` error."""
     if isinstance(error, aiohttp.SocketTimeoutError):
-        return DeadlineExceeded(f"node '{node}' ({address}) did not answer within {ANSWER_TIMEOUT_S:g} s")
+        return DeadlineExceeded(
+            f"node '{node}' ({address}) did not answer within {ANSWER_TIMEOUT_S:g} s"
+        ).because(ErrorCode.NODE_UNREACHABLE, node=node)
     if isinstance(error, aiohttp.ClientConnectorCertificateError):
         return Unreachable(
             f"node '{node}' ({address}) shows no certificate of this cluster: {describe(error)}"
         )
     if isinstance(error, aiohttp.ClientConnectorError):
-        return Unreachable(f"can't reach node '{node}' ({address}): {describe(error)}")
-    return Unreachable(f"can't reach node '{node}' ({address}) within {CONNECT_TIMEOUT_S:g} s")
+        return Unreachable(f"can't reach node '{node}' ({address}): {describe(error)}").because(
+            ErrorCode.NODE_UNREACHABLE, node=node
+        )
+    return Unreachable(f"can't reach node '{node}' ({address}) within {CONNECT_TIMEOUT_S:g} s").because(
+        ErrorCode.NODE_UNREACHABLE, node=node
+    )
 
 
 def _session(connector: aiohttp.BaseConnector) -> aiohttp.ClientSession:

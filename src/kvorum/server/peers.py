@@ -14,6 +14,7 @@ from yarl import URL
 
 from kvorum.access import Authentication, NodeCall
 from kvorum.core.connection_errors import describe
+from kvorum.core.error_codes import ErrorCode, read_cause
 from kvorum.core.errors import (
     AuthenticationError,
     DeadlineExceeded,
@@ -43,6 +44,8 @@ class _Answer(TypedDict, total=False):
     data: object
     message: str
     errors: dict[str, str]
+    cause: object
+    causes: dict[str, object]
 
 
 class NodePeers(Peers):
@@ -131,11 +134,11 @@ class HttpsPeers(Peers):
         except TimeoutError:
             raise DeadlineExceeded(
                 f"node '{node}' ({address}) did not answer '{verb} {path}' within {timeout:g} s"
-            ) from None
+            ).because(ErrorCode.NODE_UNREACHABLE, node=node) from None
         except aiohttp.ClientError as error:
             raise Unreachable(
                 f"node '{node}' ({address}) did not complete its answer: {describe(error)}"
-            ) from None
+            ).because(ErrorCode.NODE_UNREACHABLE, node=node) from None
         return _data(node, response.status, response.reason or "", body)
 
 
@@ -149,8 +152,9 @@ def _data(node: str, status: int, reason: str, body: bytes) -> object:
         return answer.get("data")
     message = (answer.get("message") or reason).rstrip("\n")
     if status == 400:
-        raise ParameterError(answer.get("errors") or {}, message)
-    raise _ERRORS_BY_STATUS.get(status, KvorumError)(message)
+        causes = {name: read_cause(cause) for name, cause in answer.get("causes", {}).items()}
+        raise ParameterError(answer.get("errors") or {}, message, causes=causes)
+    raise _ERRORS_BY_STATUS.get(status, KvorumError)(message).with_cause(read_cause(answer.get("cause")))
 
 
 def form_fields(parameters: Mapping[str, object]) -> list[tuple[str, str]]:

@@ -14,6 +14,7 @@ from typing import Any
 from aiohttp import web
 from multidict import CIMultiDict
 
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.interface import Download, ViewerFile, success, to_json
 
@@ -111,6 +112,10 @@ def failure(error: KvorumError, response_format: str) -> web.Response:
     body: dict[str, object] = {"data": None, "message": f"{message}\n"}
     if errors:
         body["errors"] = errors
+    if cause := error.cause:
+        body["cause"] = cause
+    if isinstance(error, ParameterError) and error.causes:
+        body["causes"] = error.causes
     if response_format == "extjs":
         return reply({"success": 0, "status": error.code, **body})
     return reply(body, error.code, message)
@@ -122,6 +127,7 @@ def unexpected(error: Exception, request: str, response_format: str) -> web.Resp
     log.error("incident %s in %s", incident, request, exc_info=error)
     message = f"internal error, incident {incident}; see the journal of pvedaemon and pveproxy on this node"
     body: dict[str, object] = {"data": None, "message": f"{message}\n", "incident": incident}
+    body["cause"] = ErrorCode.INTERNAL_ERROR.cause(incident=incident)
     if response_format == "extjs":
         return reply({"success": 0, "status": 500, **body})
     return reply(body, 500, message)

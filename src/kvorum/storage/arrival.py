@@ -23,6 +23,7 @@ from pathlib import Path
 from typing import Any, Protocol, TypeVar
 
 from kvorum.core import durable
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import ParameterError
 from kvorum.core.ids import VolumeId
 from kvorum.core.intents import Intent
@@ -79,7 +80,9 @@ def destination_of(kind: StorageKind, content: str, filename: str) -> tuple[Volu
     """
     if content not in kind.entry.content:
         allowed = ", ".join(kind.entry.content) or "nothing"
-        raise StorageError(f"storage '{kind.id}' does not allow content '{content}'; it allows: {allowed}")
+        raise StorageError(
+            f"storage '{kind.id}' does not allow content '{content}'; it allows: {allowed}"
+        ).because(ErrorCode.CONTENT_NOT_ALLOWED, storage=kind.id, content=content)
     volume = VolumeId(kind.id, f"{content}/{file_name(content, filename)}")
     return volume, kind.file(volume)
 
@@ -141,7 +144,7 @@ class IncomingFile:
             if self._hash is not None and (digest := self._hash.hexdigest()) != checksum.strip().lower():
                 raise StorageError(
                     f"checksum mismatch: {self._algorithm} is '{digest}', expected '{checksum[:128]}'"
-                )
+                ).because(ErrorCode.CHECKSUM_MISMATCH)
             await self._access(_rename, self._partial_path, self._path, replace)
             await durable.in_thread(self._end_intent)
         except BaseException:
@@ -219,7 +222,9 @@ def _rename(partial_path: Path, path: Path, replace: bool) -> None:
         else:
             _rename_if_free(partial_path, path)
     except FileExistsError:
-        raise StorageError(f"'{path.name}' already exists; remove it first, or choose another name") from None
+        raise StorageError(f"'{path.name}' already exists; remove it first, or choose another name").because(
+            ErrorCode.FILE_EXISTS, name=path.name
+        ) from None
     except OSError as error:
         raise _write_error(path, error) from error
 

@@ -16,6 +16,7 @@ from enum import Enum
 from pathlib import Path
 from typing import ClassVar, Generic, TypeVar
 
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.ids import VolumeId
 from kvorum.core.intents import read_all
 from kvorum.storage.errors import StorageError
@@ -63,6 +64,7 @@ class VolumeNeeded(StorageError):
             self.reasons += f" (and for {len(claims) - _MAX_NAMED} more reasons)"
         remedy = next((f"; {claim.remedy}" for claim in claims if claim.remedy), "")
         super().__init__(f"'{volume}' can't be removed, because {self.reasons}{remedy}")
+        self.because(ErrorCode.VOLUME_NEEDED, volume=str(volume))
 
     @property
     def is_kept(self) -> bool:

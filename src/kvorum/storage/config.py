@@ -14,6 +14,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 
 from kvorum.core import ids, sections
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.plain_text import visible
 from kvorum.core.sections import Section, SectionFile
 from kvorum.storage import bandwidth
@@ -119,12 +120,16 @@ class StorageConfig:
             if entry.id == storage:
                 return entry
         known_ids = ", ".join(entry.id for entry in self.entries) or "none"
-        raise StorageError(f"storage '{storage}' does not exist; {FILE} has: {known_ids}")
+        raise StorageError(f"storage '{storage}' does not exist; {FILE} has: {known_ids}").because(
+            ErrorCode.STORAGE_MISSING, storage=storage
+        )
 
     def add(self, entry: StorageEntry) -> StorageConfig:
         """Add a storage. Raises ``StorageError`` if the id is in use or an option is invalid."""
         if any(other.id == entry.id for other in self.entries):
-            raise StorageError(f"storage ID '{entry.id}' already defined")
+            raise StorageError(f"storage ID '{entry.id}' already defined").because(
+                ErrorCode.NAME_TAKEN, name=entry.id
+            )
         _check_entry(entry, {}, 0)
         file = self.file.with_section(entry.type, entry.id, entry.options)
         return replace(self, entries=(*self.entries, replace(entry, section=file.sections[-1])), file=file)

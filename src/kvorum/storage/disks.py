@@ -18,6 +18,7 @@ from abc import abstractmethod
 from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.ids import VolumeId
 from kvorum.storage.errors import NoSpace, NoVolume, StorageError
 from kvorum.storage.images import inspection, operations
@@ -148,7 +149,9 @@ class DiskStorage(StorageKind):
     async def _must_exist(self, volume: VolumeId) -> None:
         path = self.path(volume)
         if not await asyncio.to_thread(path.exists):
-            raise NoVolume(f"volume '{volume}' does not exist ('{path}')")
+            raise NoVolume(f"volume '{volume}' does not exist ('{path}')").because(
+                ErrorCode.VOLUME_MISSING, volume=str(volume)
+            )
 
     def check_new(self, format: str | None = None) -> str:
         self._check_content_allowed("images")
@@ -170,7 +173,7 @@ class DiskStorage(StorageKind):
                 f"storage '{self.id}' does not allow content '{content}'; it allows: "
                 f"{', '.join(self.entry.content)}. To add it, run: pvesm set {self.id} --content "
                 f"{','.join((*self.entry.content, content))}"
-            )
+            ).because(ErrorCode.CONTENT_NOT_ALLOWED, storage=self.id, content=content)
 
     async def _reserve(
         self,

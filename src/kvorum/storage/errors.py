@@ -13,6 +13,7 @@ KvorumError
 
 from __future__ import annotations
 
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError
 
 
@@ -42,3 +43,5 @@ class NotAnAppliance(StorageError):
 
 class NoSpace(StorageError):
     """The storage does not have enough free space."""
+
+    default_code = ErrorCode.NO_SPACE

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.ids import VolumeId
 from kvorum.core.memo import Memo
 from kvorum.core.paths import Paths
@@ -100,10 +101,12 @@ class Storages:
         if entry.disabled:
             raise StorageError(
                 f"storage '{entry.id}' is disabled; run 'pvesm set {entry.id} --disable 0' to enable it"
-            )
+            ).because(ErrorCode.STORAGE_DISABLED, storage=entry.id)
         if not entry.available_on(node):
             allowed = ", ".join(sorted(entry.nodes))
-            raise StorageError(f"storage '{entry.id}' is not available on node '{node}', only on: {allowed}")
+            raise StorageError(
+                f"storage '{entry.id}' is not available on node '{node}', only on: {allowed}"
+            ).because(ErrorCode.STORAGE_NOT_ON_NODE, storage=entry.id, node=node)
         kind = KINDS.get(entry.type)
         if kind is None:
             raise StorageError(
@@ -200,7 +203,7 @@ class Storages:
         if (hung_probe := self._hung_listings.get(key)) is not None and hung_probe.is_running:
             hung_result = await hung_probe.ask(CONTENT_DEADLINE_S)
             if hung_probe.is_running:
-                raise StorageError(hung_result.error)
+                raise StorageError(hung_result.error).because(ErrorCode.STORAGE_UNAVAILABLE, storage=storage)
         self._hung_listings.pop(key, None)
         probe = Probe(f"storage '{storage}'", lambda: kind.list_blocking(vmid, content), kind.timeout_message)
         try:
@@ -209,7 +212,7 @@ class Storages:
             if probe.is_running:
                 self._hung_listings[key] = probe
         if result.value is None:
-            raise StorageError(result.error)
+            raise StorageError(result.error).because(ErrorCode.STORAGE_UNAVAILABLE, storage=storage)
         return result.value
 
     async def release_mounts(self) -> None:

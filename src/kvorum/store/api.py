@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, TypeAlias
 import msgspec
 
 from kvorum.core import plain_text
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import Conflict
 
 if TYPE_CHECKING:
@@ -328,5 +329,7 @@ def expect_digest(file: File | None, path: str, digest: str) -> Expect:
     Raises ``Conflict`` if the file is missing or already has a different digest.
     """
     if file is None or file.digest != digest:
-        raise Conflict("detected modified configuration - file changed by other user? Try again.")
+        raise Conflict("detected modified configuration - file changed by other user? Try again.").because(
+            ErrorCode.EDITED
+        )
     return Expect.of(file)

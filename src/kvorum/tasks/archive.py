@@ -3,14 +3,21 @@
 The file ``active`` lists the running tasks. The file ``index`` has a line for each task that has ended, and
 is renamed to ``index.1`` when it is full. Each task also has a log file. The logs are spread over the
 subdirectories ``0`` to ``F``, by the last hexadecimal digit of the task's start time.
+
+The format of ``index`` has no room for the code of a task's error. So the file ``causes`` has a line of JSON
+for each task with such a code, and is rotated together with ``index``.
 """
 
 from __future__ import annotations
 
+import contextlib
+import json
 import os
 from collections.abc import Iterable, Iterator
+from dataclasses import replace
 from pathlib import Path
 
+from kvorum.core.error_codes import Cause, read_cause
 from kvorum.core.ids import Upid
 from kvorum.core.whole_lines import append, open_log
 from kvorum.tasks.record import TaskRecord
@@ -55,26 +62,26 @@ class Archive:
 
         If a power failure has left the file's last line incomplete, the task still gets a line of its own.
         """
-        index = self.directory / "index"
-        separator = "" if ends_with_newline(index) else "\n"
-        descriptor = open_log(index)
-        try:
-            size = append(descriptor, f"{separator}{record.line()}\n".encode("utf-8", "replace"))
-        finally:
-            os.close(descriptor)
-        if size > INDEX_BYTES:
+        index, causes = self.directory / "index", self.directory / "causes"
+        if record.cause is not None:
+            with contextlib.suppress(OSError):  # the task's status matters more
+                _append_line(causes, json.dumps({"upid": str(record.upid), **record.cause}))
+        if _append_line(index, record.line()) > INDEX_BYTES:
             index.replace(self.directory / "index.1")
+            causes.touch()
+            causes.replace(self.directory / "causes.1")
 
     def ended(self) -> Iterator[TaskRecord]:
         """Yields the ended tasks from the files ``index`` and ``index.1``, most recently ended first.
 
         A power failure can leave a line without its end time or status. Such lines are skipped.
         """
-        for name in ("index", "index.1"):
-            records = _records(self.directory / name)
-            yield from reversed(
-                [record for record in records if record.endtime is not None and record.status]
-            )
+        for suffix in ("", ".1"):
+            causes = _causes(self.directory / f"causes{suffix}")
+            for record in reversed(list(_records(self.directory / f"index{suffix}"))):
+                if record.endtime is not None and record.status:
+                    cause = None if record.succeeded else causes.get(str(record.upid))
+                    yield record if cause is None else replace(record, cause=cause)
 
     def find(self, upid: Upid) -> TaskRecord | None:
         """Returns the record of an ended task, or ``None``."""
@@ -114,12 +121,33 @@ def ends_with_newline(file: Path) -> bool:
         return True
 
 
-def _records(file: Path) -> Iterator[TaskRecord]:
+def _append_line(file: Path, line: str) -> int:
+    """Append a line, and return the file's new size."""
+    separator = "" if ends_with_newline(file) else "\n"
+    descriptor = open_log(file)
     try:
-        text = file.read_text(encoding="utf-8", errors="replace")
+        return append(descriptor, f"{separator}{line}\n".encode("utf-8", "replace"))
+    finally:
+        os.close(descriptor)
+
+
+def _lines(file: Path) -> list[str]:
+    try:
+        return file.read_text(encoding="utf-8", errors="replace").splitlines()
     except OSError:  # a failing disk must not stop tasks
-        return
-    for line in text.splitlines():
-        record = TaskRecord.parse(line)
-        if record is not None:
-            yield record
+        return []
+
+
+def _records(file: Path) -> Iterator[TaskRecord]:
+    return filter(None, map(TaskRecord.parse, _lines(file)))
+
+
+def _causes(file: Path) -> dict[str, Cause]:
+    """Returns the causes in a file by UPID. Skips damaged lines."""
+    causes = {}
+    for line in _lines(file):
+        with contextlib.suppress(ValueError, RecursionError):
+            data = json.loads(line)
+            if cause := read_cause(data):
+                causes[str(data.get("upid"))] = cause
+    return causes

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TypeAlias
 
+from kvorum.core.error_codes import Cause
 from kvorum.tasks.record import TaskRecord
 
 READ_BYTES = 128 << 10
@@ -37,6 +38,7 @@ class LogEnd:
 
     status: str
     endtime: int
+    cause: Cause | None = None
 
 
 LogEvent: TypeAlias = LogLine | LogProgress | LogEnd
@@ -93,7 +95,7 @@ class Follower:
                 self._progress = progress
                 events.append(progress)
         if changed is None and not self._has_unread_data():
-            events.append(LogEnd(record.status, record.endtime or 0))
+            events.append(LogEnd(record.status, record.endtime or 0, record.cause))
         return events
 
     def _has_unread_data(self) -> bool:

@@ -9,6 +9,7 @@ from typing import Annotated, Literal, NotRequired, TypedDict
 from pydantic import AfterValidator, Field
 
 from kvorum.core import ids
+from kvorum.core.error_codes import Cause
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.ids import Upid
 from kvorum.interface import (
@@ -126,6 +127,7 @@ class TaskStatus(TypedDict):
     tokenid: NotRequired[str]
     exitstatus: NotRequired[str]
     failure: NotRequired[str]
+    cause: NotRequired[Cause]
     endtime: NotRequired[int]
     progress: NotRequired[float]
     doing: NotRequired[str]
@@ -212,7 +214,7 @@ async def task_status(ctx: Context, p: TaskPath) -> TaskStatus:
 
     For a failed task, ``failure`` is ``try-again`` (the cause passes by itself), ``not-here`` (another node
     may succeed, or the cause is unknown) or ``never`` (the guest or the request must change). The node knows
-    this for its last 50 ended tasks, until pvedaemon restarts.
+    this for its last 50 ended tasks, until pvedaemon restarts. ``cause`` has the error's code, if it has one.
     """
     _require(ctx, p, "Sys.Audit")
     runner = ctx.service(TaskRunner)

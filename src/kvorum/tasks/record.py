@@ -6,6 +6,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from typing import NotRequired, TypedDict
 
+from kvorum.core.error_codes import Cause
 from kvorum.core.errors import Failure
 from kvorum.core.ids import Upid
 
@@ -30,6 +31,8 @@ class TaskRecord:
     activity: str = ""
     failure: Failure | None = field(default=None, compare=False)
     """The kind of failure, if the task has raised an error. It is kept in memory only."""
+    cause: Cause | None = field(default=None, compare=False)
+    """The code and values of the task's error, if that error has a code."""
 
     @property
     def succeeded(self) -> bool:
@@ -82,6 +85,7 @@ class TaskRow(TypedDict):
     tokenid: NotRequired[str]
     endtime: NotRequired[int]
     status: NotRequired[str]
+    cause: NotRequired[Cause]
 
 
 def row(record: TaskRecord) -> TaskRow:
@@ -103,12 +107,15 @@ def row(record: TaskRecord) -> TaskRow:
     if record.endtime is not None:
         task_row["endtime"] = record.endtime
         task_row["status"] = record.status
+    if record.cause is not None:
+        task_row["cause"] = record.cause
     return task_row
 
 
 def record_of(task_row: TaskRow) -> TaskRecord:
     """Convert a row of the API's task lists back to a record."""
-    return TaskRecord(Upid.parse(task_row["upid"]), task_row.get("endtime"), task_row.get("status", ""))
+    upid, status = Upid.parse(task_row["upid"]), task_row.get("status", "")
+    return TaskRecord(upid, task_row.get("endtime"), status, cause=task_row.get("cause"))
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,6 +11,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 
 from kvorum.core.connection_errors import describe_unexpected
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import Conflict, DeadlineExceeded, Failure, KvorumError
 from kvorum.core.ids import Upid
 from kvorum.interface import Identity, Work
@@ -233,7 +234,7 @@ class TaskRunner:
         return newest_first(self._archive.ended())
 
     async def _run(self, upid: Upid, work: Work, file: TaskLogFile) -> None:
-        failure = None
+        failure, cause = None, None
         with file:
             try:
                 await work.run(file)
@@ -242,13 +243,14 @@ class TaskRunner:
                 # Don't re-raise: the task ends anyway, and the code below must still record its end.
                 status = self._cancel_status(upid)
             except KvorumError as error:
-                status, failure = str(error), error.failure
+                status, failure, cause = str(error), error.failure, error.cause
                 if "\n" in status:
                     file.line(status)
             except Exception as error:
                 log.exception("task %s failed", upid)
                 status, failure = describe_unexpected(error), Failure.NOT_HERE
-            record = replace(self._running[upid].record.ended(int(time.time()), status), failure=failure)
+            ended = self._running[upid].record.ended(int(time.time()), status)
+            record = replace(ended, failure=failure, cause=cause)
             file.end(f"TASK {record.status}" if record.succeeded else f"TASK ERROR: {record.status}")
         self._end(record)
 
@@ -299,6 +301,7 @@ class TaskRunner:
         logged_status = self._archive.status_from_log(record.upid)
         ended = record.ended(int(time.time()), logged_status or INTERRUPTED)
         if logged_status is None:
+            ended = replace(ended, cause=ErrorCode.TASK_INTERRUPTED.cause())
             log_file = self._archive.log_file(record.upid)
             separator = "" if ends_with_newline(log_file) else "\n"
             with TaskLogFile(log_file, lambda *_: None) as file:

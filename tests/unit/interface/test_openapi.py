@@ -118,7 +118,7 @@ def test_every_directory_is_described_and_answers_alike_and_nodes_own_paths_are_
 
 def test_the_reference_has_a_page_for_each_area() -> None:
     rendered = pages(document(METHODS, "1"))
-    assert set(rendered) == {"README.md", "nodes.md", "open.md", "root.md"}
+    assert set(rendered) == {"README.md", "errors.md", "nodes.md", "open.md", "root.md"}
     assert "| `full` | boolean | All of it; default False |" in rendered["nodes.md"]
     assert "| `net[n]` | string |  |" in rendered["nodes.md"]
 

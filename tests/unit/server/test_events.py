@@ -7,6 +7,8 @@ from typing import TYPE_CHECKING, Any
 import aiohttp
 import pytest
 
+from kvorum.core.error_codes import ErrorCode
+from kvorum.core.errors import KvorumError
 from kvorum.interface import TaskLog, Work
 from kvorum.server.events import endpoint, sources
 from kvorum.server.events.ring import MAX_EVENTS
@@ -356,3 +358,13 @@ async def test_a_user_gets_events_of_the_storages_that_the_list_shows(
         while not (row := await stream.until("resource"))["id"].startswith("storage/"):
             pass
         assert row["storage"] == "mine"
+
+
+async def test_a_failed_task_of_another_node_has_the_code_of_its_error(cluster: "Cluster") -> None:
+    async def run(log: TaskLog) -> None:
+        raise KvorumError("busy").because(ErrorCode.GUEST_BUSY, vmid=100)
+
+    upid = cluster.n2.services.get(TaskRunner).start(Work("qmstart", "100", run), "root@pam")
+    async with listening(cluster, f"?task={upid}") as stream:
+        end = await stream.until("end")
+    assert (end["exitstatus"], end["cause"]) == ("busy", {"code": "guest-busy", "values": {"vmid": 100}})

@@ -75,8 +75,9 @@ async def test_a_node_is_taken_in_and_off_again(peer: Cluster, credential: str) 
 async def test_a_wrong_token_opens_nothing(peer: Cluster) -> None:
     fingerprint = node_fingerprint(peer.n1.store, "n1")
     async with RemoteNode("127.0.0.1", None, fingerprint, port=peer.port) as remote:
-        with pytest.raises(AuthenticationError, match="not valid for this cluster"):
+        with pytest.raises(AuthenticationError, match="not valid for this cluster") as refusal:
             await RemotePeer(remote, "n9", FORM, "00" * 16).admit()
+        assert refusal.value.cause == {"code": "join-token-invalid", "values": {}}
         with pytest.raises(KvorumError):
             await RemotePeer(remote, "n9", FORM).admit()
         with pytest.raises(AuthenticationError, match="did not use this join token"):

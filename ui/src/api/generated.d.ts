@@ -819,6 +819,7 @@ export interface Answers {
       tokenid?: string;
       endtime?: number;
       status?: string;
+      cause?: { code: string; values: { [key: string]: string | number } };
     }>;
   };
   "GET /kvorum": { data: Array<{ name: string; subdir: string }> };
@@ -1590,6 +1591,7 @@ export interface Answers {
       tokenid?: string;
       endtime?: number;
       status?: string;
+      cause?: { code: string; values: { [key: string]: string | number } };
     }>;
     total?: number;
   };
@@ -1610,6 +1612,7 @@ export interface Answers {
       tokenid?: string;
       exitstatus?: string;
       failure?: string;
+      cause?: { code: string; values: { [key: string]: string | number } };
       endtime?: number;
       progress?: number;
       doing?: string;
@@ -1881,8 +1884,13 @@ export interface Events {
     tokenid?: string;
     endtime?: number;
     status?: string;
+    cause?: { code: string; values: { [key: string]: string | number } };
   };
   log: { n: number; t: string };
   progress: { progress: number; doing: string };
-  end: { exitstatus: string; endtime: number };
+  end: {
+    exitstatus: string;
+    endtime: number;
+    cause?: { code: string; values: { [key: string]: string | number } };
+  };
 }

@@ -26,6 +26,7 @@ from kvorum.access.openid.users import DEFAULT_CLAIM
 from kvorum.access.realm_secrets import drop_secret, put_secret, secret_of
 from kvorum.access.realms import Realms
 from kvorum.access.sessions import end_sessions
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import Conflict, KvorumError, ParameterError
 from kvorum.interface import (
     AllOf,
@@ -133,7 +134,7 @@ async def create_realm(ctx: Context, p: NewRealm) -> None:
 
     def edit(draft: Draft) -> None:
         if p.realm in draft.realms.realms:
-            raise Conflict(f"domain '{p.realm}' already exists")
+            raise Conflict(f"domain '{p.realm}' already exists").because(ErrorCode.NAME_TAKEN, name=p.realm)
         draft.realms = draft.realms.add(p.realm, entry)
 
     secret_operations = put_secret(p.realm, p.secret) if p.secret else []

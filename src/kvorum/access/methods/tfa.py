@@ -20,6 +20,7 @@ from kvorum.access.methods.users import Text, UserPath, require_root_for_root
 from kvorum.access.second_factor import make_recovery, matching_time_step, read_uri
 from kvorum.access.sessions import end_sessions
 from kvorum.access.webauthn import MAX_KEYS, RelyingParty, creation_options, new_key
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import Conflict, KvorumError, ParameterError
 from kvorum.interface import (
     AnyOf,
@@ -291,7 +292,7 @@ def _new_totp_factor(p: NewFactor, now: float) -> TotpFactor:
     if step is None:
         raise ParameterError(
             {"value": ("is not the present code of the generator; check whether both clocks are correct")}
-        )
+        ).because(ErrorCode.WRONG_ONE_TIME_PASSWORD)
     return replace(factor, last_count=step)
 
 

@@ -15,6 +15,7 @@ from kvorum.access.files.names import TokenName
 from kvorum.access.files.secrets_cfg import hashed
 from kvorum.access.files.user_cfg import Token
 from kvorum.access.methods.users import Text, TokenRow, UserPath, require_root_for_root, token_row
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import Conflict, ParameterError, PermissionDenied
 from kvorum.interface import AnyOf, Boolean, Command, Context, OwnUser, UserPrivilege, method
 
@@ -113,7 +114,9 @@ async def create_token(ctx: Context, p: NewToken) -> CreatedToken:
 
     def edit(draft: Draft) -> Token:
         if p.tokenid in edits.require_user(draft.users, p.userid).tokens:
-            raise Conflict(f"token '{p.tokenid}' of user '{p.userid}' already exists")
+            raise Conflict(f"token '{p.tokenid}' of user '{p.userid}' already exists").because(
+                ErrorCode.NAME_TAKEN, name=p.tokenid
+            )
         token = replace(Token(), **p.attributes())  # type: ignore[arg-type]  # the keys are Token's fields
         draft.users = edits.put_token(draft.users, p.userid, p.tokenid, token)
         draft.tokens = draft.tokens.put(name, hashed(secret))

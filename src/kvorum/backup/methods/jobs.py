@@ -17,6 +17,7 @@ from kvorum.backup.methods.options import CHOOSE_GUESTS, BackupParameters, forma
 from kvorum.backup.restore_test.isolation import is_test_vm
 from kvorum.backup.vzdump.defaults import BUILT_IN, DEFAULT_STORAGE, DefaultsFile
 from kvorum.core.calendar_event import CalendarEvent
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
 from kvorum.core.sections import Section, SectionFile
 from kvorum.guests import GuestConfig, config_path, owners, read_records
@@ -161,7 +162,9 @@ async def create(ctx: Context, p: CreateParameters) -> None:
 
     def add(file: SectionFile) -> SectionFile:
         if id in backup_jobs(ctx.store):
-            raise ParameterError({"id": f"backup job '{id}' already exists"})
+            raise ParameterError({"id": f"backup job '{id}' already exists"}).because(
+                ErrorCode.NAME_TAKEN, name=id
+            )
         _check_selection({**settings})
         return file.with_section("vzdump", id, settings)
 

@@ -24,6 +24,7 @@ from kvorum.backup.restore.plan import ArchiveDisk, NodeResources, Plan, plan_of
 from kvorum.backup.worker import client
 from kvorum.backup.worker.jobs import Archive, Extract, Notice, Progress, RawDisk
 from kvorum.backup.worker.jobs import Disk as ArchivedDisk
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.ids import VolumeId
 from kvorum.guests import GuestConfig, GuestError, GuestManager
@@ -166,7 +167,7 @@ class Restores:
             raise GuestError(
                 f"unable to restore VM {vmid} - VM {vmid} already exists on node '{owner}'; "
                 "choose another id, or overwrite it with --force"
-            )
+            ).because(ErrorCode.GUEST_ID_TAKEN, vmid=vmid, node=owner)
         removal = Removal(self._manager, self._storages, self._unfinished)
         return await removal.check(Operation(Kind.RESTORE, vmid, Origin.USER))
 
@@ -188,7 +189,7 @@ class Restores:
 
         Raises a ``ParameterError`` that lists all disks for which there is no usable storage.
         """
-        targets, errors = {}, []
+        targets, errors, cause = {}, [], None
         for archived in plan.disks:
             try:
                 if not (name := options.storage or archived.storage):
@@ -201,8 +202,11 @@ class Restores:
                 )
             except StorageError as error:
                 errors.append(f"{archived.key}: {error}")
+                cause = cause or error.cause
         if errors:
-            raise ParameterError({"storage": f"{'; '.join(errors)}; choose a storage with --storage"})
+            raise ParameterError(
+                {"storage": f"{'; '.join(errors)}; choose a storage with --storage"}
+            ).with_cause(cause)
         return targets
 
     async def _allocate(

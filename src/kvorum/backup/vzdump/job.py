@@ -17,6 +17,7 @@ from kvorum.backup.vzdump.options import BackupOptions
 from kvorum.backup.vzdump.report import InfoLog, clock_time
 from kvorum.backup.vzdump.reporter import BackupReporter
 from kvorum.backup.vzdump.targets import Target
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError
 from kvorum.guests import GuestManager
 from kvorum.interface import TaskLog
@@ -65,8 +66,9 @@ class BackupJobs:
             await self._notify_ended(job, results, command, str(error))
             raise
         await self._notify_ended(job, results, command)
-        if not all(result.file for result in results):
-            raise BackupError("job errors")
+        if failed := [str(result.vmid) for result in results if not result.file]:
+            failure = BackupError("job errors").because(ErrorCode.BACKUP_FAILED, vmids=", ".join(failed))
+            raise failure.with_cause(results[0].cause if len(results) == 1 else None)
 
     async def _notify_ended(
         self, job: BackupJob, results: list[Result], command: str, error: str = ""
@@ -125,7 +127,7 @@ class BackupJobs:
         failure.
         """
         log, started, target = InfoLog(task_log), time.monotonic(), None
-        name, start_time, succeeded = "", time.time(), False
+        name, start_time, succeeded, cause = "", time.time(), False, None
         log.line(f"Starting Backup of VM {vmid} (qemu)")
         log.line(f"Backup started at {_now()}")
         hook = HookScript(options.script, log.line, {"VMTYPE": "qemu"})
@@ -146,6 +148,7 @@ class BackupJobs:
             log.line(f"Backup finished at {_now()}")
             succeeded = True
         except KvorumError as error:
+            cause = error.cause
             log.error(f"Backup of VM {vmid} failed - {error}")
             log.line(f"Failed at {_now()}")
             with contextlib.suppress(KvorumError):
@@ -157,7 +160,7 @@ class BackupJobs:
             raise
         await self._save_log(target, log, hook, hook_args)
         file, size = (target.name, size) if succeeded and target is not None else ("", 0)
-        return Result(vmid, name, time.monotonic() - started, tuple(log.lines), file, size)
+        return Result(vmid, name, time.monotonic() - started, tuple(log.lines), file, size, cause)
 
     async def _save_log(
         self, target: Target | None, log: InfoLog, hook: HookScript, hook_args: tuple[str, str]

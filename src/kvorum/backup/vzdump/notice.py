@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Literal
 
+from kvorum.core.error_codes import Cause
 from kvorum.notifications import Event
 from kvorum.notifications.handlebars import HELPERS
 
@@ -30,6 +31,8 @@ class Result:
     """The backup's path (for restic, its volume id); empty if the backup failed."""
     size: int = 0
     """The number of bytes that the backup added to its storage."""
+    cause: Cause | None = None
+    """The code of the error, if the backup failed."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -12,6 +12,7 @@ from pathlib import Path
 from kvorum.backup.errors import BackupError
 from kvorum.backup.vzdump.options import BackupOptions
 from kvorum.backup.worker.jobs import Disk, Pack, Packed, Save
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError
 from kvorum.core.features import EXACT_VMA_HEADER, NodeVersions
 from kvorum.core.ids import VolumeId
@@ -152,7 +153,7 @@ def backup_storage(storages: Storages, name: str) -> StorageKind:
         raise StorageError(
             f"storage '{kind.id}' does not allow backups; to allow them, run: pvesm set {kind.id} "
             f"--content {','.join((*kind.entry.content, 'backup'))}"
-        )
+        ).because(ErrorCode.CONTENT_NOT_ALLOWED, storage=kind.id, content="backup")
     return kind
 
 

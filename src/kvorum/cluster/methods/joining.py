@@ -8,7 +8,13 @@ handles the request in the module ``admitting``, or in ``tokens`` if the join us
 from __future__ import annotations
 
 from kvorum.access import Authentication
-from kvorum.cluster.admission import JOIN_API_VERSION, create_refusals, format_refusals, join_refusals
+from kvorum.cluster.admission import (
+    JOIN_API_VERSION,
+    create_refusals,
+    format_refusals,
+    guests_cause,
+    join_refusals,
+)
 from kvorum.cluster.create_join import Cluster, check_no_cluster_change, create, join
 from kvorum.cluster.guest_import import GuestImport, clashes, lost_settings_warnings, lost_storage_warnings
 from kvorum.cluster.join_token import new_secret, parse_token
@@ -24,6 +30,7 @@ from kvorum.cluster.qdevice.device import mismatch_warning
 from kvorum.cluster.qdevice.follower import DeviceFollower
 from kvorum.cluster.remote import RemoteNode, peer_fingerprint
 from kvorum.cluster.vmid_remap import Renumbering, draft
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import (
     Conflict,
     KvorumError,
@@ -92,14 +99,15 @@ async def join_cluster(ctx: Context, p: Join) -> Work:
     if cluster.host.removed.exists():
         raise Conflict(cluster.host.removed.read_text().strip())
     links = p.links()
-    refusals = join_refusals(await cluster.host.facts(), links, keep_guests=p.keep_guests or p.renumber)
+    facts, keeps_guests = await cluster.host.facts(), p.keep_guests or p.renumber
+    refusals = join_refusals(facts, links, keep_guests=keeps_guests)
     if refusals and not p.force:
-        raise Conflict(format_refusals(refusals))
+        raise Conflict(format_refusals(refusals)).with_cause(guests_cause(facts, keep_guests=keeps_guests))
     fingerprint, secret = await _credentials(p)
     address = await cluster.host.own_address() if 0 not in links else links[0].address
     warnings = [f"warning: {text}" for text in refusals]
     password = None if secret else p.password
-    guests = _own_guests(ctx.store) if p.keep_guests or p.renumber else {}
+    guests = _own_guests(ctx.store) if keeps_guests else {}
     async with RemoteNode(p.hostname, password, fingerprint) as remote:
         await check_cluster(remote, ctx.store.node, addresses(links) or {0: address}, secret, force=p.force)
         taken = await cluster_guests(remote, ctx.store.node, secret) if guests else {}
@@ -112,8 +120,8 @@ async def join_cluster(ctx: Context, p: Join) -> Work:
     if p.renumber:
         renumbering = await draft(Storages(ctx.store, cluster.paths, claimants=()), guests, taken)
     elif conflicts := clashes(GuestImport(guests), taken, ctx.store.node):
-        raise Conflict(format_refusals(conflicts))
-    if p.keep_guests or p.renumber:
+        raise Conflict(format_refusals(conflicts)).because(ErrorCode.JOIN_IDS_TAKEN)
+    if keeps_guests:
         renumbered = {
             renumbering.vmids.get(vmid, vmid): renumbering.apply_to(text) for vmid, text in guests.items()
         }

@@ -14,6 +14,7 @@ from collections.abc import AsyncIterator, Mapping
 from dataclasses import dataclass
 
 from kvorum.access import put_in_pool
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import Conflict, unknown_node
 from kvorum.guests.clone import plan
 from kvorum.guests.clone.plan import CloneOptions
@@ -73,7 +74,7 @@ class Clones:
         if owner := self._registry.owner(options.newid):
             raise Conflict(
                 f"unable to create VM {options.newid}: VM {options.newid} already exists on node '{owner}'"
-            )
+            ).because(ErrorCode.GUEST_ID_TAKEN, vmid=options.newid, node=owner)
         self._manager.check_unused(options.newid)
         copies = [
             self._plan_copy(options, config, key, disk)
@@ -87,7 +88,7 @@ class Clones:
             raise GuestError(
                 f"can't clone VM {options.vmid} while it runs: the state of its TPM can't be copied; "
                 "stop the VM first"
-            )
+            ).because(ErrorCode.GUEST_RUNNING, vmid=options.vmid)
         self._check_node(options, config, copies)
         plan.clone_of(config, options, "")
         return config, copies
@@ -158,7 +159,9 @@ class Clones:
             )
         target = self._storages.get(options.storage) if options.storage else source
         if not target.capabilities.formats:
-            raise GuestError(f"storage '{target.id}' can't store VM disks; choose another storage")
+            raise GuestError(f"storage '{target.id}' can't store VM disks; choose another storage").because(
+                ErrorCode.CONTENT_NOT_ALLOWED, storage=target.id, content="images"
+            )
         new_format = options.format or (format if format in target.capabilities.formats else "")
         if new_format and new_format not in target.capabilities.formats:
             allowed = ", ".join(target.capabilities.formats)

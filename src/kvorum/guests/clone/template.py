@@ -15,6 +15,7 @@ from pathlib import Path
 import msgspec
 
 from kvorum.core import durable
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError
 from kvorum.core.intents import SUFFIX, Intent
 from kvorum.core.recovery import Urgency
@@ -60,12 +61,14 @@ class Templates:
         self._manager.gate.check(Operation(Kind.TEMPLATE, vmid, Origin.USER))
         config = self._registry.config(vmid)
         if self._manager.running(vmid) is not None:
-            raise GuestError(f"you can't convert a VM to template if VM is running: stop VM {vmid} first")
+            raise GuestError(
+                f"you can't convert a VM to template if VM is running: stop VM {vmid} first"
+            ).because(ErrorCode.GUEST_RUNNING, vmid=vmid)
         if snapshots := tree.snapshots(config):
             raise GuestError(
                 f"unable to create template, because VM {vmid} contains snapshots "
                 f"({', '.join(sorted(snapshots))}); delete them first"
-            )
+            ).because(ErrorCode.GUEST_HAS_SNAPSHOTS, vmid=vmid, snapshots=", ".join(sorted(snapshots)))
         check_own(
             config,
             f"VM {vmid} can't become a template",

@@ -18,6 +18,7 @@ from collections.abc import Coroutine
 from dataclasses import replace
 from pathlib import Path
 
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import owned
@@ -65,12 +66,12 @@ class Mover:
             raise GuestError(
                 f"can't move the state of the TPM while VM {options.vmid} is running: swtpm keeps "
                 f"'{volume}' open, and QEMU can't mirror it; shut the VM down first"
-            )
+            ).because(ErrorCode.GUEST_RUNNING, vmid=options.vmid)
         if options.key == "efidisk0" and not config.efi and self._manager.running(options.vmid) is not None:
             raise GuestError(
                 f"can't move efidisk0 while VM {options.vmid} is running with SeaBIOS, which does not use "
                 "that disk; shut the VM down first"
-            )
+            ).because(ErrorCode.GUEST_RUNNING, vmid=options.vmid)
         return config
 
     async def move(self, options: DiskMoveOptions, log: TaskLog) -> None:
@@ -115,7 +116,9 @@ class Mover:
         """
         formats = self._storages.get(options.storage).capabilities.formats
         if not formats:
-            raise GuestError(f"storage '{options.storage}' can't store VM disks; choose another storage")
+            raise GuestError(
+                f"storage '{options.storage}' can't store VM disks; choose another storage"
+            ).because(ErrorCode.CONTENT_NOT_ALLOWED, storage=options.storage, content="images")
         return options.format or (current if current in formats else formats[0])
 
     async def _copy(self, old: VolumeId, new: VolumeId, options: DiskMoveOptions, log: TaskLog) -> None:

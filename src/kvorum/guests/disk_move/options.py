@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import is_foreign, parse_drives
@@ -77,7 +78,7 @@ def check(config: GuestConfig, options: DiskMoveOptions, old_format: str, format
         raise GuestError(
             f"can't move {options.key} and delete the source: snapshot '{snapshots[0]}' needs '{volume}'; "
             "delete its snapshots first, or move without --delete"
-        )
+        ).because(ErrorCode.SNAPSHOT_NEEDS_DISK, vmid=config.vmid, drive=options.key, snapshot=snapshots[0])
 
 
 def moved(config: GuestConfig, options: DiskMoveOptions, volume: VolumeId, size_bytes: int) -> GuestConfig:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.guests import disk_ids
@@ -73,7 +74,7 @@ def check(source: GuestConfig, target: GuestConfig, move: Reassignment, running:
     if snapshots := snapshots_with(source, volume):
         raise GuestError(
             f"{move.key}: snapshot '{snapshots[0]}' needs '{volume}'; delete its snapshots first"
-        )
+        ).because(ErrorCode.SNAPSHOT_NEEDS_DISK, vmid=source.vmid, drive=move.key, snapshot=snapshots[0])
     if move.target_key in {*target.settings, *target.ignored, *target.pending.changes}:
         raise GuestError(f"VM {target.vmid} already has '{move.target_key}'; choose another --target-disk")
     if source.vmid in running and not move.key.startswith("unused"):

@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 import msgspec
 
+from kvorum.core.error_codes import Cause, ErrorCode
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import Cpu, Disk, GuestConfig
 from kvorum.guests.config.cloud import custom
@@ -78,6 +79,16 @@ class Finding:
 
     def __str__(self) -> str:
         return f"{self.message}; {self.remedy}"
+
+    def migration_cause(self, vmid: int) -> Cause | None:
+        """Returns the code of the error with which this obstacle refuses a migration, if there is one."""
+        if self.code is Code.CD:
+            return ErrorCode.LOCAL_CD.cause(vmid=vmid, drive=self.key, volume=self.value)
+        if self.code is Code.SNAPSHOT:
+            return ErrorCode.LOCAL_SNAPSHOTS.cause(vmid=vmid)
+        if self.code is Code.DEVICE:
+            return ErrorCode.LOCAL_DEVICE.cause(vmid=vmid, key=self.key)
+        return None
 
     @property
     def sentence(self) -> str:

@@ -8,6 +8,7 @@ from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, field
 
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import Failure, KvorumError, NoQuorum
 from kvorum.guests.errors import GuestLocked
 from kvorum.guests.gate.kinds import BESIDE, Disks, Kind, Operation
@@ -237,7 +238,7 @@ class Gate:
         vmid, lock = operation.vmid, self._registry.lock(operation.vmid)
         skips_lock = operation.skiplock or operation.without_quorum
         if lock and not (skips_lock or operation.kind.rules.passes_lock(lock)):
-            raise GuestLocked(locked(vmid, lock))
+            raise locked(vmid, lock)
         for job in self._jobs.get(vmid, ()):
             if operation.may_run_beside(job.operation):
                 continue
@@ -245,7 +246,7 @@ class Gate:
                 raise _busy(vmid, job.operation)
             raise GuestLocked(
                 f"VM {vmid}: another operation is already reading its disks ({job.operation.purpose})"
-            )
+            ).because(ErrorCode.GUEST_BUSY, vmid=vmid)
 
     async def _end_reader(self, operation: Operation) -> None:
         """End the job that reads the guest's disks, unless it may read them for another long job."""
@@ -265,14 +266,18 @@ class Gate:
 
 def _busy(vmid: int, other: Operation | None) -> GuestLocked:
     purpose = "another operation" if other is None else other.purpose
-    return GuestLocked(f"VM {vmid} is busy ({purpose}); wait until this has ended, then try again")
+    return GuestLocked(f"VM {vmid} is busy ({purpose}); wait until this has ended, then try again").because(
+        ErrorCode.GUEST_BUSY, vmid=vmid
+    )
 
 
-def locked(vmid: int, lock: str) -> str:
-    """Returns the error message for an operation that is refused because the guest's ``lock`` is set."""
+def locked(vmid: int, lock: str) -> GuestLocked:
+    """Returns the error for an operation that is refused because the guest's ``lock`` is set."""
     if lock == SUSPENDED:
-        return f"VM is locked ({lock}): its memory is saved on disk; run 'qm start {vmid}' to resume it"
-    return (
+        return GuestLocked(
+            f"VM is locked ({lock}): its memory is saved on disk; run 'qm start {vmid}' to resume it"
+        ).because(ErrorCode.GUEST_HIBERNATED, vmid=vmid)
+    return GuestLocked(
         f"VM is locked ({lock}): wait until that operation has ended; if no operation is running, run "
         f"'qm unlock {vmid}' to remove the lock"
-    )
+    ).because(ErrorCode.GUEST_LOCKED, vmid=vmid, lock=lock)

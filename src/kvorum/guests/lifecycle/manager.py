@@ -20,6 +20,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 
 import msgspec
 
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import DeadlineExceeded, Failure, KvorumError
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.errors import GuestError
@@ -102,7 +103,7 @@ class GuestManager:
         """Returns the guest's QEMU. Raises ``GuestError`` if the guest is not running."""
         guest = self._running.get(vmid)
         if guest is None or guest.record.incoming:
-            raise GuestError(f"VM {vmid} not running")
+            raise GuestError(f"VM {vmid} not running").because(ErrorCode.GUEST_NOT_RUNNING, vmid=vmid)
         return guest
 
     def agent(self, vmid: int) -> AgentChannel:
@@ -112,7 +113,7 @@ class GuestManager:
             raise GuestError(
                 f"No QEMU guest agent configured; run 'qm set {vmid} --agent 1', then stop and start VM "
                 f"{vmid}"
-            )
+            ).because(ErrorCode.AGENT_NOT_CONFIGURED, vmid=vmid)
         return self._agents.setdefault(vmid, AgentChannel(self.starter.files.path(vmid, AGENT)))
 
     async def trim(self, vmid: int, log_line: LogLine) -> None:
@@ -150,7 +151,11 @@ class GuestManager:
         """Raise ``GuestError`` if the guest's QEMU runs on this node."""
         if (running := self._running.get(vmid)) is not None:
             detail = "" if running.responsive.is_set() else f": {running.unresponsive_message}"
-            raise GuestError(f"VM {vmid} already running{detail}").meaning(Failure.TRY_AGAIN)
+            raise (
+                GuestError(f"VM {vmid} already running{detail}")
+                .meaning(Failure.TRY_AGAIN)
+                .because(ErrorCode.GUEST_ALREADY_RUNNING, vmid=vmid)
+            )
 
     async def check_not_elsewhere(self, vmid: int) -> None:
         """Raise ``GuestError`` if the guest runs on another node."""
@@ -264,7 +269,7 @@ class GuestManager:
                     raise GuestError(
                         f"VM {vmid} quit/powerdown failed - got timeout after {timeout_s:g} s; run 'qm "
                         f"stop {vmid}' to stop the VM at once"
-                    )
+                    ).because(ErrorCode.SHUTDOWN_TIMED_OUT, vmid=vmid, seconds=f"{timeout_s:g}")
                 await guest.stop("stopped by request")
             await self._wait_for_cleanup(vmid)
 

@@ -7,6 +7,7 @@ from typing import Annotated
 
 from pydantic import BeforeValidator, Field
 
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import ParameterError
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.lifecycle import power
@@ -235,7 +236,9 @@ def _selected_vmids(ctx: Context, p: _NodeSelection, privilege: str) -> list[int
 def check_online(ctx: Context, target: str) -> None:
     """Raise ``ParameterError`` if the target of a migration is not online."""
     if not ctx.store.membership.is_online(target):
-        raise ParameterError({"target": f"node '{target}' is not online in the cluster"})
+        raise ParameterError({"target": f"node '{target}' is not online in the cluster"}).because(
+            ErrorCode.NODE_OFFLINE, node=target
+        )
 
 
 def require_all_named(ctx: Context, vms: Sequence[int] | None, privilege: str) -> None:

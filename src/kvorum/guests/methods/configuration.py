@@ -8,6 +8,7 @@ from typing import Annotated
 from pydantic import Field
 
 from kvorum.access import put_in_pool, read_users, rights_on_guest
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import ParameterError
 from kvorum.guests.change import Changes, ConfigChange, LogLine
 from kvorum.guests.cloudinit.settings import MASK
@@ -131,7 +132,9 @@ async def create(ctx: Context, p: CreateParameters) -> Work:
     check_drive_rights(ctx, p.vmid, settings, None)
     rates = import_rates_kib_s(ctx, settings, p.bwlimit)
     if owner := manager.registry.owner(p.vmid):
-        raise GuestError(f"unable to create VM {p.vmid} - VM {p.vmid} already exists on node '{owner}'")
+        raise GuestError(
+            f"unable to create VM {p.vmid} - VM {p.vmid} already exists on node '{owner}'"
+        ).because(ErrorCode.GUEST_ID_TAKEN, vmid=p.vmid, node=owner)
     manager.check_unused(p.vmid)
     await check_drives(storages, settings)
 

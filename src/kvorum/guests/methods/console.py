@@ -6,6 +6,7 @@ from typing import Literal, NotRequired, TypedDict
 
 from pydantic import Field
 
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import ParameterError
 from kvorum.guests.console import SerialPorts
 from kvorum.guests.errors import GuestError
@@ -128,7 +129,7 @@ async def terminal(ctx: Context, p: TerminalParameters) -> ConsoleOffer:
     if not sockets:
         raise GuestError(
             f"VM {p.vmid} has no serial port; set 'serial0: socket', then stop the VM and start it again"
-        )
+        ).because(ErrorCode.NO_SERIAL_PORT, vmid=p.vmid)
     port = p.serial or sockets[0]
     if port not in sockets:
         raise ParameterError({"serial": f"VM {p.vmid} has no '{port}'; it has {', '.join(sockets)}"})

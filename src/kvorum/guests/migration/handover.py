@@ -13,6 +13,7 @@ from collections.abc import Coroutine, Mapping, Sequence
 
 import msgspec
 
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import Conflict, KvorumError, NoQuorum, OutcomeUnknown
 from kvorum.core.waiting import until_first
 from kvorum.guests.errors import MigrationFailed
@@ -77,7 +78,9 @@ class TargetNode:
     def check_online(self) -> None:
         """Raise ``MigrationFailed`` if the target is offline."""
         if not self.is_online:
-            raise MigrationFailed(f"node '{self._node}' is offline")
+            raise MigrationFailed(f"node '{self._node}' is offline").because(
+                ErrorCode.NODE_OFFLINE, node=self._node
+            )
 
 
 async def move_configuration(

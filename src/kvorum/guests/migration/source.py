@@ -22,6 +22,7 @@ import msgspec
 
 from kvorum.core import durable
 from kvorum.core.connection_errors import describe_unexpected
+from kvorum.core.error_codes import Cause, ErrorCode
 from kvorum.core.errors import Failure, KvorumError, OutcomeUnknown
 from kvorum.guests import disk_ids
 from kvorum.guests.config import GuestConfig
@@ -106,6 +107,7 @@ class Migration:
         self._ended_at: list[tuple[Do, float]] = []
         self._failure: Failure | None = None
         """The kind of failure of the first step that has failed."""
+        self._cause: Cause | None = None
         self._started_at = time.monotonic()
         self._left_at = 0.0
         """When the commit began, in Unix seconds."""
@@ -145,10 +147,10 @@ class Migration:
         if cancelled:
             raise asyncio.CancelledError
         if not state.committed:
-            raise MigrationFailed(
-                f"VM {self._options.vmid} was not migrated: {state.reason}; "
-                f"it stays on '{self._manager.store.node}'"
-            ).meaning(self._failure or Failure.NOT_HERE)
+            node = self._manager.store.node
+            error = MigrationFailed(f"VM {vmid} was not migrated: {state.reason}; it stays on '{node}'")
+            error.because(ErrorCode.MIGRATION_FAILED, vmid=vmid, node=node).with_cause(self._cause)
+            raise error.meaning(self._failure or Failure.NOT_HERE)
 
     async def _use_replica(self) -> None:
         """Tell the target to reuse its replicas of the guest's disks, so that only changes are sent.
@@ -193,6 +195,8 @@ class Migration:
             self._ended_at.append((current, time.monotonic()))
             return Outcome.DONE, "", cancelled
         expected = isinstance(error, KvorumError)
+        if self._failure is None and isinstance(error, KvorumError):
+            self._cause = error.cause
         self._failure = self._failure or (
             error.failure if isinstance(error, KvorumError) else Failure.NOT_HERE
         )

@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
+from kvorum.core.error_codes import ErrorCode
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.errors import GuestConfigError
 
@@ -90,7 +91,7 @@ def check_installed(config: GuestConfig) -> None:
     if not Path(code).exists():
         raise GuestConfigError(
             f"VM {config.vmid}: bios: ovmf: '{code}' does not exist; install Debian's package ovmf"
-        )
+        ).because(ErrorCode.PACKAGE_MISSING, package="ovmf")
 
 
 def guest_visible_bytes(key: str, size_bytes: int) -> int:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from kvorum.core.error_codes import ErrorCode
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.errors import GuestConfigError
 
@@ -34,7 +35,7 @@ def server(config: GuestConfig, available: bool) -> list[str]:
         raise GuestConfigError(
             f"VM {config.vmid}: vga: {config.vga.type}: QEMU on this node has no SPICE; install "
             f"{PACKAGE} and restart pvedaemon, or use std or virtio"
-        )
+        ).because(ErrorCode.PACKAGE_MISSING, package=PACKAGE)
     streaming = config.spice_enhancements.video_streaming
     return ["-spice", f"{SERVER},streaming-video={streaming}" if streaming else SERVER]
 

@@ -19,6 +19,7 @@ from typing import TypedDict, Unpack
 
 import psutil
 
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import content_type_error
@@ -345,7 +346,9 @@ class QemuStarter:
                 ) or descriptors.with_permission_hint(
                     with_vhost_hint(_last_lines(output)) or str(error), self.resources.identity(vmid)
                 )
-                raise StartFailed(f"VM {vmid}: QEMU did not start: {message}") from error
+                raise StartFailed(f"VM {vmid}: QEMU did not start: {message}").because(
+                    ErrorCode.START_FAILED, vmid=vmid
+                ) from error
             raise
         guest = RunningGuest(config, record, process, monitor, swtpm, address)
         if not incoming and (warning := self.emulation_warning(guest)):
@@ -410,7 +413,10 @@ class QemuStarter:
             raise GuestError(f"VM {vmid}: {key}: {_how_to_convert(vmid, key, disk, volume)}")
         direct = await asyncio.to_thread(_direct_io, path, format)
         if direct is None:
-            raise GuestError(f"VM {vmid}: {key}: volume '{disk.file}' does not exist ('{path}')")
+            error = GuestError(f"VM {vmid}: {key}: volume '{disk.file}' does not exist ('{path}')")
+            if disk.is_cdrom:
+                raise error.because(ErrorCode.CD_MISSING, vmid=vmid, drive=key, volume=disk.file)
+            raise error.because(ErrorCode.DRIVE_VOLUME_MISSING, vmid=vmid, drive=key, volume=disk.file)
         if volume is not None and is_base(volume):
             raise GuestError(
                 f"VM {vmid}: {key}: '{volume}' is the disk of a template and can't be changed; clone the "

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Mapping
 
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import Disk
@@ -53,7 +54,7 @@ class Disks:
                     f"VM {self._vmid}: can't create a snapshot: {key} is '{volume}', and storage "
                     f"'{kind.id}' does not support snapshots of format {kind.format(volume)}; "
                     + (f"use format {formats}" if formats else "use a storage that supports snapshots")
-                )
+                ).because(ErrorCode.SNAPSHOTS_UNSUPPORTED, vmid=self._vmid, drive=key, storage=kind.id)
 
     async def check_name(self, disks: Mapping[str, Disk], name: str) -> None:
         """Raise ``GuestError`` if a disk already has a snapshot with this name. Changes nothing.

@@ -18,6 +18,7 @@ from enum import Enum
 from typing import NotRequired, TypedDict
 
 from kvorum.core import plain_text
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import is_disk_key, is_foreign, owned, parse_drives
@@ -184,7 +185,7 @@ def check_name(config: GuestConfig, name: str) -> None:
             f"a snapshot can't be called '{name}', because the name is reserved; choose another name"
         )
     if name in snapshots(config):
-        raise GuestError(f"snapshot name '{name}' already used")
+        raise GuestError(f"snapshot name '{name}' already used").because(ErrorCode.NAME_TAKEN, name=name)
 
 
 def rows(config: GuestConfig, digest: str, running: bool) -> list[Row]:

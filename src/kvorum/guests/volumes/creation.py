@@ -16,6 +16,7 @@ from dataclasses import replace
 from pathlib import Path
 from types import MappingProxyType
 
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.ids import VolumeId
 from kvorum.guests.cloudinit import CloudInit, hashed
@@ -188,7 +189,7 @@ class VolumeCreator:
             if not variant.variables.exists():
                 raise GuestError(
                     f"efidisk0: '{variant.variables}' does not exist; install Debian's package ovmf"
-                )
+                ).because(ErrorCode.PACKAGE_MISSING, package="ovmf")
             size = VARIABLES_BYTES
             new_volume = await kind.allocate(self._vmid, size, format, on_reserve=on_reserve)
             async with self._storages.volumes.writing(new_volume, "the creation of an EFI disk") as target:

@@ -340,7 +340,7 @@ class GuestAgent(Participant):
         upid = self._tasks.start(replace(work, run=run), "root@pam")
         self._followers.begin(job, upid)
         record = await self._tasks.wait(upid)
-        return None if record.succeeded else FailedJob(failure, record.status)
+        return None if record.succeeded else FailedJob(failure, record.status, record.cause)
 
     def _work(self, job: Job) -> Work:
         vmid = vmid_of(job.sid)

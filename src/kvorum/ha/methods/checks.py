@@ -5,9 +5,11 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from kvorum.cluster.quorum import Device, Shape, Voter, cautions
+from kvorum.core.error_codes import Cause, ErrorCode
 from kvorum.core.errors import KvorumError
 from kvorum.corosync import Configuration
 from kvorum.guests import GuestConfig, config_path
+from kvorum.guests.fit import Code
 from kvorum.ha import preconditions
 from kvorum.ha.ballots import Ballots
 from kvorum.ha.changes import Draft
@@ -34,6 +36,8 @@ class Assessment(NamedTuple):
     """The problems that would keep HA from starting the guest on another node."""
     warnings: list[str]
     """The problems that could keep HA from recovering the guest. Empty if the guest is refused."""
+    cause: Cause | None = None
+    """The code of the refusal, if it has one of its own."""
 
 
 def assess(store: Store, files: Draft, sid: str, owner: str) -> Assessment:
@@ -54,7 +58,12 @@ def assess(store: Store, files: Draft, sid: str, owner: str) -> Assessment:
         for node in targets(sid, owner, rules, nodes)
     }
     if refusals := obstacles(sid, verdicts, owner):
-        return Assessment(refusals, [])
+        lacks_replica = all(
+            any(found.code is Code.REPLICA for found in verdict.obstacles) for verdict in verdicts.values()
+        )
+        return Assessment(
+            refusals, [], ErrorCode.HA_NEEDS_REPLICA.cause(vmid=vmid) if lacks_replica else None
+        )
     warnings = _quorum_warnings(store)
     if not verdicts:
         warnings.append(f"No other node may run {sid}, so HA only restarts it on {owner}.")

@@ -7,6 +7,7 @@ from typing import Literal
 
 from pydantic import Field
 
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import Conflict
 from kvorum.core.sections import Section
 from kvorum.ha.changes import Draft, change, read_file
@@ -119,7 +120,7 @@ async def delete(ctx: Context, p: GroupPath) -> None:
             raise Conflict(
                 f"HA group '{p.group}' is used by {', '.join(users)}. Remove them from the group first "
                 f"(ha-manager set {users[0]} --delete group)."
-            )
+            ).because(ErrorCode.HA_GROUP_IN_USE, group=p.group, resources=", ".join(users))
         files.groups = files.groups.removed(p.group)
 
     await change(ctx.store, edit, who=ctx.identity.name)

@@ -10,6 +10,7 @@ from typing import Annotated, Literal, TypedDict
 
 from pydantic import Field
 
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.features import HIGH_AVAILABILITY, REPLICA_AGE
 from kvorum.core.sections import Section
@@ -161,9 +162,10 @@ async def create(ctx: Context, p: Create) -> Added | None:
     def edit(files: Draft) -> list[str]:
         _check_group(files, p.group)
         files.resources = files.resources.added(type, id, options)
-        refusals, warnings = assess(store, files, p.sid, owner)
+        refusals, warnings, cause = assess(store, files, p.sid, owner)
         if refusals:
-            raise KvorumError(f"HA can't manage {p.sid}: {' '.join(refusals)}")
+            error = KvorumError(f"HA can't manage {p.sid}: {' '.join(refusals)}")
+            raise error.because(ErrorCode.HA_CANNOT_MANAGE, vmid=int(id)).with_cause(cause)
         return warnings + _age_warnings(ctx, files, p.sid)
 
     messages = await change(store, edit, who=ctx.identity.name)

@@ -9,6 +9,7 @@ from typing import Annotated
 
 from pydantic import AfterValidator, Field
 
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import Conflict
 from kvorum.interface import Context, SchemaPattern, Where, method
 from kvorum.interface.formats import IP_ADDRESS
@@ -107,5 +108,7 @@ async def set_hosts(ctx: Context, p: Hosts) -> None:
     files = ctx.service(HostFiles)
     async with files.edit_lock:
         if p.digest and (await asyncio.to_thread(files.hosts))[1] != p.digest:
-            raise Conflict("detected modified configuration - file changed by other user? Try again.")
+            raise Conflict(
+                "detected modified configuration - file changed by other user? Try again."
+            ).because(ErrorCode.EDITED)
         await asyncio.to_thread(files.set_hosts, p.data)

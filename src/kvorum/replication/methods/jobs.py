@@ -9,6 +9,7 @@ from typing import Annotated, Literal
 from pydantic import Field
 
 from kvorum.core import sections
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError, ParameterError, check_node
 from kvorum.core.features import REPLICATION
 from kvorum.guests import GuestConfig, config_path, owners
@@ -195,7 +196,9 @@ def _check_is_new(store: Store, p: CreateParameters) -> None:
     if p.id in jobs(store):
         raise ParameterError({"id": f"replication job '{p.id}' already exists; choose another number"})
     if other := next((j for j in jobs(store).values() if (j.vmid, j.target) == (vmid, p.target)), None):
-        raise ParameterError({"target": f"job '{other.id}' already replicates VM {vmid} to '{p.target}'"})
+        raise ParameterError(
+            {"target": f"job '{other.id}' already replicates VM {vmid} to '{p.target}'"}
+        ).because(ErrorCode.REPLICATION_EXISTS, vmid=vmid, node=p.target)
 
 
 @method(
@@ -256,7 +259,7 @@ async def _check_not_last_copy(ctx: Context, id: str) -> None:
         raise KvorumError(
             f"{doubt}, so the replica of job {id} may be its last copy; see 'pvesr copies {vmid}', or "
             f"remove only the job: pvesr delete {id} --keep 1"
-        )
+        ).because(ErrorCode.LAST_COPY, vmid=vmid, job=id)
 
 
 def rows(store: Store) -> list[Row]:
@@ -327,7 +330,7 @@ def _check_disks(ctx: Context, vmid: int, source: str, target: str) -> None:
         raise KvorumError(
             f"VM {vmid} has no disk to replicate: all disks are on shared storages, have replicate=0, or "
             "belong to another VM"
-        )
+        ).because(ErrorCode.NOTHING_TO_REPLICATE, vmid=vmid)
     for key, disk in disks.items():
         assert disk.volume is not None
         check_storage(storages, f"VM {vmid}: {key}", disk.volume.storage, target)

@@ -7,6 +7,7 @@ import re
 
 from pydantic import Field
 
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import ParameterError
 from kvorum.guests import GuestManager
 from kvorum.guests.lifecycle import power
@@ -132,7 +133,9 @@ async def clone_point(ctx: Context, p: CloneParameters) -> Work:
     for storage in sorted({volume.partition(":")[0] for volume in volumes}):
         ctx.require(f"/storage/{storage}", "Datastore.AllocateSpace")
     if owner := manager.registry.owner(p.newid):
-        raise ParameterError({"newid": f"VM {p.newid} already exists on node '{owner}'"})
+        raise ParameterError({"newid": f"VM {p.newid} already exists on node '{owner}'"}).because(
+            ErrorCode.GUEST_ID_TAKEN, vmid=p.newid, node=owner
+        )
 
     async def work(log: TaskLog) -> None:
         unfinished = ctx.service(Unfinished)

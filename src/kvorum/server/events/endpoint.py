@@ -250,5 +250,8 @@ def _task_frame(event: LogEvent) -> bytes:
             return _frame("log", Line(n=number, t=text), str(number).encode())
         case LogProgress(fraction, doing):
             return _frame("progress", Progress(progress=fraction, doing=doing))
-        case LogEnd(status, endtime):
-            return _frame("end", End(exitstatus=status, endtime=endtime))
+        case LogEnd(status, endtime, cause):
+            end = End(exitstatus=status, endtime=endtime)
+            if cause is not None:
+                end["cause"] = cause
+            return _frame("end", end)

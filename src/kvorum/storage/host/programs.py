@@ -8,6 +8,7 @@ import signal
 import subprocess
 from collections.abc import Mapping, Sequence
 
+from kvorum.core.error_codes import ErrorCode
 from kvorum.storage.errors import StorageError
 
 PACKAGES: Mapping[str, str] = {
@@ -59,7 +60,7 @@ def run(
         package = PACKAGES.get(command[0], command[0])
         raise ProgramMissing(
             f"the program '{command[0]}' is not installed; run 'apt install {package}' on this node"
-        ) from None
+        ).because(ErrorCode.PACKAGE_MISSING, package=package) from None
     with process:
         try:
             output, errors = process.communicate(stdin.encode("utf-8", "replace"), deadline_s)

@@ -14,6 +14,7 @@ from collections.abc import AsyncIterator, Callable, Iterable
 from pathlib import Path
 
 from kvorum.core import durable
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.ids import VolumeId
 from kvorum.storage.disks import not_a_base_error
 from kvorum.storage.entry import flag
@@ -54,12 +55,12 @@ class BtrfsStorage(DirectoryStorage):
         except OSError as error:
             raise StorageError(
                 f"unable to activate storage '{self.id}': {error.strerror}: '{self.root}'"
-            ) from error
+            ).because(ErrorCode.STORAGE_UNAVAILABLE, storage=self.id) from error
         if not is_btrfs:
             raise StorageError(
                 f"unable to activate storage '{self.id}': '{self.root}' is not on a btrfs file system; "
                 "mount one there, or use the storage type 'dir'"
-            )
+            ).because(ErrorCode.STORAGE_UNAVAILABLE, storage=self.id)
 
     def path(self, volume: VolumeId) -> Path:
         return self._subvolume_path(volume) / _DISK_FILE if _is_subvolume(volume) else super().path(volume)

@@ -11,6 +11,7 @@ from typing import Literal, NotRequired, TypedDict
 import psutil
 from pydantic import Field
 
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.interface import (
     ROOT,
@@ -131,7 +132,9 @@ async def upload(ctx: Context, p: UploadParameters) -> Work:
     volume, path = destination_of(kind, p.content, p.filename)
     await kind.activate()
     if await kind.access(os.path.lexists, path):
-        raise KvorumError(f"'{volume}' already exists; remove it first, or choose another file name")
+        raise KvorumError(f"'{volume}' already exists; remove it first, or choose another file name").because(
+            ErrorCode.FILE_EXISTS, name=str(volume)
+        )
     incoming = IncomingFile(path, ctx.service(IncompleteVolumes), p.checksum_algorithm, kind.access)
     length = await incoming.receive(ctx.upload.chunks())
 
@@ -164,7 +167,9 @@ async def download(ctx: Context, p: DownloadParameters) -> Work:
     volume, path = destination_of(kind, p.content, p.filename)
     await kind.activate()
     if await kind.access(os.path.lexists, path):
-        raise KvorumError(f"'{volume}' already exists; remove it first, or choose another file name")
+        raise KvorumError(f"'{volume}' already exists; remove it first, or choose another file name").because(
+            ErrorCode.FILE_EXISTS, name=str(volume)
+        )
     proxy, is_allowed = _proxy(ctx), _address_filter(ctx)
 
     async def run(log: TaskLog) -> None:
@@ -174,7 +179,7 @@ async def download(ctx: Context, p: DownloadParameters) -> Work:
             if info.size > (free_bytes := (await asyncio.to_thread(kind.status_blocking)).avail):
                 raise KvorumError(
                     f"storage '{kind.id}' has {free_bytes} bytes free; '{volume}' needs {info.size}"
-                )
+                ).because(ErrorCode.NO_SPACE)
             length = await incoming.receive(chunks)
         await incoming.commit(p.checksum or "")
         log.line(f"download of '{redact_url(p.url)}' to '{path}' finished: {length} bytes")

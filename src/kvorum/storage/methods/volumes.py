@@ -276,7 +276,9 @@ async def free(ctx: Context, p: FreeParameters) -> Work:
         except VolumeNeeded as error:
             if all(claim.strength is Strength.KEEPS for claim in error.claims):
                 await storages.volumes.check_unneeded(volume, insist=True)  # a linked clone would refuse it
-                raise StorageError(f"{error}, or insist as root with --force 1") from error
+                raise StorageError(f"{error}, or insist as root with --force 1").with_cause(
+                    error.cause
+                ) from error
             raise
         log.line(f"Removed volume '{volume}'")
         await kind.reclaim(log.line)

@@ -16,6 +16,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
+from kvorum.core.error_codes import ErrorCode
 from kvorum.guests.config import Nic
 from kvorum.guests.errors import GuestError
 from kvorum.guests.qemu.nic import netlink as wiring
@@ -110,7 +111,7 @@ def read_bridge(name: str, root: Path = Path("/sys/class/net")) -> Bridge:
             f"bridge '{name}' does not exist on this node; create it with 'pvenode network bridge"
             f"{'' if name == 'vmbr0' else f' --bridge {name}'}', or choose another bridge for the VM's "
             "network card"
-        )
+        ).because(ErrorCode.BRIDGE_MISSING, bridge=name)
     try:
         vlan_aware = (folder / "bridge" / "vlan_filtering").read_text().strip() == "1"
     except OSError:

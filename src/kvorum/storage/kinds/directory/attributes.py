@@ -12,6 +12,7 @@ from typing import TypedDict
 
 import msgspec
 
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.ids import VolumeId
 from kvorum.storage.errors import StorageError
 from kvorum.storage.model import Verification
@@ -48,7 +49,9 @@ def write(path: Path, volume: VolumeId, notes: str | None, protected: bool | Non
     ``None`` leaves an attribute unchanged. An empty string removes the notes.
     """
     if not path.is_file():
-        raise StorageError(f"volume '{volume}' does not exist ('{path}')")
+        raise StorageError(f"volume '{volume}' does not exist ('{path}')").because(
+            ErrorCode.VOLUME_MISSING, volume=str(volume)
+        )
     try:
         if notes:
             _notes_path(path).write_text(notes, "utf-8")
@@ -65,7 +68,9 @@ def write(path: Path, volume: VolumeId, notes: str | None, protected: bool | Non
 def write_verification(path: Path, volume: VolumeId, verification: Verification) -> None:
     """Store the result of a restore test. Raises ``StorageError``."""
     if not path.is_file():
-        raise StorageError(f"volume '{volume}' does not exist ('{path}')")
+        raise StorageError(f"volume '{volume}' does not exist ('{path}')").because(
+            ErrorCode.VOLUME_MISSING, volume=str(volume)
+        )
     try:
         _verification_path(path).write_bytes(msgspec.json.encode(verification))
     except OSError as error:
@@ -78,7 +83,9 @@ def remove_sidecars(path: Path, volume: VolumeId) -> None:
     Raises ``StorageError`` if the backup is protected.
     """
     if _protection_path(path).exists():
-        raise StorageError(f"'{volume}' is protected; remove its protection first")
+        raise StorageError(f"'{volume}' is protected; remove its protection first").because(
+            ErrorCode.VOLUME_PROTECTED, volume=str(volume)
+        )
     _notes_path(path).unlink(missing_ok=True)
     _verification_path(path).unlink(missing_ok=True)
     if ".vma" in path.name:

@@ -22,6 +22,7 @@ from typing import ClassVar
 import msgspec
 
 from kvorum.core import property_string
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.ids import VolumeId
 from kvorum.storage import prune
 from kvorum.storage.disks import (
@@ -137,7 +138,7 @@ class DirectoryStorage(DiskStorage):
             raise StorageError(
                 f"unable to activate storage '{self.id}': '{mount_point}' is not mounted; "
                 "mount it on this node"
-            )
+            ).because(ErrorCode.STORAGE_UNAVAILABLE, storage=self.id)
         may_create = all(flag(self.entry.options.get(key, "1")) for key in ("mkdir", "create-base-path"))
         try:
             if may_create:
@@ -147,11 +148,11 @@ class DirectoryStorage(DiskStorage):
                 raise StorageError(
                     f"unable to activate storage '{self.id}': directory '{self.root}' does not exist on this "
                     "node; create it there"
-                )
+                ).because(ErrorCode.STORAGE_UNAVAILABLE, storage=self.id)
         except OSError as error:
             raise StorageError(
                 f"unable to activate storage '{self.id}': {error.strerror}: '{self.root}'"
-            ) from error
+            ).because(ErrorCode.STORAGE_UNAVAILABLE, storage=self.id) from error
 
     def _make_folders(self) -> None:
         """Create the folders for ISO images, backups and other content that users may copy in by hand.

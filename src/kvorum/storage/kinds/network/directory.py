@@ -16,6 +16,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, Self, TypeVar, cast
 
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.ids import VolumeId
 from kvorum.storage.entry import StorageEntry, flag
 from kvorum.storage.errors import StorageError
@@ -202,7 +203,7 @@ class NetworkStorage(DirectoryStorage):
             CHECK_DEADLINE_S
         )
         if result.value is None:
-            raise StorageError(result.error)
+            raise StorageError(result.error).because(ErrorCode.STORAGE_UNAVAILABLE, storage=self.id)
         return result.value
 
     def _prepare_mount(self) -> int:

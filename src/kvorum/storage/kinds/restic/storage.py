@@ -9,6 +9,7 @@ from typing import Any, ClassVar, Self, TypeVar
 
 import msgspec
 
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.ids import VolumeId
 from kvorum.storage import prune
 from kvorum.storage.entry import StorageEntry
@@ -212,7 +213,9 @@ class ResticStorage(StorageKind):
         if (backup := (await self.catalog()).named(volume.name)) is None:
             return False
         if backup.state.protected:
-            raise StorageError(f"'{volume}' is protected; remove its protection first")
+            raise StorageError(f"'{volume}' is protected; remove its protection first").because(
+                ErrorCode.VOLUME_PROTECTED, volume=str(volume)
+            )
         await self._add_record(_change_record(backup, removed=True), LOCK_WAIT_S)
         return True
 

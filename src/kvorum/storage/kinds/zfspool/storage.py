@@ -17,6 +17,7 @@ from collections.abc import AsyncIterator, Mapping, Sequence
 from pathlib import Path
 
 from kvorum.core import durable
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.ids import VolumeId
 from kvorum.storage.disks import (
     DiskStorage,
@@ -133,20 +134,22 @@ class ZfsPoolStorage(DiskStorage):
             raise StorageError(
                 f"unable to activate storage '{self.id}': there is no ZFS pool '{self.pool}' on this node; "
                 "import it (zpool import), or create it"
-            ) from None
+            ).because(ErrorCode.STORAGE_UNAVAILABLE, storage=self.id) from None
         except StorageError as error:
-            raise StorageError(f"unable to activate storage '{self.id}': {error}") from error
+            raise StorageError(f"unable to activate storage '{self.id}': {error}").because(
+                ErrorCode.STORAGE_UNAVAILABLE, storage=self.id
+            ) from error
         if not self.zvols and properties["mountpoint"] != str(self._mountpoint):
             raise StorageError(
                 f"unable to activate storage '{self.id}': pool '{self.pool}' is mounted at "
                 f"'{properties['mountpoint']}', not '{self._mountpoint}'; change the mountpoint of the "
                 f"storage to '{properties['mountpoint']}'"
-            )
+            ).because(ErrorCode.STORAGE_UNAVAILABLE, storage=self.id)
         if not self.zvols and properties["mounted"] != "yes":
             raise StorageError(
                 f"unable to activate storage '{self.id}': pool '{self.pool}' is not mounted; "
                 "run: zfs mount -a"
-            )
+            ).because(ErrorCode.STORAGE_UNAVAILABLE, storage=self.id)
 
     def path(self, volume: VolumeId) -> Path:
         name = self._parse_name(volume)["name"]

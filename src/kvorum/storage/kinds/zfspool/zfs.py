@@ -14,6 +14,7 @@ import subprocess
 import time
 from collections.abc import Iterator, Sequence
 
+from kvorum.core.error_codes import ErrorCode
 from kvorum.storage.errors import NoSpace, StorageError
 
 DEADLINE_S = 120.0
@@ -117,7 +118,9 @@ def _run(arguments: Sequence[str]) -> str:
             env={**os.environ, "LC_ALL": "C"},
         )
     except FileNotFoundError:
-        raise StorageError("ZFS is not installed on this node; install the package zfsutils-linux") from None
+        raise StorageError("ZFS is not installed on this node; install the package zfsutils-linux").because(
+            ErrorCode.PACKAGE_MISSING, package="zfsutils-linux"
+        ) from None
     except subprocess.TimeoutExpired:
         raise StorageError(f"zfs {arguments[0]} did not answer within {DEADLINE_S:g} s") from None
     stderr = process.stderr.decode(errors="replace").strip()

@@ -1,0 +1,145 @@
+"""Declares the codes of errors, with which clients recognize an error and write their own sentence for it.
+
+    raise GuestError(f"VM {vmid} not running").because(ErrorCode.GUEST_NOT_RUNNING, vmid=vmid)
+
+The code is the member's name in lower case with hyphens, such as ``guest-not-running``. Clients rely on codes
+and their values, so never rename or remove one. OpenAPI and docs/api/errors.md are generated from this list.
+"""
+
+from __future__ import annotations
+
+from enum import Enum, unique
+from typing import TypedDict
+
+
+class Cause(TypedDict):
+    """The code of an error, and the names and numbers that belong to it."""
+
+    code: str
+    values: dict[str, str | int]
+
+
+def read_cause(data: object) -> Cause | None:
+    """Returns the cause in decoded JSON, or ``None`` if there is none. Keeps the codes of newer versions."""
+    match data:
+        case {"code": str(code), "values": dict(values)}:
+            return Cause(code=code, values={k: v for k, v in values.items() if isinstance(v, str | int)})
+    return None
+
+
+@unique
+class ErrorCode(Enum):
+    """Each member has its meaning, followed by the names of its values."""
+
+    # Any request
+    INVALID_PARAMETERS = ("One or more parameters are wrong.",)
+    PARAMETER_MISSING = ("A required parameter is missing.",)
+    TOO_SMALL = "A number is below its minimum.", "minimum"
+    TOO_LARGE = "A number is above its maximum.", "maximum"
+    INVALID_SCHEDULE = ("The text is not a schedule.",)
+    NAME_TAKEN = "An object of this kind already has the name.", "name"
+    EDITED = ("The settings have changed since the caller read their digest. Nothing was saved.",)
+    INTERNAL_ERROR = "The daemon has met an unexpected error, and has logged it.", "incident"
+
+    # Login and rights
+    LOGIN_FAILED = ("The user name, the password or the second factor is wrong, or the user is locked out.",)
+    SESSION_EXPIRED = ("The ticket or the CSRF token is missing, invalid or expired.",)
+    WRONG_ONE_TIME_PASSWORD = ("The code does not come from the new generator of one-time passwords.",)
+    PRIVILEGE_MISSING = "The caller lacks a privilege. A bar separates several.", "path", "privileges"
+    ROOT_ONLY = ("Only root@pam may call the method.",)
+    POOL_NOT_EMPTY = "The pool has members or other pools.", "pool"
+
+    # The cluster and its nodes
+    NO_QUORUM = ("The node has no quorum, or can't write the cluster's configuration for another reason.",)
+    OUTCOME_UNKNOWN = ("A change was sent, and it is unknown whether it took effect.",)
+    NODE_UNREACHABLE = "Another node can't be reached, or does not answer in time.", "node"
+    NODE_OFFLINE = "The target node is offline.", "node"
+    DAEMON_DOWN = ("pvedaemon does not answer on the node.",)
+    PACKAGE_MISSING = "The node lacks a Debian package.", "package"
+    TASK_INTERRUPTED = ("pvedaemon ended while the task was running.",)
+
+    # Joining a cluster
+    JOIN_HAS_GUESTS = "The joining node has guests, and 'keep-guests' is not set.", "guests"
+    JOIN_GUESTS_RUNNING = "Guests run on the joining node.", "vmids"
+    JOIN_IDS_TAKEN = ("The cluster already uses the id of a guest of the joining node.",)
+    JOIN_NAME_TAKEN = "The cluster already has a node of this name.", "node"
+    JOIN_CLOCKS_DIFFER = "The clocks of the two nodes differ too much.", "host", "seconds"
+    JOIN_UNREACHABLE = "The cluster's node can't be reached.", "host", "port"
+    JOIN_WRONG_PASSWORD = "The cluster's node refuses the password of root@pam.", "host"
+    JOIN_WRONG_FINGERPRINT = "The cluster's node has another certificate.", "host", "fingerprint"
+    JOIN_TOKEN_INVALID = ("The join token is unknown, used or expired.",)
+
+    # Guests
+    GUEST_ID_TAKEN = "Another guest has the id.", "vmid", "node"
+    GUEST_MOVED = "The guest is on another node.", "vmid", "node"
+    GUEST_MISSING = "No node has the guest.", "vmid"
+    GUEST_LOCKED = "The guest's configuration has a lock.", "vmid", "lock"
+    GUEST_HIBERNATED = "The guest's memory is saved on disk.", "vmid"
+    GUEST_BUSY = "Another operation is working on the guest.", "vmid"
+    GUEST_RUNNING = "The operation needs a stopped guest.", "vmid"
+    GUEST_ALREADY_RUNNING = "The guest can't start, because it runs.", "vmid"
+    GUEST_NOT_RUNNING = "The operation needs a running guest.", "vmid"
+    GUEST_PROTECTED = "The option 'protection' forbids removing the guest and its disks.", "vmid"
+    GUEST_HAS_SNAPSHOTS = "A guest with snapshots can't become a template.", "vmid", "snapshots"
+    GUEST_HAS_CLONES = "A linked clone needs a disk of the template.", "vmid", "clone"
+    SHUTDOWN_TIMED_OUT = "The guest did not shut down in time.", "vmid", "seconds"
+    START_FAILED = "QEMU did not start. The message has its output.", "vmid"
+    AGENT_NOT_CONFIGURED = "The guest runs without the option 'agent'.", "vmid"
+    NO_SERIAL_PORT = "The guest has no serial port for a terminal.", "vmid"
+    BRIDGE_MISSING = "The node lacks the bridge of a network card.", "bridge"
+    DRIVE_VOLUME_MISSING = "The volume of a guest's disk does not exist.", "vmid", "drive", "volume"
+    CD_MISSING = "The image in a guest's CD drive does not exist.", "vmid", "drive", "volume"
+    SNAPSHOTS_UNSUPPORTED = "A disk's storage or format has no snapshots.", "vmid", "drive", "storage"
+    SNAPSHOT_NEEDS_DISK = "A snapshot needs the disk where it is.", "vmid", "drive", "snapshot"
+
+    # Migration
+    LOCAL_CD = "The target node lacks the image in a CD drive.", "vmid", "drive", "volume"
+    LOCAL_SNAPSHOTS = "Snapshots tie the guest to its node.", "vmid"
+    LOCAL_DEVICE = "A device of its node ties the guest to that node.", "vmid", "key"
+    MIGRATION_FAILED = "The migration was undone. The message has the reason.", "vmid", "node"
+
+    # Storages
+    STORAGE_MISSING = "The storage does not exist.", "storage"
+    STORAGE_DISABLED = "The storage is disabled.", "storage"
+    STORAGE_NOT_ON_NODE = "The storage is restricted to other nodes.", "storage", "node"
+    STORAGE_UNAVAILABLE = "The storage is not mounted, or does not answer.", "storage"
+    CONTENT_NOT_ALLOWED = "The storage does not allow this type of content.", "storage", "content"
+    NO_SPACE = ("A storage or a disk of the node is full.",)
+    VOLUME_MISSING = "The volume does not exist.", "volume"
+    VOLUME_NEEDED = "A guest, a replica or an operation needs the volume.", "volume"
+    VOLUME_PROTECTED = "The backup is protected from removal.", "volume"
+    FILE_EXISTS = "The storage already has a file of this name.", "name"
+    CHECKSUM_MISMATCH = ("The file does not have the expected checksum.",)
+
+    # High availability
+    HA_OFF = ("No HA daemon runs in the cluster.",)
+    HA_DISARMED = ("HA is disarmed, and follows no orders.",)
+    HA_MANAGES_GUEST = "The operation needs a guest that HA does not manage.", "vmid"
+    HA_GAVE_UP = "The guest's HA state is 'error'.", "vmid"
+    HA_NEEDS_REPLICA = "No other node has the guest's local disks.", "vmid"
+    HA_CANNOT_MANAGE = "HA can't manage the guest for another reason, which the message has.", "vmid"
+    HA_CANNOT_MOVE = "A rule, or something that the target lacks, forbids the move.", "vmid", "node"
+    HA_GROUP_IN_USE = "Guests belong to the HA group.", "group", "resources"
+    NODE_IN_MAINTENANCE = "The target node is in maintenance.", "node"
+
+    # Replication and backups
+    REPLICATION_EXISTS = "A job already replicates the guest to this node.", "vmid", "node"
+    NOTHING_TO_REPLICATE = "The guest has no local disk that may be replicated.", "vmid"
+    REPLICATION_UNSUPPORTED = "The storage has no snapshots, which replicas need.", "storage"
+    GUEST_HAS_REPLICATION = "The guest can't be removed while it has a replication job.", "vmid", "job"
+    LAST_COPY = "The job's replica may be the last copy of the guest.", "vmid", "job"
+    BACKUP_FAILED = "The backup of these guests has failed. The task's log has the reasons.", "vmids"
+    BACKUP_DAMAGED = ("The backup's archive is damaged.",)
+
+    def __init__(self, meaning: str, *value_names: str) -> None:
+        self.meaning = meaning
+        self.value_names = value_names
+
+    @property
+    def code(self) -> str:
+        """The code that clients see."""
+        return self.name.lower().replace("_", "-")
+
+    def cause(self, /, **values: str | int) -> Cause:
+        """Returns this code with its values. A unit test checks that each caller passes the declared ones."""
+        return Cause(code=self.code, values=values)
