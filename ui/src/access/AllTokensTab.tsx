@@ -52,7 +52,7 @@ export function AllTokensTab({ cluster }: { cluster: Cluster }) {
   const { dialog, open, close } = useDialog();
   const [created, setCreated] = useState<Created>();
   const rows = users.data?.flatMap((user) =>
-    user.tokens.map((token): Row => ({ ...token, user, id: `${user.userid}!${token.tokenid}` })),
+    (user.tokens ?? []).map((token): Row => ({ ...token, user, id: `${user.userid}!${token.tokenid}` })),
   );
   const mayChange = (user: User) => user.userid === me || (user.userid !== ROOT && manages(may, user));
   const noQuorum = cluster.quorate ? undefined : t.quorum.actionRefused;

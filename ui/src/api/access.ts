@@ -1,72 +1,33 @@
 /** The requests for users, groups, roles and permissions. */
 
+import type { Row } from "./answers";
 import type { Parameters } from "./client";
 import { callAndRefresh, useLive } from "./live";
 import { userPath } from "./paths";
-import type { Granted } from "./rights";
-import type { Flag } from "./types";
 
 export const ROOT = "root@pam";
 
-export interface Token {
-  tokenid: string;
-  comment?: string;
-  /** In Unix seconds; 0 means never. */
-  expire: number;
-  privsep: Flag;
-}
+export type Token = Row<"/access/users/{}/token">;
 
-/** A row of GET /access/users?full=1. */
-export interface User {
-  userid: string;
-  enable: Flag;
-  /** In Unix seconds; 0 means never. */
-  expire: number;
-  firstname?: string;
-  lastname?: string;
-  email?: string;
-  comment?: string;
-  /** Separated by commas. */
-  groups: string;
-  tokens: Token[];
-  "totp-locked"?: Flag;
-}
+export type User = Row<"/access/users">;
 
-export interface Group {
-  groupid: string;
-  comment?: string;
-  /** Separated by commas. */
-  users: string;
-}
+export type Group = Row<"/access/groups">;
 
-export interface Role {
-  roleid: string;
-  /** Separated by commas. */
-  privs: string;
-  /** Whether the role is built in. */
-  special?: Flag;
-}
+export type Role = Row<"/access/roles">;
 
-/** A row of GET /access/acl. */
-export interface Grant {
-  path: string;
-  type: "user" | "group" | "token";
-  ugid: string;
-  roleid: string;
-  propagate: Flag;
-}
+export type Grant = Row<"/access/acl">;
 
-export const useUsers = () => useLive<User[]>(["access", "users"], "/access/users?full=1");
-export const useGroups = () => useLive<Group[]>(["access", "groups"], "/access/groups");
-export const useRoles = () => useLive<Role[]>(["access", "roles"], "/access/roles");
-export const useGrants = () => useLive<Grant[]>(["access", "acl"], "/access/acl");
+export const useUsers = () => useLive(["access", "users"], "/access/users?full=1");
+export const useGroups = () => useLive(["access", "groups"], "/access/groups");
+export const useRoles = () => useLive(["access", "roles"], "/access/roles");
+export const useGrants = () => useLive(["access", "acl"], "/access/acl");
 
 /** Returns the privileges that a user or token has in effect. */
 export const useGrantedTo = (id: string) =>
-  useLive<Granted>(["access", "granted", id], `/access/permissions?userid=${encodeURIComponent(id)}`);
+  useLive(["access", "granted", id], `/access/permissions?userid=${encodeURIComponent(id)}`);
 
 type Area = "users" | "groups" | "roles";
-const pathOf = (area: Area, id: string) => `/access/${area}/${encodeURIComponent(id)}`;
+const pathOf = (area: Area, id: string) => `/access/${area}/${encodeURIComponent(id)}` as const;
 
 export const addEntry = (area: Area, values: Parameters) => callAndRefresh("POST", `/access/${area}`, values);
 export const changeEntry = (area: Area, id: string, values: Parameters) =>
@@ -78,11 +39,12 @@ export const setPassword = (userid: string, values: Parameters) =>
 export const unlockFactor = (userid: string) =>
   callAndRefresh("PUT", `${userPath("users", userid)}/unlock-tfa`);
 
-const tokenPath = (user: string, id: string) => `${userPath("users", user)}/token/${encodeURIComponent(id)}`;
+const tokenPath = (user: string, id: string) =>
+  `${userPath("users", user)}/token/${encodeURIComponent(id)}` as const;
 
 /** Adds an API token. Its secret, `value`, is returned only once. */
 export const createToken = (user: string, id: string, values: Parameters) =>
-  callAndRefresh<{ "full-tokenid": string; value: string }>("POST", tokenPath(user, id), values);
+  callAndRefresh("POST", tokenPath(user, id), values);
 export const changeToken = (user: string, id: string, values: Parameters) =>
   callAndRefresh("PUT", tokenPath(user, id), values);
 export const deleteToken = (user: string, id: string) => callAndRefresh("DELETE", tokenPath(user, id));

@@ -1,17 +1,16 @@
 /** The requests for the user's own account. */
 
+import type { Answer, Known } from "./answers";
 import { call, type Verb } from "./client";
 import { liveData, useLive } from "./live";
 import { userPath } from "./paths";
 import { createKey, type NewKeyOptions } from "./securityKeys";
-import type { ApiToken, Factor } from "./types";
 
 const QUERY_KEY = "account";
 
-export const useFactors = (user: string) =>
-  useLive<Factor[]>([QUERY_KEY, "tfa", user], userPath("tfa", user));
+export const useFactors = (user: string) => useLive([QUERY_KEY, "tfa", user], userPath("tfa", user));
 export const useTokens = (user: string) =>
-  useLive<ApiToken[]>([QUERY_KEY, "token", user], `${userPath("users", user)}/token`);
+  useLive([QUERY_KEY, "token", user], `${userPath("users", user)}/token`);
 
 /** Returns whether the user must confirm a change with their password. Everyone except root@pam must. */
 export const mustConfirm = (user: string): boolean => user !== "root@pam";
@@ -24,8 +23,8 @@ export interface NewToken {
 
 /** Adds an API token. Its secret is returned only once. */
 export async function addToken(user: string, token: NewToken): Promise<{ name: string; secret: string }> {
-  const path = `${userPath("users", user)}/token/${encodeURIComponent(token.tokenid)}`;
-  const answer = await change<{ "full-tokenid": string; value: string }>("POST", path, {
+  const path = `${userPath("users", user)}/token/${encodeURIComponent(token.tokenid)}` as const;
+  const answer = await change("POST", path, {
     comment: token.comment,
     privsep: token.privsep ? 1 : 0,
   });
@@ -53,8 +52,8 @@ export async function addSecurityKey(
   password: string | undefined,
 ): Promise<void> {
   const path = userPath("tfa", user);
-  const registration = await call<{ challenge: string }>("POST", path, { type: "webauthn", password });
-  const options = JSON.parse(registration.challenge) as NewKeyOptions;
+  const registration = await call("POST", path, { type: "webauthn", password });
+  const options = JSON.parse(registration.challenge ?? "") as NewKeyOptions;
   const value = await createKey(options);
   const { challenge } = options.publicKey;
   await change("POST", path, { type: "webauthn", description, challenge, value, password });
@@ -62,11 +61,11 @@ export async function addSecurityKey(
 
 /** Creates recovery keys. They are returned only once. */
 export async function makeRecoveryKeys(user: string, password: string | undefined): Promise<string[]> {
-  const answer = await change<{ recovery: string[] }>("POST", userPath("tfa", user), {
+  const answer = await change("POST", userPath("tfa", user), {
     type: "recovery",
     password,
   });
-  return answer.recovery;
+  return answer.recovery ?? [];
 }
 
 export async function removeFactor(user: string, id: string, password: string | undefined): Promise<void> {
@@ -78,12 +77,12 @@ export async function changePassword(user: string, password: string, oldPassword
   await change("PUT", "/access/password", { userid: user, password, "confirmation-password": oldPassword });
 }
 
-async function change<T>(
-  verb: Verb,
-  path: string,
+async function change<V extends Verb, Path extends string>(
+  verb: V,
+  path: Known<Path, V>,
   parameters: Record<string, string | number | undefined> = {},
-): Promise<T> {
-  const answer = await call<T>(verb, path, parameters);
+): Promise<Answer<Path, V>> {
+  const answer = await call<V, Path>(verb, path, parameters);
   void liveData.invalidateQueries({ queryKey: [QUERY_KEY] });
   return answer;
 }

@@ -12,7 +12,7 @@ export type PowerAction = "start" | "resume" | "shutdown" | "reboot" | "hibernat
  * "stop" is like a power cut, and "reset" is like pressing the reset button.
  */
 export async function power(node: string, vmid: number, action: PowerAction): Promise<string> {
-  const statusPath = `${guestPath(node, vmid)}/status`;
+  const statusPath = `${guestPath(node, vmid)}/status` as const;
   switch (action) {
     case "hibernate":
       return callAndRefresh("POST", `${statusPath}/suspend`, { todisk: 1 });

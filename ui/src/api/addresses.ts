@@ -5,11 +5,6 @@ import { call } from "./client";
 import { guestPath } from "./paths";
 import type { GuestConfig } from "./types";
 
-/** An entry in the answer of GET …/agent/network-get-interfaces. */
-interface GuestInterface {
-  "ip-addresses"?: { "ip-address": string }[];
-}
-
 /** Addresses have no events, and a guest that boots gets them late. */
 const ADDRESS_POLL_MS = 30_000;
 const LOCAL_ADDRESS = /^(127\.|169\.254\.|::1$|fe80:)/i;
@@ -19,8 +14,8 @@ export const hasAgent = (config: GuestConfig): boolean =>
 
 /** Returns the addresses under which others can reach a guest, IPv4 first. */
 export async function askAddresses(node: string, vmid: number): Promise<string[]> {
-  const path = `${guestPath(node, vmid)}/agent/network-get-interfaces`;
-  const { result } = await call<{ result: GuestInterface[] }>("GET", path);
+  const path = `${guestPath(node, vmid)}/agent/network-get-interfaces` as const;
+  const { result } = await call("GET", path);
   const all = result.flatMap((entry) => entry["ip-addresses"] ?? []).map((entry) => entry["ip-address"]);
   return [...new Set(all)]
     .filter((address) => !LOCAL_ADDRESS.test(address))

@@ -1,11 +1,11 @@
 /** The requests for a guest's backups. */
 
 import { useQuery } from "@tanstack/react-query";
+import type { Having, Row } from "./answers";
 import { call, type Parameters } from "./client";
 import type { StorageRow, VolumeRow } from "./guest";
 import { callAndRefresh, refreshAll, useLive } from "./live";
 import { nodePath } from "./paths";
-import type { Flag } from "./types";
 
 const POLL_MS = 15_000;
 const ALL_POLL_MS = 60_000;
@@ -16,13 +16,7 @@ export interface BackupLocation {
   storage: string;
 }
 
-/** A row of GET /nodes/N/storage/S/content?content=backup. */
-export interface BackupVolume extends VolumeRow {
-  notes?: string;
-  protected?: Flag | boolean;
-  /** The last restore test. */
-  verification?: { state: "ok" | "failed"; time: number; text: string };
-}
+export type BackupVolume = VolumeRow;
 
 export interface BackupRow extends BackupVolume {
   /** The node that can read the backup. */
@@ -65,38 +59,28 @@ async function listBackups(
   vmid: number | undefined,
   { node, storage }: BackupLocation,
 ): Promise<BackupRow[]> {
-  const path = `${nodePath(node)}/storage/${encodeURIComponent(storage)}/content`;
-  const rows = await call<BackupVolume[]>("GET", path, { content: "backup", vmid });
+  const path = `${nodePath(node)}/storage/${encodeURIComponent(storage)}/content` as const;
+  const rows = await call("GET", path, { content: "backup", vmid });
   return rows.map((row) => ({ ...row, node }));
 }
 
 /** Backs a guest up. Returns the UPID of the task. */
 export const backUp = (node: string, vmid: number, options: Parameters): Promise<string> =>
-  call<string>("POST", `${nodePath(node)}/vzdump`, { vmid, compress: "zstd", ...options }).finally(
+  call("POST", `${nodePath(node)}/vzdump`, { vmid, compress: "zstd", ...options }).finally(
     () => void refreshAll(),
   );
 
 /** Restores a backup as a test VM, starts it and removes it. Returns the UPID of the task. */
 export const testBackup = (node: string, volume: string): Promise<string> =>
-  call<string>("POST", `/kvorum${nodePath(node)}/restore-test`, { volume }).finally(() => void refreshAll());
+  call("POST", `/kvorum${nodePath(node)}/restore-test`, { volume }).finally(() => void refreshAll());
 
 export async function protect(node: string, volid: string, isProtected: boolean): Promise<void> {
   const storage = encodeURIComponent(volid.split(":")[0] ?? "");
-  const path = `${nodePath(node)}/storage/${storage}/content/${encodeURIComponent(volid)}`;
+  const path = `${nodePath(node)}/storage/${storage}/content/${encodeURIComponent(volid)}` as const;
   await callAndRefresh("PUT", path, { protected: isProtected ? 1 : 0 });
 }
 
-/** A row of GET /kvorum/cluster/backups. */
-export interface LastBackup {
-  vmid: number;
-  name?: string;
-  /** When the last good backup began, in Unix seconds. */
-  last?: number;
-  /** When the last backup failed, in Unix seconds. Missing if the last backup succeeded. */
-  failed?: number;
-  overdue: Flag | boolean;
-}
+export type LastBackup = Having<Row<"/kvorum/cluster/backups">, "vmid" | "overdue">;
 
 /** Returns each VM's last good backup. The list is empty if the server is too old to have this method. */
-export const useLastBackups = () =>
-  useLive<LastBackup[]>(["last backups"], "/kvorum/cluster/backups", { missing: [] });
+export const useLastBackups = () => useLive(["last backups"], "/kvorum/cluster/backups", { missing: [] });

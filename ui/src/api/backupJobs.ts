@@ -1,51 +1,29 @@
 /** The requests for backup jobs. */
 
+import type { Having, Row } from "./answers";
 import { call, type Parameters } from "./client";
 import { callAndRefresh, refreshAll, useLive } from "./live";
 import { nodePath } from "./paths";
-import type { Flag } from "./types";
 
 const PATH = "/cluster/backup";
 
-/**
- * A row of GET /cluster/backup.
- * Besides the fields below, it has the job's settings under their names in jobs.cfg.
- */
-export interface BackupJob {
-  id: string;
-  enabled: Flag | boolean;
-  schedule?: string;
-  /** In Unix seconds. */
-  "next-run"?: number;
-  digest?: string;
-  comment?: string;
-  dumpdir?: string;
-  mode?: string;
-  node?: string;
-  pool?: string;
-  storage?: string;
-  vmid?: string;
-  [setting: string]: unknown;
-}
+export type BackupJob = Having<Row<"/cluster/backup">, "id" | "enabled">;
 
 /** A VM that no job backs up. */
-export interface Uncovered {
-  vmid: number;
-  name?: string;
-}
+export type Uncovered = Row<"/cluster/backup-info/not-backed-up">;
 
-export const useJobs = () => useLive<BackupJob[]>(["backup jobs"], PATH);
+export const useJobs = () => useLive(["backup jobs"], PATH);
 export const useUncovered = () =>
-  useLive<Uncovered[]>(["backup jobs", "uncovered"], "/cluster/backup-info/not-backed-up", { missing: [] });
+  useLive(["backup jobs", "uncovered"], "/cluster/backup-info/not-backed-up", { missing: [] });
 
-export const jobPath = (id: string): string => `${PATH}/${encodeURIComponent(id)}`;
+export const jobPath = (id: string) => `${PATH}/${encodeURIComponent(id)}` as const;
 
 export const addJob = (settings: Parameters) => callAndRefresh("POST", PATH, settings);
 export const changeJob = (id: string, settings: Parameters) => callAndRefresh("PUT", jobPath(id), settings);
 
 /** Adds a VM to the list of a job's VMs. */
 export async function addToJob(id: string, vmid: number): Promise<void> {
-  const job = await call<BackupJob>("GET", jobPath(id));
+  const job = await call("GET", jobPath(id));
   await changeJob(id, { vmid: `${job.vmid},${vmid}`, digest: job.digest });
 }
 
@@ -56,7 +34,7 @@ export const removeJob = (id: string) => callAndRefresh("DELETE", jobPath(id));
  * A node with none of the job's VMs starts no task.
  */
 export async function runJob(nodes: readonly string[], options: Parameters): Promise<string[]> {
-  const requests = nodes.map((node) => call<string>("POST", `${nodePath(node)}/vzdump`, options));
+  const requests = nodes.map((node) => call("POST", `${nodePath(node)}/vzdump`, options));
   const answers = await Promise.all(requests).finally(() => void refreshAll());
   return answers.filter((answer) => answer.startsWith("UPID:"));
 }

@@ -63,7 +63,7 @@ test("a membership event updates the quorum and which nodes are online", () => {
     { type: "node", id: "node/b", name: "b", nodeid: 2, online: 1 },
   ];
   const updated = applyMembership(status, [
-    { name: "cluster", data: { quorate: false, online: ["a"], offline: ["b"] } },
+    { name: "cluster", data: { quorate: 0, online: ["a"], offline: ["b"] } },
   ]);
   expect(updated).toMatchObject([{ quorate: 0 }, { online: 1 }, { online: 0 }]);
 });
@@ -140,7 +140,7 @@ describe("the data that a change makes stale", () => {
       [["account"], ["rights"], ["pools"], ["access"]],
     ],
     ["any other file: nothing", { name: "store", data: { path: "vzdump.cron" } }, []],
-    ["the membership", { name: "cluster", data: { quorate: true, online: [], offline: [] } }, CLUSTER],
+    ["the membership", { name: "cluster", data: { quorate: 1, online: [], offline: [] } }, CLUSTER],
   ])("%s", (_, change, stale) => {
     expect(staleKeys(rows, [change])).toEqual(stale);
   });

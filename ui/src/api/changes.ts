@@ -3,6 +3,7 @@
  * Pure.
  */
 
+import type { Events, Having } from "./answers";
 import type { ClusterStatusRow, GuestStatus, Resource, TaskRow } from "./types";
 
 /** An event of /api2/events with its parsed data. */
@@ -10,20 +11,11 @@ export type Change =
   | { name: "resource"; data: Resource | Removal }
   | { name: "task"; data: TaskRow }
   | { name: "cluster"; data: Membership }
-  | { name: "store"; data: { path: string; gone?: 1 } };
+  | { name: "store"; data: Having<Events["store"], "path"> };
 
-interface Removal {
-  id: string;
-  gone: 1;
-}
+type Removal = Extract<Events["resource"], { gone: 1 }>;
 
-export interface Membership {
-  name?: string | null;
-  quorate: boolean | 0 | 1;
-  reason?: string;
-  online: string[];
-  offline: string[];
-}
+export type Membership = Having<Events["cluster"], "quorate" | "online" | "offline">;
 
 const EVENT_NAMES = new Set(["resource", "task", "cluster", "store"]);
 

@@ -1,6 +1,7 @@
 /** Sends one request to the API, and converts its answer or its error. */
 
 import { words } from "../i18n/current";
+import type { Answer, AnswerBody, Known, Verb } from "./answers";
 
 /**
  * A refused or failed request. `message` is the error text for the user.
@@ -33,7 +34,7 @@ export const isUnanswered = (error: unknown): boolean => error instanceof ApiErr
 export const isSilent = (error: unknown): boolean =>
   error instanceof ApiError && (error.status === 0 || UNREACHABLE_STATUSES.has(error.status));
 
-export type Verb = "GET" | "POST" | "PUT" | "DELETE";
+export type { Verb };
 /** The parameters of a request. An array is sent by repeating the name: `a=1&a=2`. */
 export type Parameters = Readonly<Record<string, string | number | readonly string[] | undefined>>;
 
@@ -68,20 +69,28 @@ export function whenUnauthorized(listener: (reason: string) => void): void {
  * Throws ApiError with the server's message. Status 401 also ends the session. Requests that carry a password
  * are an exception, because for them 401 may just mean that the password is wrong.
  */
-export async function call<T>(verb: Verb, path: string, parameters: Parameters = {}): Promise<T> {
-  return (await exchange(verb, path, parameters)).data as T;
+export async function call<V extends Verb, Path extends string>(
+  verb: V,
+  path: Known<Path, V>,
+  parameters: Parameters = {},
+): Promise<Answer<Path, V>> {
+  return (await exchange(verb, path, parameters)).data as Answer<Path, V>;
 }
 
 /** Like `call`, but returns the whole answer and not only its data. */
-export async function readAnswer<Answer extends Body>(path: string): Promise<Answer> {
-  return (await exchange("GET", path, {})) as Answer;
+export async function readAnswer<Path extends string>(path: Known<Path>): Promise<AnswerBody<Path>> {
+  return (await exchange("GET", path, {})) as AnswerBody<Path>;
 }
 
 /**
  * Downloads a file with a POST request, and throws like `call`.
  * A plain link won't do, because each answer may differ.
  */
-export async function readFile(format: string, path: string, parameters: Parameters = {}): Promise<Blob> {
+export async function readFile<Path extends string>(
+  format: string,
+  path: Known<Path, "POST">,
+  parameters: Parameters = {},
+): Promise<Blob> {
   const response = await send("POST", path, encode(parameters), format);
   return response.ok ? response.blob() : throwApiError(response, path, await readBody(response));
 }

@@ -4,31 +4,22 @@ import { useQuery } from "@tanstack/react-query";
 import { call, type Parameters } from "./client";
 import { callAndRefresh, useLive, type Live } from "./live";
 import { nodePath } from "./paths";
-import type {
-  DeviceStatus,
-  JoinAnswer,
-  JoinToken,
-  NetworkRow,
-  NewJoinToken,
-  PageCertificate,
-  VotesForecast,
-} from "./types";
+import type { DeviceStatus, NewJoinToken, VotesForecast } from "./types";
 
 const TOKENS_PATH = "/kvorum/cluster/tokens";
 const DEVICE_PATH = "/kvorum/cluster/qdevice";
 
-export const useNetwork = (node: string) =>
-  useLive<NetworkRow[]>(["network", node], `${nodePath(node)}/network`);
-export const useJoinAnswer = () => useLive<JoinAnswer>(["join"], "/cluster/config/join");
-export const useJoinTokens = () => useLive<JoinToken[]>(["tokens"], TOKENS_PATH);
+export const useNetwork = (node: string) => useLive(["network", node], `${nodePath(node)}/network`);
+export const useJoinAnswer = () => useLive(["join"], "/cluster/config/join");
+export const useJoinTokens = () => useLive(["tokens"], TOKENS_PATH);
 /**
  * Returns the QDevice's status.
  * It is polled, because no event reports that its daemon has started or has lost QNetd.
  */
 export const useDevice = () =>
-  useLive<DeviceStatus>(["device"], "/cluster/config/qdevice", { missing: NO_DEVICE, polled: true });
+  useLive(["device"], "/cluster/config/qdevice", { missing: NO_DEVICE, polled: true });
 export const usePageCertificate = (node: string) =>
-  useLive<PageCertificate | null>(["certificate", node], certificatePath(node), { missing: null });
+  useLive(["certificate", node], certificatePath(node), { missing: null });
 
 /**
  * Returns what the quorum would be if `node` had this number of votes.
@@ -37,7 +28,7 @@ export const usePageCertificate = (node: string) =>
 export function useForecast(node: string, votes: number | undefined): Live<VotesForecast> {
   return useQuery({
     queryKey: ["forecast", node, votes],
-    queryFn: () => call<VotesForecast>("GET", "/kvorum/cluster/votes", { node, votes }),
+    queryFn: () => call("GET", "/kvorum/cluster/votes", { node, votes }),
     enabled: votes !== undefined,
   });
 }
@@ -68,23 +59,22 @@ export const fetchFingerprint = (hostname: string): Promise<string> =>
 
 export const makeToken = (minutes: number): Promise<NewJoinToken> =>
   callAndRefresh("POST", TOKENS_PATH, { minutes });
-export const revokeToken = (id: string): Promise<void> =>
+export const revokeToken = (id: string) =>
   callAndRefresh("DELETE", `${TOKENS_PATH}/${encodeURIComponent(id)}`);
 
 export const setVotes = (node: string, votes: number): Promise<string> =>
   callAndRefresh("POST", "/kvorum/cluster/votes", { node, votes });
-export const expectVotes = (expected: number): Promise<null> =>
+export const expectVotes = (expected: number) =>
   callAndRefresh("POST", "/kvorum/cluster/expected", { expected });
 
-export const removeNode = (node: string, force: boolean): Promise<null> =>
+export const removeNode = (node: string, force: boolean) =>
   callAndRefresh("DELETE", `/cluster/config/nodes/${encodeURIComponent(node)}`, {
     force: force ? 1 : undefined,
   });
 export const leaveCluster = (): Promise<string> => callAndRefresh("POST", "/kvorum/cluster/leave");
 
 /** Makes a node serve its page with the cluster's certificate. */
-export const adoptClusterCertificate = (node: string): Promise<boolean> =>
-  callAndRefresh("DELETE", certificatePath(node));
+export const adoptClusterCertificate = (node: string) => callAndRefresh("DELETE", certificatePath(node));
 
 /** Returns the fingerprint of a machine's SSH host key, for the user to compare. */
 export const fetchHostKey = (address: string): Promise<string> =>
@@ -126,7 +116,7 @@ export const setUpDevice = ({
   });
 export const removeDevice = (): Promise<string> => callAndRefresh("DELETE", DEVICE_PATH);
 
-const certificatePath = (node: string): string =>
-  `/kvorum/cluster/nodes/${encodeURIComponent(node)}/page-certificate`;
+const certificatePath = (node: string) =>
+  `/kvorum/cluster/nodes/${encodeURIComponent(node)}/page-certificate` as const;
 
 const NO_DEVICE: DeviceStatus = {};

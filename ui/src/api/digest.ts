@@ -1,7 +1,11 @@
 /** Prevents two administrators from overwriting each other's settings unnoticed. */
 
 import { useEffect, useRef } from "react";
+import type { Answer, Known } from "./answers";
 import { call, isEdited } from "./client";
+
+/** `Path` if its answer has the field `digest`. */
+type WithDigest<Path extends string> = "digest" extends keyof Answer<Path> ? Known<Path> : never;
 
 type Save = (digest: string | undefined) => Promise<unknown>;
 
@@ -13,25 +17,30 @@ type Save = (digest: string | undefined) => Promise<unknown>;
  * The hook then reads the new digest, so a second save overwrites the other change.
  * A caller that already has the digest passes it as `initialDigest`.
  */
-export function useDigest(path: string | undefined, initialDigest?: string): (save: Save) => Promise<void> {
+export function useDigest<Path extends string>(
+  path: WithDigest<Path> | undefined,
+  initialDigest?: string,
+): (save: Save) => Promise<void> {
   const digest = useRef<Promise<string | undefined>>(undefined);
   useEffect(() => {
-    digest.current = initialDigest === undefined ? readDigest(path) : Promise.resolve(initialDigest);
+    digest.current = initialDigest === undefined ? readDigest<Path>(path) : Promise.resolve(initialDigest);
   }, [path, initialDigest]);
   return async (save) => {
     try {
       await save(await digest.current);
     } catch (error) {
-      if (isEdited(error)) digest.current = readDigest(path);
+      if (isEdited(error)) digest.current = readDigest<Path>(path);
       throw error;
     }
   };
 }
 
-async function readDigest(path: string | undefined): Promise<string | undefined> {
+async function readDigest<Path extends string>(
+  path: WithDigest<Path> | undefined,
+): Promise<string | undefined> {
   if (path === undefined) return undefined;
   try {
-    return (await call<{ digest?: string }>("GET", path)).digest;
+    return ((await call<"GET", Path>("GET", path)) as { digest?: string }).digest;
   } catch {
     return undefined; // the save itself reports the error
   }

@@ -641,7 +641,7 @@ export interface Answers {
   "GET /cluster/notifications/targets": {
     data: Array<{
       name: string;
-      type: string;
+      type: "sendmail" | "smtp" | "gotify" | "webhook";
       origin: "user-created" | "builtin" | "modified-builtin";
       comment?: string;
       disable?: 0 | 1;
@@ -1173,7 +1173,7 @@ export interface Answers {
       "bond-primary"?: string;
       bond_mode?: string;
       bond_xmit_hash_policy?: string;
-      bridge_ports?: Array<string>;
+      bridge_ports?: string;
       bridge_vids?: string;
       bridge_vlan_aware?: 0 | 1;
       cidr?: string;
@@ -1185,12 +1185,12 @@ export interface Answers {
       mtu?: number | string;
       netmask?: string;
       netmask6?: number;
-      ovs_bonds?: Array<string>;
+      ovs_bonds?: string;
       ovs_bridge?: string;
       ovs_options?: string;
-      ovs_ports?: Array<string>;
+      ovs_ports?: string;
       ovs_tag?: number | string;
-      slaves?: Array<string>;
+      slaves?: string;
       "vlan-id"?: number | string;
       "vlan-raw-device"?: string;
       priority: number;

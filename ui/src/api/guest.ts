@@ -1,58 +1,27 @@
 /** The requests of a guest's tabs and of the wizard: devices, options, snapshots, consoles, new guests. */
 
 import { useQueries } from "@tanstack/react-query";
-import { call, type Parameters } from "./client";
-import { callAndRefresh, digestOf, refreshAll, useGuest, useLive } from "./live";
+import type { Answer, Having, Row } from "./answers";
+import { call } from "./client";
+import { callAndRefresh, digestOf, refreshAll, startTask, useGuest, useLive } from "./live";
 import { guestPath, nodePath } from "./paths";
-import type { Flag, NetworkRow } from "./types";
 
 /**
  * A row of GET …/pending. `value` is the current value, and `pending` is the value after the next start.
  * `delete` is 1 if the setting will be deleted, and 2 if its volume will be deleted as well.
  */
-export interface PendingRow {
-  key: string;
-  value?: string | number;
-  pending?: string | number;
-  delete?: Flag | 2;
-}
+export type PendingRow = Row<"/nodes/{}/qemu/{}/pending">;
 
 /** A row of GET /nodes/N/storage; sizes are bytes. */
-export interface StorageRow {
-  storage: string;
-  type: string;
-  content: string;
-  avail?: number;
-  shared?: Flag | boolean;
-  active?: Flag | boolean;
-}
+export type StorageRow = Having<Row<"/nodes/{}/storage">, "storage" | "type" | "content">;
 
-/** A row of GET /nodes/N/storage/S/content. */
-export interface VolumeRow {
-  volid: string;
-  content?: string;
-  vmid?: number;
-  /** When it was created, in Unix seconds. */
-  ctime?: number;
-  format?: string;
-  size?: number;
-}
+export type VolumeRow = Having<Row<"/nodes/{}/storage/{}/content">, "volid">;
 
 /** A row of GET …/snapshot. The last one, `current`, is the present state. */
-export interface SnapshotRow {
-  name: string;
-  description?: string;
-  parent?: string;
-  snaptime?: number;
-  vmstate?: Flag | boolean;
-}
+export type SnapshotRow = Having<Row<"/nodes/{}/qemu/{}/snapshot">, "name">;
 
 /** The answer of POST …/vncproxy and …/termproxy. */
-export interface ConsoleOffer {
-  port: number | string;
-  ticket: string;
-  user: string;
-}
+export type ConsoleOffer = Answer<"/nodes/{}/qemu/{}/termproxy", "POST">;
 
 /**
  * The parameters of a configuration change: the new settings, and optionally `delete`, `revert` and `digest`.
@@ -66,22 +35,21 @@ export type Settings = Record<string, string | number | undefined>;
  * outdated. The server then refuses a save, so the change is not overwritten.
  */
 export const usePending = (node: string, vmid: number) =>
-  useGuest<PendingRow[]>("pending", node, vmid, "pending", async (verb, path) => {
+  useGuest("pending", node, vmid, async (guest): Promise<PendingRow[]> => {
     const digest = await digestOf(node, vmid);
-    const rows = await call<PendingRow[]>(verb, path);
-    return digest === undefined ? rows : [...rows, { key: "digest", value: digest }];
+    const rows = await call("GET", `${guest}/pending`);
+    return [...rows, { key: "digest", value: digest }];
   });
 
 export const useSnapshots = (node: string, vmid: number) =>
-  useLive<SnapshotRow[] | null>(["snapshots", vmid, node], `${guestPath(node, vmid)}/snapshot`, {
+  useLive(["snapshots", vmid, node], `${guestPath(node, vmid)}/snapshot`, {
     missing: null,
   });
 
-export const useStorages = (node: string) =>
-  useLive<StorageRow[]>(["storages", node], `${nodePath(node)}/storage`);
+export const useStorages = (node: string) => useLive(["storages", node], `${nodePath(node)}/storage`);
 
 export const useVolumes = (node: string, storage: string, content: string) =>
-  useLive<VolumeRow[]>(
+  useLive(
     ["volumes", node, storage, content],
     `${nodePath(node)}/storage/${encodeURIComponent(storage)}/content?content=${content}`,
     { missing: [] },
@@ -93,7 +61,7 @@ export function useIsoImages(node: string, storages: readonly string[]) {
     queries: storages.map((storage) => ({
       queryKey: ["volumes", node, storage, "iso"],
       queryFn: () =>
-        call<VolumeRow[]>("GET", `${nodePath(node)}/storage/${encodeURIComponent(storage)}/content`, {
+        call("GET", `${nodePath(node)}/storage/${encodeURIComponent(storage)}/content`, {
           content: "iso",
         }),
     })),
@@ -105,30 +73,26 @@ export function useIsoImages(node: string, storages: readonly string[]) {
 }
 
 export const useBridges = (node: string) =>
-  useLive<(NetworkRow & { type?: string })[]>(["bridges", node], `${nodePath(node)}/network`, {
+  useLive(["bridges", node], `${nodePath(node)}/network`, {
     missing: [],
   });
 
 export const useCpuModels = (node: string) =>
-  useLive<{ name: string }[]>(["cpus", node], `${nodePath(node)}/capabilities/qemu/cpu`, { missing: [] });
+  useLive(["cpus", node], `${nodePath(node)}/capabilities/qemu/cpu`, { missing: [] });
 
 export const useMachines = (node: string) =>
-  useLive<{ id: string; type?: string }[]>(
-    ["machines", node],
-    `${nodePath(node)}/capabilities/qemu/machines`,
-    {
-      missing: [],
-    },
-  );
+  useLive(["machines", node], `${nodePath(node)}/capabilities/qemu/machines`, {
+    missing: [],
+  });
 
 /** Returns an id that no guest has. */
-export async function nextId(): Promise<string> {
-  return String(await call<string | number>("GET", "/cluster/nextid"));
+export function nextId(): Promise<string> {
+  return call("GET", "/cluster/nextid");
 }
 
 /** Changes settings synchronously, without a task. */
 export async function setOptions(node: string, vmid: number, settings: Settings): Promise<void> {
-  await call<null>("PUT", `${guestPath(node, vmid)}/config`, settings).finally(() => void refreshAll());
+  await call("PUT", `${guestPath(node, vmid)}/config`, settings).finally(() => void refreshAll());
 }
 
 /** Replaces a guest's tags with what `change` makes of the present ones. */
@@ -137,8 +101,8 @@ export async function changeTags(
   vmid: number,
   change: (tags: string) => string,
 ): Promise<void> {
-  const path = `${guestPath(node, vmid)}/config`;
-  const { tags: before = "", digest } = await call<Settings>("GET", path);
+  const path = `${guestPath(node, vmid)}/config` as const;
+  const { tags: before = "", digest } = await call("GET", path);
   const tags = change(String(before));
   if (tags !== String(before))
     await call("PUT", path, tags === "" ? { delete: "tags", digest } : { tags, digest });
@@ -170,7 +134,7 @@ export async function moveDisk(node: string, vmid: number, disk: string, options
  * would apply.
  */
 export const useCloudInit = (node: string, vmid: number) =>
-  useGuest<PendingRow[]>("cloudinit", node, vmid, "cloudinit");
+  useGuest("cloudinit", node, vmid, (guest) => call("GET", `${guest}/cloudinit`));
 
 /** Regenerates the guest's cloud-init drive. */
 export async function renewCloudInit(node: string, vmid: number): Promise<void> {
@@ -214,15 +178,6 @@ export async function describeSnapshot(
   await callAndRefresh("PUT", `${snapshotPath(node, vmid, name)}/config`, { description: text });
 }
 
-function snapshotPath(node: string, vmid: number, name: string): string {
-  return `${guestPath(node, vmid)}/snapshot/${encodeURIComponent(name)}`;
-}
-
-async function startTask(
-  verb: "POST" | "PUT" | "DELETE",
-  path: string,
-  parameters: Parameters = {},
-): Promise<string> {
-  // Refresh after a refusal, too. The cause may be a change that the page does not show yet.
-  return call<string>(verb, path, parameters).finally(() => void refreshAll());
+function snapshotPath(node: string, vmid: number, name: string) {
+  return `${guestPath(node, vmid)}/snapshot/${encodeURIComponent(name)}` as const;
 }

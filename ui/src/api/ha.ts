@@ -1,140 +1,58 @@
 /** The requests for high availability (HA): its daemons, the guests that it manages, and its rules. */
 
 import { useQuery } from "@tanstack/react-query";
+import type { Having, Item, Row } from "./answers";
 import { call, type Parameters } from "./client";
-import { callAndRefresh, liveData, POLL_MS, useLive } from "./live";
+import { callAndRefresh, liveData, POLL_MS, useLive, type Live } from "./live";
 import { nodePath } from "./paths";
-import type { Flag } from "./types";
 
 /**
  * A row of GET /cluster/ha/status/current.
  * A daemon's state has no field of its own; it is part of the text `status`.
  */
-export interface HaRow {
-  type: "quorum" | "master" | "fencing" | "lrm" | "service";
-  node?: string;
-  status: string;
-  quorate?: Flag | boolean;
-  /** When the daemon last reported. Missing for an agent that does not report. */
-  timestamp?: number;
-  "armed-state"?: string;
-  /**
-   * The resource id of a guest, such as vm:100.
-   * If `request_state` is missing, the guest is being removed from HA.
-   */
-  sid?: string;
-  state?: string;
-  request_state?: string;
-  max_restart?: number;
-  max_relocate?: number;
-  comment?: string;
-  /** A sentence that describes a problem. */
-  "kvorum-trouble"?: string;
-  /** A keyword for what the guest would lack on the other nodes, such as `replica`. */
-  "kvorum-lacks"?: string;
-  /** Set if the guest has failed over to a replica, and no other node has a complete replica yet. */
-  "kvorum-failover"?: Failover;
-  /** Set while the guest's node is unreachable and is being fenced. */
-  "kvorum-fencing"?: Fencing;
-  /** A keyword for what the guest is waiting for, and the remaining seconds if they are known. */
-  "kvorum-waits"?: { cause: string; left?: number };
-}
+export type HaRow = Having<Row<"/cluster/ha/status/current">, "type" | "status">;
 
 /**
  * The progress of fencing an unreachable node.
  * `silent` is the number of seconds since the node last reported.
  */
-export interface Fencing {
-  silent: number;
-  /** The seconds until the node's guests can start elsewhere. Missing while this is unknown. */
-  left?: number;
-  /** Set if HA was not protecting the guest, so it may still be running on the unreachable node. */
-  unprotected?: Flag;
-}
+export type Fencing = NonNullable<HaRow["kvorum-fencing"]>;
 
 /**
  * A guest's failover to a replica after `node` failed. The guest started from the restore point made at
  * `point` (in Unix seconds). The writes of the last `lost` seconds before the failure are gone.
  */
-export interface Failover {
-  node: string;
-  point: number;
-  lost: number;
-}
+export type Failover = NonNullable<HaRow["kvorum-failover"]>;
 
-/** A row of GET /cluster/ha/resources. */
-export interface HaResource {
-  sid: string;
-  state: string;
-  group?: string;
-  /** In seconds. */
-  max_replica_age?: number;
-  max_restart?: number;
-  max_relocate?: number;
-  comment?: string;
-}
+export type HaResource = Having<Row<"/cluster/ha/resources">, "sid" | "state">;
 
-/** A row of GET /cluster/ha/rules. */
-export interface HaRule {
-  rule: string;
-  type: "node-affinity" | "resource-affinity";
-  resources?: string;
-  /** The nodes with optional priorities, such as n1:2,n2. */
-  nodes?: string;
-  strict?: Flag | boolean;
-  affinity?: "positive" | "negative";
-  disable?: Flag | boolean;
-  comment?: string;
-  /** Set if this row is really an HA group that is listed as a rule. The value is the group's name. */
-  "kvorum-group"?: string;
-  /** Why HA ignores the rule. */
-  "kvorum-trouble"?: string;
-}
+export type HaRule = Row<"/cluster/ha/rules">;
 
 /** What happens to a guest if its node fails: it starts on `target`, or stays off. */
-export interface GuestFate {
-  vmid: number;
-  target?: string;
-  /** Why the guest stays off, or what it would lack on its target. */
-  cause?: string;
-  /** The cause as an English sentence. */
-  reason?: string;
-  /** What the guest would lose on its target, and what is not known about that node. */
-  remarks?: string[];
-  /** The replica from which the guest would start. `behind` is the loss in seconds. */
-  replica?: { behind: number; complete: Flag | boolean };
-  /** Why the running guest would not migrate before a maintenance, as an English sentence. */
-  immovable?: string;
-}
+export type GuestFate = Item<NodeOutlook["guests"]>;
 
 /** What happens to a node's HA guests when the node shuts down or reboots cleanly. */
-export type ShutdownOutcome = "recover" | "wait" | "move";
+export type ShutdownOutcome = NodeOutlook["shutdown"];
 
 /** A row of GET /kvorum/cluster/ha/outlook: what would happen if a node failed. */
-export interface NodeOutlook {
-  node: string;
-  /** Whether the other nodes keep quorum without this one. */
-  quorate: Flag | boolean;
-  guests: GuestFate[];
-  shutdown: ShutdownOutcome;
-  reboot: ShutdownOutcome;
-  /** The other nodes that their watchdogs would reset. Kvorum 0.2 leaves the list out. */
-  resets?: { node: string; guests: number[] }[];
-}
+export type NodeOutlook = Having<
+  Row<"/kvorum/cluster/ha/outlook">,
+  "node" | "quorate" | "guests" | "shutdown" | "reboot"
+>;
 
-export const useOutlook = () =>
-  useLive<NodeOutlook[]>(["ha", "outlook"], "/kvorum/cluster/ha/outlook", {
+export const useOutlook = (): Live<NodeOutlook[]> =>
+  useLive(["ha", "outlook"], "/kvorum/cluster/ha/outlook", {
     missing: NO_OUTLOOK,
     polled: true,
   });
-const NO_OUTLOOK: NodeOutlook[] = [];
+const NO_OUTLOOK: never[] = [];
 
 /**
  * The polling interval while a node is being fenced. The HA status must be polled, because it has no events.
  */
 const FENCING_POLL_MS = 2_000;
 
-export const readHaStatus = () => call<HaRow[]>("GET", "/cluster/ha/status/current");
+export const readHaStatus = () => call("GET", "/cluster/ha/status/current");
 
 export const useHaStatus = (enabled = true) =>
   useQuery({
@@ -154,26 +72,21 @@ export const useHaStatus = (enabled = true) =>
 export const useHaResources = () =>
   useQuery({
     queryKey: ["ha", "resources"],
-    queryFn: () => call<HaResource[]>("GET", "/cluster/ha/resources"),
+    queryFn: () => call("GET", "/cluster/ha/resources"),
     gcTime: 0,
   });
 
-export const useHaRules = () =>
-  useLive<HaRule[]>(["ha", "rules"], "/cluster/ha/rules", { missing: NO_RULES });
+export const useHaRules = () => useLive(["ha", "rules"], "/cluster/ha/rules", { missing: NO_RULES });
 const NO_RULES: HaRule[] = [];
 
 /** A row of GET /cluster/log. `time` is in Unix seconds. */
-export interface LogEntry {
-  id: string;
-  time: number;
-  msg: string;
-}
+export type LogEntry = Having<Row<"/cluster/log">, "id" | "time" | "msg">;
 
 /** Returns the newest entries of the cluster's log, where HA records failures. */
 export const useClusterLog = (enabled: boolean) =>
   useQuery({
     queryKey: ["ha", "log"],
-    queryFn: () => call<LogEntry[]>("GET", "/cluster/log", { max: 1000 }),
+    queryFn: () => call("GET", "/cluster/log", { max: 1000 }),
     enabled,
     refetchInterval: LOG_POLL_MS,
   });
@@ -205,25 +118,25 @@ export async function setMaintenance(node: string, enable: boolean): Promise<voi
 
 /** Adds a guest to HA. Returns the server's warnings about what limits HA for this guest. */
 export async function addResource(sid: string, settings: Parameters): Promise<readonly string[]> {
-  const answer = await callAndRefresh<{ warnings: string[] } | null>("POST", "/cluster/ha/resources", {
+  const answer = await callAndRefresh("POST", "/cluster/ha/resources", {
     sid,
     ...settings,
   });
   return answer?.warnings ?? [];
 }
 
-export const changeResource = (sid: string, settings: Parameters): Promise<null> =>
+export const changeResource = (sid: string, settings: Parameters) =>
   callAndRefresh("PUT", resourcePath(sid), settings);
 /** Confirms that an unreachable node is powered off, so that HA can start its guests elsewhere. */
-export const confirmOff = (node: string): Promise<null> =>
+export const confirmOff = (node: string) =>
   callAndRefresh("POST", "/kvorum/cluster/ha/fence-confirm", { node });
-export const removeResource = (sid: string): Promise<null> => callAndRefresh("DELETE", resourcePath(sid));
+export const removeResource = (sid: string) => callAndRefresh("DELETE", resourcePath(sid));
 
-export const addRule = (rule: string, settings: Parameters): Promise<null> =>
+export const addRule = (rule: string, settings: Parameters) =>
   callAndRefresh("POST", "/cluster/ha/rules", { rule, ...settings });
-export const changeRule = (rule: string, settings: Parameters): Promise<null> =>
+export const changeRule = (rule: string, settings: Parameters) =>
   callAndRefresh("PUT", rulePath(rule), settings);
-export const removeRule = (rule: string): Promise<null> => callAndRefresh("DELETE", rulePath(rule));
+export const removeRule = (rule: string) => callAndRefresh("DELETE", rulePath(rule));
 
-export const rulePath = (rule: string): string => `/cluster/ha/rules/${rule}`;
-export const resourcePath = (sid: string): string => `/cluster/ha/resources/${encodeURIComponent(sid)}`;
+export const rulePath = (rule: string) => `/cluster/ha/rules/${rule}` as const;
+export const resourcePath = (sid: string) => `/cluster/ha/resources/${encodeURIComponent(sid)}` as const;

@@ -39,7 +39,7 @@ export function useHistory(
     queryFn: async () => {
       const parameters = { vmid, limit: count, source: "all", errors: onlyFailed ? 1 : undefined };
       const answers = await Promise.allSettled(
-        nodes.map((node) => call<TaskRow[]>("GET", `${nodePath(node)}/tasks`, parameters)),
+        nodes.map((node) => call("GET", `${nodePath(node)}/tasks`, parameters)),
       );
       const taskLists = answers.flatMap((answer) => (answer.status === "fulfilled" ? [answer.value] : []));
       const rejection = answers.find((answer) => answer.status === "rejected");

@@ -5,26 +5,14 @@
  */
 
 import { keepPreviousData, QueryClient, useQuery, type UseQueryResult } from "@tanstack/react-query";
+import type { Answer, Known } from "./answers";
 import { applyMembership, applyResources, applyTasks, staleKeys, readChange, type Change } from "./changes";
 import { ApiError, call, type Parameters, type Verb } from "./client";
 import { pollMs } from "./feed";
-import { guestPath, nodePath } from "./paths";
+import { guestPath, nodePath, type GuestPath } from "./paths";
 import type { ServerEvent } from "./sse";
 import { listen, useFeed } from "./stream";
-import type {
-  ClusterStatusRow,
-  ConfiguredNode,
-  GuestConfig,
-  GuestStatus,
-  LinksAnswer,
-  MigrationCheck,
-  NodeStatus,
-  QuorumAnswer,
-  Realm,
-  Resource,
-  TaskRow,
-  Version,
-} from "./types";
+import type { ClusterStatusRow, GuestStatus, Resource, TaskRow } from "./types";
 
 /**
  * The polling interval for an API method that this server doesn't have.
@@ -61,14 +49,26 @@ export async function refreshAll(): Promise<void> {
 }
 
 /** Sends a request that changes something, and returns its answer. Refreshes all data after a success. */
-export async function callAndRefresh<T = void>(
-  verb: Verb,
-  path: string,
+export async function callAndRefresh<V extends Verb, Path extends string>(
+  verb: V,
+  path: Known<Path, V>,
   parameters: Parameters = {},
-): Promise<T> {
-  const answer = await call<T>(verb, path, parameters);
+): Promise<Answer<Path, V>> {
+  const answer = await call<V, Path>(verb, path, parameters);
   void refreshAll();
   return answer;
+}
+
+/**
+ * Like `callAndRefresh`, but refreshes after a refusal, too.
+ * The cause may be a change that the page does not show yet.
+ */
+export function startTask<V extends Verb, Path extends string>(
+  verb: V,
+  path: Known<Path, V>,
+  parameters: Parameters = {},
+): Promise<Answer<Path, V>> {
+  return call<V, Path>(verb, path, parameters).finally(() => void refreshAll());
 }
 
 function retryFailed(): void {
@@ -85,12 +85,14 @@ export function forgetAll(): void {
 
 /** Returns the rows of /cluster/status. The list is empty for users who may not see the cluster. */
 export const useClusterStatus = () =>
-  useEventList<ClusterStatusRow>("status", "/cluster/status", applyMembership, { forbidden: NO_STATUS_ROWS });
-export const useResources = () => useEventList<Resource>("resources", "/cluster/resources", applyResources);
-export const useTasks = () => useEventList<TaskRow>("tasks", "/cluster/tasks", applyTasks);
-export const useConfiguredNodes = () =>
-  useLive<ConfiguredNode[]>(["votes"], "/cluster/config/nodes", { missing: NO_NODES });
-export const useQuorum = () => useLive<QuorumAnswer | null>(["quorum"], "/kvorum/quorum", { missing: null });
+  useEventList<ClusterStatusRow>("status", () => call("GET", "/cluster/status"), applyMembership, {
+    forbidden: NO_STATUS_ROWS,
+  });
+export const useResources = () =>
+  useEventList<Resource>("resources", () => call("GET", "/cluster/resources"), applyResources);
+export const useTasks = () => useEventList<TaskRow>("tasks", () => call("GET", "/cluster/tasks"), applyTasks);
+export const useConfiguredNodes = () => useLive(["votes"], "/cluster/config/nodes", { missing: NO_NODES });
+export const useQuorum = () => useLive(["quorum"], "/kvorum/quorum", { missing: null });
 
 /**
  * Returns the state of the links and clocks.
@@ -99,64 +101,79 @@ export const useQuorum = () => useLive<QuorumAnswer | null>(["quorum"], "/kvorum
 export const useLinks = () =>
   useQuery({
     queryKey: ["links"],
-    queryFn: () => call<LinksAnswer>("GET", "/kvorum/links"),
+    queryFn: () => call("GET", "/kvorum/links"),
     refetchInterval: POLL_MS,
   });
 
-export const useNodeStatus = (node: string) =>
-  useLive<NodeStatus>(["node", node], `${nodePath(node)}/status`);
+export const useNodeStatus = (node: string) => useLive(["node", node], `${nodePath(node)}/status`);
 
 export const useGuestStatus = (node: string, vmid: number, enabled: boolean) =>
-  useGuest<GuestStatus>("guest", node, vmid, "status/current", undefined, enabled);
+  useGuest("guest", node, vmid, (guest) => call("GET", `${guest}/status/current`), enabled);
 
 export const useGuestConfig = (node: string, vmid: number, enabled = true) =>
-  useGuest<GuestConfig>("config", node, vmid, "config", undefined, enabled);
+  useGuest("config", node, vmid, (guest) => call("GET", `${guest}/config`), enabled);
 
 /**
  * Returns the digest of a guest's configuration file. Sends a request only if the cache has no fresh copy.
  */
-export async function digestOf(node: string, vmid: number): Promise<string | undefined> {
+export async function digestOf(node: string, vmid: number): Promise<string> {
   const config = await liveData.query({
     queryKey: ["config", vmid, node],
-    queryFn: () => call<GuestConfig>("GET", `${guestPath(node, vmid)}/config`),
+    queryFn: () => call("GET", `${guestPath(node, vmid)}/config`),
   });
-  return config.digest === undefined ? undefined : String(config.digest);
+  return config.digest;
 }
 
 export const useMigrationCheck = (node: string, vmid: number) =>
-  useLive<MigrationCheck | null>(["migrate", vmid, node], `${guestPath(node, vmid)}/migrate`, {
+  useLive(["migrate", vmid, node], `${guestPath(node, vmid)}/migrate`, {
     missing: null,
   });
 
 /** Returns the realms for the login. Requested once. */
 export const useRealms = () =>
-  useQuery({ queryKey: [REALMS_KEY], queryFn: () => call<Realm[]>("GET", "/access/domains"), retry: 2 });
+  useQuery({ queryKey: [REALMS_KEY], queryFn: () => call("GET", "/access/domains"), retry: 2 });
 
 /** Returns the version of the node that serves this page. Requested once. */
 export const useVersion = () =>
   useQuery({
     queryKey: ["version"],
-    queryFn: () => call<Version>("GET", "/version"),
+    queryFn: () => call("GET", "/version"),
     staleTime: Infinity,
   });
+
+interface LiveOptions<Missing> {
+  missing: Missing;
+  polled?: boolean;
+  enabled?: boolean;
+}
 
 /**
  * Returns the answer to GET `path`, and requests it again when it is outdated.
  * `missing` is returned if this server has no such method.
  * Set `polled` for data that has no events, so that it is polled while the page shows it.
  */
-export function useLive<T>(
+export function useLive<Path extends string>(
   key: readonly unknown[],
-  path: string,
-  options?: { missing: T; polled?: boolean; enabled?: boolean },
-): Live<T> {
+  path: Known<Path>,
+  options: LiveOptions<null>,
+): Live<Answer<Path> | null>;
+export function useLive<Path extends string>(
+  key: readonly unknown[],
+  path: Known<Path>,
+  options?: LiveOptions<Answer<Path>>,
+): Live<Answer<Path>>;
+export function useLive<Path extends string>(
+  key: readonly unknown[],
+  path: Known<Path>,
+  options?: LiveOptions<unknown>,
+): Live<unknown> {
   const interval = useFeed(pollMs);
   return useQuery({
     queryKey: key,
     enabled: options?.enabled ?? true,
     queryFn: async () => {
       try {
-        return await call<T>("GET", path);
+        return await call<"GET", Path>("GET", path);
       } catch (error) {
         if (options && error instanceof ApiError && UNAVAILABLE_STATUSES.has(error.status))
           return options.missing;
@@ -178,7 +195,7 @@ type Apply<Row> = (rows: Row[], changes: readonly Change[]) => Row[];
  */
 function useEventList<Row>(
   key: string,
-  path: string,
+  request: () => Promise<Row[]>,
   apply: Apply<Row>,
   fallback?: { forbidden: Row[] },
 ): Live<Row[]> {
@@ -189,7 +206,7 @@ function useEventList<Row>(
       const queuedChanges: Change[] = [];
       changeQueues.add(queuedChanges);
       try {
-        return apply(await call<Row[]>("GET", path), queuedChanges);
+        return apply(await request(), queuedChanges);
       } catch (error) {
         if (fallback && error instanceof ApiError && error.status === 403) return fallback.forbidden;
         throw error;
@@ -245,14 +262,13 @@ export function useGuest<T>(
   key: string,
   node: string,
   vmid: number,
-  path: string,
-  request = call<T>,
+  request: (guest: GuestPath) => Promise<T>,
   enabled = true,
 ): Live<T> {
   const interval = useFeed(pollMs);
   return useQuery({
     queryKey: [key, vmid, node],
-    queryFn: () => request("GET", `${guestPath(node, vmid)}/${path}`),
+    queryFn: () => request(guestPath(node, vmid)),
     refetchInterval: interval,
     enabled,
     placeholderData: keepPreviousData,
@@ -264,7 +280,7 @@ export function useGuest<T>(
   });
 }
 
-const NO_NODES: ConfiguredNode[] = [];
+const NO_NODES: never[] = [];
 const NO_STATUS_ROWS: ClusterStatusRow[] = [];
 
 /**

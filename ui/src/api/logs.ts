@@ -1,26 +1,20 @@
 /** The requests for the cluster's log and the nodes' journals. Both have no events, so they are polled. */
 
 import { keepPreviousData, useQuery } from "@tanstack/react-query";
+import type { Row } from "./answers";
 import { call } from "./client";
-import type { LogEntry } from "./ha";
 import { POLL_MS } from "./live";
 import { nodePath } from "./paths";
 
 /** The most lines that a node sends in one answer. */
 export const MAX_JOURNAL_LINES = 5000;
 
-/** A row of GET /cluster/log. */
-export interface ClusterLogRow extends LogEntry {
-  node: string;
-  user: string;
-  /** The syslog priority: 3 is an error, and 4 is a warning. */
-  pri: number;
-}
+export type ClusterLogRow = Row<"/cluster/log">;
 
 export const useClusterLogRows = () =>
   useQuery({
     queryKey: ["cluster log"],
-    queryFn: () => call<ClusterLogRow[]>("GET", "/cluster/log", { max: 1000 }),
+    queryFn: () => call("GET", "/cluster/log", { max: 1000 }),
     refetchInterval: POLL_MS,
   });
 
@@ -29,7 +23,7 @@ export const useJournal = (node: string, count: number, until: number | undefine
   useQuery({
     queryKey: ["journal", node, count, until],
     queryFn: async () => {
-      const items = await call<string[]>("GET", `${nodePath(node)}/journal`, { lastentries: count, until });
+      const items = await call("GET", `${nodePath(node)}/journal`, { lastentries: count, until });
       return items.slice(1, -1).reverse(); // The first and the last item are cursors.
     },
     refetchInterval: follows && POLL_MS,

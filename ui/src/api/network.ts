@@ -1,44 +1,16 @@
 /** The requests that read a node's network configuration, change it, and apply the pending changes. */
 
-import { call, readAnswer, type Body, type Parameters } from "./client";
+import type { AnswerBody, Having, Row } from "./answers";
+import { call, readAnswer, type Parameters } from "./client";
 import { useQuery } from "@tanstack/react-query";
 import { callAndRefresh, refreshAll, type Live } from "./live";
 import { nodePath, taskPath } from "./paths";
-import type { Flag } from "./types";
 
-/** A row of GET /nodes/N/network. */
-export interface InterfaceRow {
-  iface: string;
-  type: string;
-  active?: Flag | boolean;
-  exists?: Flag | boolean;
-  autostart?: Flag | boolean;
-  cidr?: string;
-  gateway?: string;
-  cidr6?: string;
-  gateway6?: string;
-  method?: string;
-  method6?: string;
-  bridge_ports?: string;
-  bridge_vlan_aware?: Flag | boolean;
-  bridge_vids?: string;
-  slaves?: string;
-  bond_mode?: string;
-  "bond-primary"?: string;
-  bond_xmit_hash_policy?: string;
-  "vlan-id"?: number | string;
-  "vlan-raw-device"?: string;
-  mtu?: number | string;
-  comments?: string;
-}
+export type InterfaceRow = Having<Row<"/nodes/{}/network">, "iface" | "type">;
 
-export interface NetworkAnswer extends Body {
-  data: InterfaceRow[];
-  /** The pending changes as a diff; undefined if there are none. */
-  changes?: string;
-}
+export type NetworkAnswer = AnswerBody<"/nodes/{}/network">;
 
-const networkPath = (node: string) => `${nodePath(node)}/network`;
+const networkPath = (node: string) => `${nodePath(node)}/network` as const;
 
 /**
  * Returns a node's interfaces.
@@ -47,7 +19,7 @@ const networkPath = (node: string) => `${nodePath(node)}/network`;
 export const useInterfaces = (node: string): Live<NetworkAnswer> =>
   useQuery({
     queryKey: ["interfaces", node],
-    queryFn: () => readAnswer<NetworkAnswer>(networkPath(node)),
+    queryFn: () => readAnswer(networkPath(node)),
     refetchInterval: 15_000,
   });
 
@@ -73,7 +45,7 @@ export async function revertNetwork(node: string): Promise<void> {
  * The node reverts them unless `confirmNetwork` follows.
  */
 export async function applyNetwork(node: string): Promise<string> {
-  return call<string>("PUT", networkPath(node));
+  return call("PUT", networkPath(node));
 }
 
 const CONFIRM_INTERVAL_MS = 2_000;
@@ -93,15 +65,12 @@ export async function confirmNetwork(node: string, upid: string): Promise<string
   const deadline = Date.now() + GIVE_UP_MS;
   while (Date.now() < deadline) {
     try {
-      const task = await call<{ status: string; exitstatus?: string }>(
-        "GET",
-        `${taskPath(node, upid)}/status`,
-      );
+      const task = await call("GET", `${taskPath(node, upid)}/status`);
       if (task.status === "stopped") {
         void refreshAll();
         return task.exitstatus ?? "";
       }
-      await call<null>("POST", `/kvorum${networkPath(node)}/confirm`);
+      await call("POST", `/kvorum${networkPath(node)}/confirm`);
     } catch {
       // The node is unreachable at the moment, or has already made the new configuration permanent.
     }

@@ -1,17 +1,14 @@
 /** The requests for pools. */
 
+import type { Row } from "./answers";
 import type { Parameters } from "./client";
 import { callAndRefresh, useLive } from "./live";
 
-/** A row of GET /pools. */
-export interface Pool {
-  poolid: string;
-  comment?: string;
-}
+export type Pool = Row<"/pools">;
 
 const NO_POOLS: Pool[] = [];
 
-export const usePools = () => useLive<Pool[]>(["pools"], "/pools", { missing: NO_POOLS });
+export const usePools = () => useLive(["pools"], "/pools", { missing: NO_POOLS });
 export const addPool = (poolid: string, comment: string) =>
   callAndRefresh("POST", "/pools", { poolid, comment: comment || undefined });
 export const changePool = (poolid: string, changes: Parameters) =>

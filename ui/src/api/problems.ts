@@ -1,26 +1,16 @@
 /** The requests for the list of problems, and for the remedies that no other view offers. */
 
+import type { Row } from "./answers";
 import { callAndRefresh, useLive } from "./live";
 import { nodePath } from "./paths";
 
-export type Severity = "error" | "warning" | "notice";
+export type Severity = Problem["severity"];
 
-/** A row of GET /cluster/problems. */
-export interface Problem {
-  code: string;
-  severity: Severity;
-  object: { type: "cluster" | "node" | "storage" | "guest"; id: string };
-  /** The nodes on which the problem shows. */
-  nodes: string[];
-  message: string;
-  remedy: string;
-  /** The names and numbers in the two sentences. */
-  values: Record<string, string | number>;
-}
+export type Problem = Row<"/cluster/problems">;
 
 /** Returns the server's list. It is polled, because problems have no events. */
 export const useProblemRows = () =>
-  useLive<Problem[] | null>(["problems"], "/cluster/problems", { missing: null, polled: true });
+  useLive(["problems"], "/cluster/problems", { missing: null, polled: true });
 
 /** Repeats the checks of the node that serves the page. */
 export async function checkProblems(): Promise<void> {

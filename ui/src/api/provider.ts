@@ -6,7 +6,6 @@
 import { words } from "../i18n/current";
 import { call } from "./client";
 import { acceptLogin, type Challenge } from "./session";
-import type { Ticket } from "./types";
 
 const STATE_KEY = "kvorum-openid-state";
 
@@ -17,7 +16,7 @@ export interface ProviderAnswer {
 
 /** Sends the browser to the realm's provider. Throws ApiError with the server's message. */
 export async function goToProvider(realm: string): Promise<void> {
-  const url = await call<string>("POST", "/access/openid/auth-url", { realm, "redirect-url": redirectUrl() });
+  const url = await call("POST", "/access/openid/auth-url", { realm, "redirect-url": redirectUrl() });
   sessionStorage.setItem(STATE_KEY, new URL(url).searchParams.get("state") ?? "");
   location.assign(url);
 }
@@ -62,7 +61,7 @@ async function logInWith(answer: ProviderAnswer | { refusal: string }): Promise<
   if ("refusal" in answer) throw new Error(words().login.refused(answer.refusal));
   const { code, state } = answer;
   return acceptLogin(
-    await call<Ticket>("POST", "/access/openid/login", { code, state, "redirect-url": redirectUrl() }),
+    await call("POST", "/access/openid/login", { code, state, "redirect-url": redirectUrl() }),
   );
 }
 

@@ -1,100 +1,65 @@
 /** The requests for replication jobs. */
 
 import { useQueries, useQuery } from "@tanstack/react-query";
+import type { Having, Row } from "./answers";
 import { call, type Parameters } from "./client";
 import { callAndRefresh, POLL_MS as LIST_POLL_MS, useLive } from "./live";
-import type { Flag } from "./types";
 
 /** The polling interval. Replication jobs have no events, and may run every few seconds. */
 const POLL_MS = 3_000;
 
 /** A row of GET /nodes/{node}/replication. Times are Unix seconds, and 0 means never. */
-export interface ReplicationRow {
-  id: string;
-  target: string;
-  schedule?: string;
-  rate?: number;
-  /** The number of restore points that the target keeps. Default: one. */
-  points?: number;
-  "boot-test"?: string;
-  comment?: string;
-  disable?: Flag | boolean;
-  last_sync?: number;
-  next_sync?: number;
-  /** In seconds. */
-  duration?: number;
-  /** The last run's error, or else why the replica is unusable or overdue. */
-  error?: string;
-  fail_count?: number;
-  /** Nodes with Kvorum 0.2 report no state of the replica. */
-  replica_state?: "complete" | "behind" | "unusable";
-  /** In seconds. */
-  replica_behind?: number;
-  /** Why the replica is unusable, as a code. */
-  replica_unusable?: string;
-  /** Why no job keeps the replica fresh, as a code. */
-  replica_neglect?: string;
-  /** Only while the job is running. */
-  pid?: number;
-  /** When the last boot test of the replica ended. */
-  boot_tested?: number;
-  boot_ok?: Flag | boolean;
-  /** What the boot test observed. */
-  boot_text?: string;
-  remove_job?: string;
+export type ReplicationRow = Having<Row<"/nodes/{}/replication">, "id"> & { target: string };
+
+/** Returns the jobs of a node with their states. A job in a file that was edited by hand may lack its target. */
+async function readJobs(node: string, guest?: number): Promise<ReplicationRow[]> {
+  const rows = await call("GET", `/nodes/${encodeURIComponent(node)}/replication`, { guest });
+  return rows.map((row) => ({ target: "", ...row }));
 }
 
 /** A restore point of a job. */
-export interface PointRow {
-  point: string;
-  /** In Unix seconds. */
-  time: number;
-  /** Roughly how many bytes deleting this restore point would free. */
-  size: number;
-}
+export type PointRow = Row<"/kvorum/replication/{}/points">;
 
 export const usePoints = (id: string) =>
   useQuery({
     queryKey: ["replication", "points", id],
-    queryFn: () => call<PointRow[]>("GET", `/kvorum/replication/${encodeURIComponent(id)}/points`),
+    queryFn: () => call("GET", `/kvorum/replication/${encodeURIComponent(id)}/points`),
     refetchInterval: POLL_MS,
   });
 
 /** Rolls a stopped guest's disks back to a restore point. Returns the task's UPID. */
 export const rollBackTo = (node: string, id: string, point: string): Promise<string> =>
-  call<string>(
-    "POST",
-    `/kvorum/nodes/${encodeURIComponent(node)}/replication/${encodeURIComponent(id)}/rollback`,
-    { point },
-  );
+  call("POST", `/kvorum/nodes/${encodeURIComponent(node)}/replication/${encodeURIComponent(id)}/rollback`, {
+    point,
+  });
 
 /**
  * Creates and starts a new VM from a restore point, on the node that stores the point.
  * Returns the task's UPID.
  */
 export const clonePoint = (target: string, id: string, point: string, newid: string): Promise<string> =>
-  call<string>(
-    "POST",
-    `/kvorum/nodes/${encodeURIComponent(target)}/replicas/${encodeURIComponent(id)}/clone`,
-    { point, newid, start: 1 },
-  );
+  call("POST", `/kvorum/nodes/${encodeURIComponent(target)}/replicas/${encodeURIComponent(id)}/clone`, {
+    point,
+    newid,
+    start: 1,
+  });
 
 export const useReplication = (node: string, guest: number) =>
   useQuery({
     queryKey: ["replication", node, guest],
-    queryFn: () => call<ReplicationRow[]>("GET", `/nodes/${encodeURIComponent(node)}/replication`, { guest }),
+    queryFn: () => readJobs(node, guest),
     refetchInterval: POLL_MS,
   });
 
 /** Returns the settings of all jobs that the user may see. */
-export const useAllJobs = () => useLive<ReplicationRow[]>(["replication", "all"], "/cluster/replication");
+export const useAllJobs = () => useLive(["replication", "all"], "/cluster/replication");
 
 /** Returns the jobs of these nodes' guests with their states, by id. A silent node's jobs are missing. */
 export function useJobStates(nodes: readonly string[]) {
   const answers = useQueries({
     queries: nodes.map((node) => ({
       queryKey: ["replication", node],
-      queryFn: () => call<ReplicationRow[]>("GET", `/nodes/${encodeURIComponent(node)}/replication`),
+      queryFn: () => readJobs(node),
       refetchInterval: LIST_POLL_MS,
     })),
   });
@@ -107,20 +72,11 @@ export function useJobStates(nodes: readonly string[]) {
 }
 
 /** A row of GET /kvorum/copies/ID. The kind `unknown` stands for a node that did not answer. */
-export interface CopyRow {
-  kind: "replica" | "restore-point" | "last-state" | "disks" | "unknown";
-  node: string;
-  copy?: string;
-  /** In Unix seconds; 0 if it is unknown. */
-  time?: number;
-  /** The keys of the disks that the copy lacks, and the word `snapshots`, with spaces between them. */
-  lacks?: string;
-  note?: string;
-}
+export type CopyRow = Row<"/kvorum/copies/{}">;
 
 /** Returns the copies of a guest's disks on all nodes, the newest first. */
 export const useCopies = (vmid: number) =>
-  useLive<CopyRow[] | null>(["replication", "copies", vmid], `/kvorum/copies/${vmid}`, {
+  useLive(["replication", "copies", vmid], `/kvorum/copies/${vmid}`, {
     missing: null,
     polled: true,
   });
@@ -143,24 +99,22 @@ export function useGuestJobs(
     enabled,
     refetchInterval: ({ state }) => (state.data?.length ? SLOW_POLL_MS : false),
     queryKey: ["replication", node, vmid],
-    queryFn: () =>
-      call<ReplicationRow[]>("GET", `/nodes/${encodeURIComponent(node)}/replication`, { guest: vmid }),
+    queryFn: () => readJobs(node, vmid),
   });
   return data?.filter((job) => !job.disable && job.remove_job === undefined);
 }
 
-export const changeJob = (id: string, settings: Parameters): Promise<null> =>
-  callAndRefresh("PUT", jobPath(id), settings);
-export const addJob = (id: string, target: string, settings: Parameters): Promise<null> =>
+export const changeJob = (id: string, settings: Parameters) => callAndRefresh("PUT", jobPath(id), settings);
+export const addJob = (id: string, target: string, settings: Parameters) =>
   callAndRefresh("POST", "/cluster/replication", { id, target, type: "local", ...settings });
-export const switchJob = (id: string, enabled: boolean): Promise<null> =>
+export const switchJob = (id: string, enabled: boolean) =>
   callAndRefresh("PUT", jobPath(id), { disable: enabled ? 0 : 1 });
-export const removeJob = (id: string): Promise<null> => callAndRefresh("DELETE", jobPath(id), {});
-export const runJob = (node: string, id: string): Promise<null> =>
+export const removeJob = (id: string) => callAndRefresh("DELETE", jobPath(id), {});
+export const runJob = (node: string, id: string) =>
   callAndRefresh(
     "POST",
     `/nodes/${encodeURIComponent(node)}/replication/${encodeURIComponent(id)}/schedule_now`,
     {},
   );
 
-export const jobPath = (id: string): string => `/cluster/replication/${encodeURIComponent(id)}`;
+export const jobPath = (id: string) => `/cluster/replication/${encodeURIComponent(id)}` as const;

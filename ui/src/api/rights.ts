@@ -1,10 +1,10 @@
 /** The user's rights, from `GET /access/permissions`. Requested once, and again when user.cfg changes. */
 
+import type { Answer } from "./answers";
 import { useLive } from "./live";
-import type { Flag } from "./types";
 
 /** The privileges by path. 1 means that the privilege also holds for everything below the path. */
-export type Granted = Readonly<Record<string, Readonly<Record<string, Flag>>>>;
+export type Granted = Answer<"/access/permissions">;
 
 /**
  * A function that returns whether the user has at least one of the privileges on a path.
@@ -47,7 +47,7 @@ export function isGrantedWithin(
 }
 
 /** Returns the user's privileges, or null if the server does not provide them. */
-export const useGranted = () => useLive<Granted | null>(["rights"], "/access/permissions", { missing: null });
+export const useGranted = () => useLive(["rights"], "/access/permissions", { missing: null });
 
 export function useRights(): May {
   return privilegeChecker(useGranted().data);

@@ -1,22 +1,26 @@
 /** The request for the recorded usage of a guest, node or storage. */
 
 import { keepPreviousData, useQuery } from "@tanstack/react-query";
+import type { Merged, Row } from "./answers";
 import { call } from "./client";
+import type { GuestPath, NodePath, StoragePath } from "./paths";
+
+export type SampledPath = GuestPath | NodePath | StoragePath;
 
 export const TIMEFRAMES = ["hour", "day", "week", "month", "year"] as const;
 export type Timeframe = (typeof TIMEFRAMES)[number];
 
 /** A row of GET …/rrddata. `time` is in Unix seconds. A value is missing if nothing was measured. */
-export type Sample = { time: number } & Record<string, number | null | undefined>;
+export type Sample = Merged<Row<`${SampledPath}/rrddata`>>;
+export type Column = keyof Sample;
 
 /** The nodes record one sample in this time. */
 const STEP_MS = 60_000;
 
-/** `path` is the API path of the guest, node or storage. */
-export const useSamples = (path: string, timeframe: Timeframe) =>
+export const useSamples = (path: SampledPath, timeframe: Timeframe) =>
   useQuery({
     queryKey: ["samples", path, timeframe],
-    queryFn: () => call<Sample[]>("GET", `${path}/rrddata`, { timeframe }),
+    queryFn: (): Promise<Sample[]> => call("GET", `${path}/rrddata`, { timeframe }),
     refetchInterval: STEP_MS,
     placeholderData: keepPreviousData,
   });

@@ -66,7 +66,7 @@ export function usableFactors(challenge: Challenge): FactorType[] {
 /** Logs in, or returns the challenge for the second factor. Throws ApiError with the server's message. */
 export async function logIn({ username, realm, password }: Credentials): Promise<Challenge | undefined> {
   const user = qualifiedUser(username, realm);
-  return acceptLogin(await call<Ticket>("POST", "/access/ticket", { username: user, password }));
+  return acceptLogin(await call("POST", "/access/ticket", { username: user, password }));
 }
 
 /**
@@ -95,7 +95,7 @@ export async function answerChallenge(
   value: string,
 ): Promise<void> {
   beginSession(
-    await call<Ticket>("POST", "/access/ticket", {
+    await call("POST", "/access/ticket", {
       username: challenge.user,
       "tfa-challenge": challenge.ticket,
       password: `${factor}:${value.replace(/\s/g, "")}`,
@@ -217,7 +217,7 @@ async function renew(): Promise<void> {
   }
   const oldLogoutCount = logoutCount;
   try {
-    const answer = await call<Ticket>("POST", "/access/ticket", {
+    const answer = await call("POST", "/access/ticket", {
       username: userOf(ticket),
       password: ticket,
     });

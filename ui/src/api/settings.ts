@@ -1,29 +1,22 @@
 /** The requests for the cluster's options, and for the nodes' certificates. */
 
+import type { Answer, Row } from "./answers";
 import { call, type Parameters } from "./client";
 import { callAndRefresh, useLive } from "./live";
 import { nodePath } from "./paths";
 
 /** The answer of GET /cluster/options. Most options with several properties are objects. */
-export type Options = Readonly<Record<string, unknown>>;
+export type Options = Answer<"/cluster/options">;
 
-export const useOptions = () => useLive<Options>(["options"], "/cluster/options");
-export const readOptions = () => call<Options>("GET", "/cluster/options");
+export const useOptions = () => useLive(["options"], "/cluster/options");
+export const readOptions = () => call("GET", "/cluster/options");
 export const changeOptions = (changes: Parameters) => callAndRefresh("PUT", "/cluster/options", changes);
 
 /** A row of GET /nodes/{node}/certificates/info. An invalid certificate has only a file name and a text. */
-export interface CertificateRow {
-  filename: string;
-  pem: string;
-  fingerprint?: string;
-  issuer?: string;
-  san?: string[];
-  /** In Unix seconds. */
-  notafter?: number;
-}
+export type CertificateRow = Row<"/nodes/{}/certificates/info">;
 
 export const useCertificates = (node: string) =>
-  useLive<CertificateRow[]>(["certificate", node, "all"], `${nodePath(node)}/certificates/info`);
+  useLive(["certificate", node, "all"], `${nodePath(node)}/certificates/info`);
 export const installCertificate = (node: string, values: Parameters) =>
   callAndRefresh("POST", `${nodePath(node)}/certificates/custom`, { ...values, force: 1 });
 export const removeCertificate = (node: string) =>

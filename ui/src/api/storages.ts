@@ -4,34 +4,21 @@
  */
 
 import { useQuery } from "@tanstack/react-query";
+import type { Row } from "./answers";
 import { call, type Parameters } from "./client";
 import { callAndRefresh } from "./live";
 import { nodePath } from "./paths";
 
-/** A row of GET /storage. */
-export interface StorageEntry {
-  storage: string;
-  type: string;
-  content: string;
-  path?: string;
-  server?: string;
-  export?: string;
-  share?: string;
-  repository?: string;
-  nodes?: string;
-  username?: string;
-  shared?: boolean | number;
-  disable?: boolean | number;
-}
+export type StorageEntry = Row<"/storage">;
 
 export const useStorageEntries = () =>
-  useQuery({ queryKey: ["storage entries"], queryFn: () => call<StorageEntry[]>("GET", "/storage") });
+  useQuery({ queryKey: ["storage entries"], queryFn: () => call("GET", "/storage") });
 
 export async function addStorage(settings: Parameters): Promise<void> {
   await callAndRefresh("POST", "/storage", settings);
 }
 
-export const entryPath = (storage: string): string => `/storage/${encodeURIComponent(storage)}`;
+export const entryPath = (storage: string) => `/storage/${encodeURIComponent(storage)}` as const;
 
 export async function changeStorage(storage: string, settings: Parameters): Promise<void> {
   await callAndRefresh("PUT", entryPath(storage), settings);
@@ -43,7 +30,7 @@ export async function removeStorage(storage: string): Promise<void> {
 
 /** Returns the paths that an NFS server exports, as a node sees them. */
 export async function exportsOf(node: string, server: string): Promise<string[]> {
-  const rows = await call<{ path: string }[]>("GET", `${nodePath(node)}/scan/nfs`, { server });
+  const rows = await call("GET", `${nodePath(node)}/scan/nfs`, { server });
   return rows.map(({ path }) => path);
 }
 
@@ -51,7 +38,7 @@ export async function exportsOf(node: string, server: string): Promise<string[]>
  * Returns the shares of an SMB server that a user can see. Without a user, it logs in with SMB guest access.
  */
 export async function sharesOf(node: string, server: string, credentials: Parameters): Promise<string[]> {
-  const rows = await call<{ share: string }[]>("GET", `${nodePath(node)}/scan/cifs`, {
+  const rows = await call("GET", `${nodePath(node)}/scan/cifs`, {
     server,
     ...credentials,
   });

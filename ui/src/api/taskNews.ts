@@ -1,5 +1,6 @@
 /** Collects a task's log, progress and result from its event stream or from polled answers. Pure. */
 
+import type { Events } from "./answers";
 import type { ServerEvent } from "./sse";
 import type { LogLine, TaskStatus } from "./types";
 
@@ -34,10 +35,9 @@ export function withEvents(report: TaskReport, events: readonly ServerEvent[]): 
   let updated = report;
   for (const event of events) {
     const data = parseObject(event.data);
-    if (event.name === "log") lines.push(data as unknown as LogLine);
-    else if (event.name === "progress")
-      updated = { ...updated, ...(data as Pick<TaskReport, "progress" | "doing">) };
-    else if (event.name === "end") updated = withExit(updated, data["exitstatus"] as string | undefined);
+    if (event.name === "log") lines.push(data as Events["log"]);
+    else if (event.name === "progress") updated = { ...updated, ...(data as Events["progress"]) };
+    else if (event.name === "end") updated = withExit(updated, (data as Partial<Events["end"]>).exitstatus);
   }
   return withLines(updated, lines);
 }

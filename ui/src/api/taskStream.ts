@@ -11,7 +11,6 @@ import type { OnChunk } from "./readStream";
 import { BUSY, readLog, readShared } from "./sharedStream";
 import { currentFeed, EVENTS_PATH } from "./stream";
 import { EMPTY_REPORT, withEvents, withLines, withStatus, type TaskReport } from "./taskNews";
-import type { LogLine, TaskStatus } from "./types";
 
 const LINES_PER_REQUEST = 500;
 const FIRST_PAUSE_MS = 500;
@@ -74,10 +73,10 @@ async function follow(node: string, upid: string, signal: AbortSignal, onUpdate:
 }
 
 async function poll(node: string, upid: string, previous: TaskReport): Promise<TaskReport> {
-  const status = await call<TaskStatus>("GET", `${taskPath(node, upid)}/status`);
+  const status = await call("GET", `${taskPath(node, upid)}/status`);
   let report = previous;
   for (;;) {
-    const lines = await call<LogLine[]>("GET", `${taskPath(node, upid)}/log`, {
+    const lines = await call("GET", `${taskPath(node, upid)}/log`, {
       start: report.lines.length,
       limit: LINES_PER_REQUEST,
     });
@@ -97,7 +96,7 @@ async function stream(
   const timeout = new AbortController();
   let timer = setTimeout(() => timeout.abort(), SILENCE_TIMEOUT_MS);
   try {
-    const path = `${EVENTS_PATH}?task=${encodeURIComponent(upid)}`;
+    const path = `${EVENTS_PATH}?task=${encodeURIComponent(upid)}` as const;
     const combinedSignal = AbortSignal.any([signal, timeout.signal]);
     const onChunk: OnChunk = (events) => {
       clearTimeout(timer);

@@ -3,15 +3,13 @@ import type { BackupJob } from "../api/backupJobs";
 import { isComplete, NEW_JOB, printJob, printRun, readJob } from "./jobForm";
 
 const NIGHTLY: BackupJob = {
-  ...{ id: "backup-1", type: "vzdump", enabled: true, schedule: "21:00", "next-run": 1_800_000_000 },
-  ...{
-    all: true,
+id: "backup-1", type: "vzdump", enabled: 1, schedule: "21:00", "next-run": 1_800_000_000,
+    all: 1,
     storage: "nas",
     mode: "snapshot",
     compress: "zstd",
-    "restore-test": true,
+    "restore-test": 1,
     "prune-backups": "keep-daily=7,keep-weekly=4",
-  },
 };
 
 describe("printJob", () => {
@@ -44,7 +42,7 @@ describe("printJob", () => {
     const rows: BackupJob[] = [
       NIGHTLY,
       { ...NIGHTLY, exclude: "101" },
-      { id: "a", enabled: false, vmid: "100,101", storage: "local", mode: "stop", remove: false },
+      { id: "a", enabled: 0, vmid: "100,101", storage: "local", mode: "stop", remove: 0 },
       {
         id: "b",
         enabled: 1,
@@ -52,7 +50,7 @@ describe("printJob", () => {
         storage: "local",
         mode: "suspend",
         "prune-backups": "keep-all=1",
-        "repeat-missed": false,
+        "repeat-missed": 0,
       },
       {
         id: "c",
@@ -78,7 +76,7 @@ describe("printJob", () => {
   });
 
   it("reads structured settings like the texts of older nodes", () => {
-    const texts = { ...NIGHTLY, fleecing: "enabled=0", "exclude-path": "/a,/b" };
+    const texts = { ...NIGHTLY, fleecing: "enabled=0", "exclude-path": "/a,/b" } as unknown as BackupJob;
     const structured = {
       ...NIGHTLY,
       "prune-backups": { "keep-daily": 7, "keep-weekly": 4 },
@@ -90,7 +88,7 @@ describe("printJob", () => {
   });
 
   it("deletes remove=0 when a job that kept every backup gets retention rules", () => {
-    const before = readJob({ ...NIGHTLY, "prune-backups": undefined, remove: false });
+    const before = readJob({ ...NIGHTLY, "prune-backups": undefined, remove: 0 });
     expect(before.retention).toBe("all");
     expect(printJob({ ...before, retention: "rules", rules: { "keep-last": "3" } }, before)).toEqual({
       "prune-backups": "keep-last=3",

@@ -67,7 +67,7 @@ export function readJob(job: BackupJob): JobForm {
     splitList(job["prune-backups"]).map((rule) => rule.split("=") as [string, string]),
   );
   const { "keep-all": keepAll, ...rules } = pruneOptions;
-  const keepsAll = isOn(keepAll) || job.remove === false || job.remove === 0;
+  const keepsAll = isOn(keepAll) || job.remove === 0;
   const texts = TEXTS.map((name) => [name, textOf(job[name])] as const);
   const flags = FLAGS.map((name) => [name, isOn(job[name]) ? "1" : ""] as const);
   return {

@@ -30,7 +30,7 @@ export function lastResult(
 
 /** Returns whether a job includes a guest. */
 export function covers(job: BackupJob, { vmid, node, resource }: Guest): boolean {
-  const lists = (key: string) =>
+  const lists = (key: "vmid" | "exclude") =>
     String(job[key] ?? "")
       .split(/[\s,;]+/)
       .includes(String(vmid));

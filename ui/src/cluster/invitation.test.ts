@@ -7,9 +7,9 @@ const ANSWER = {
   config_digest: "0",
   totem: { cluster_name: "home", version: "2", interface: { "0": { linknumber: "0" } } },
   nodelist: [
-    { name: "pve2", pve_addr: "10.0.0.2", pve_fp: "", ring0_addr: "10.0.0.2" },
+    { name: "pve2", nodeid: 2, quorum_votes: 1, pve_addr: "10.0.0.2", pve_fp: "", ring0_addr: "10.0.0.2" },
     {
-      name: "pve",
+      name: "pve", nodeid: 1, quorum_votes: 1,
       pve_addr: "10.0.0.1",
       pve_fp: FINGERPRINT,
       ring1_addr: "10.1.0.1",

@@ -5,11 +5,11 @@ import { clockAhead, linkState } from "./linkStates";
 const row = { address: "", to_address: "", downs: 0, loss_percent: 0 };
 const answer: LinksAnswer = {
   links: [
-    { ...row, node: "a", to: "b", link: 0, connected: true, latency_us: 300 },
-    { ...row, node: "b", to: "a", link: 0, connected: true, latency_us: 450, loss_percent: 12.5 },
-    { ...row, node: "a", to: "b", link: 1, connected: false, latency_us: 0 },
+    { ...row, node: "a", to: "b", link: 0, connected: 1, latency_us: 300 },
+    { ...row, node: "b", to: "a", link: 0, connected: 1, latency_us: 450, loss_percent: 12.5 },
+    { ...row, node: "a", to: "b", link: 1, connected: 0, latency_us: 0 },
     { ...row, node: "b", to: "a", link: 1, connected: 0, latency_us: 0 },
-    { ...row, node: "b", to: "c", link: 1, connected: 1, latency_us: 2000, loss_percent: null },
+    { ...row, node: "b", to: "c", link: 1, connected: 1, latency_us: 2000, loss_percent: undefined },
   ],
   clocks: [
     { node: "a", to: "b", ahead_ms: 40, unsure_ms: 9, asked: 1 },

@@ -10,8 +10,8 @@ const status: ClusterStatusRow[] = [
 
 test("members are sorted by id, with their configured votes and link addresses", () => {
   const configured: ConfiguredNode[] = [
-    { node: "b", nodeid: "2", quorum_votes: "3", ring1_addr: "10.1.0.2", ring0_addr: "10.0.0.2" },
-    { node: "a", nodeid: "1", quorum_votes: "1", ring0_addr: "10.0.0.1" },
+    { node: "b", nodeid: 2, quorum_votes: 3, ring1_addr: "10.1.0.2", ring0_addr: "10.0.0.2" },
+    { node: "a", nodeid: 1, quorum_votes: 1, ring0_addr: "10.0.0.1" },
   ];
   const members = readMembers(status, configured);
   expect(members.map(({ name, id, votes, state, local }) => [name, id, votes, state, local])).toEqual([

@@ -10,7 +10,7 @@ import { loadDisplay } from "./clients";
 import { KEYS, keysymOf } from "./keys";
 import { Screen } from "./Screen";
 import { SpiceFile } from "./SpiceFile";
-import { requestConsole, openSocket } from "./socket";
+import { requestDisplay, openSocket } from "./socket";
 import { useConsole, type Open, type Session } from "./useConsole";
 
 interface Display extends Session {
@@ -31,7 +31,7 @@ export function DisplayConsole({ node, vmid, name, spice }: Props) {
   const path = guestPath(node, vmid);
   const open = useCallback<Open<Display>>(
     async (screen, onEnded, onOpened) => {
-      const [Client, offer] = await Promise.all([loadDisplay(), requestConsole(path, "vncproxy")]);
+      const [Client, offer] = await Promise.all([loadDisplay(), requestDisplay(path)]);
       const socket = openSocket(path, offer);
       let reason = "";
       let disconnected = false;

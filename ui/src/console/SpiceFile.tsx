@@ -5,10 +5,11 @@
 
 import { useState } from "react";
 import { Button } from "@patternfly/react-core";
+import type { GuestPath } from "../api/paths";
 import { readFile } from "../api/client";
 import { useText } from "../i18n/text";
 
-export function SpiceFile({ path, vmid }: { path: string; vmid: number }) {
+export function SpiceFile({ path, vmid }: { path: GuestPath; vmid: number }) {
   const t = useText();
   const [loading, setLoading] = useState(false);
   const [failure, setFailure] = useState("");

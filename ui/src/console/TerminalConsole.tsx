@@ -1,10 +1,11 @@
 /** Shows a guest's serial port or a node's shell in an xterm.js terminal. */
 
 import { useCallback } from "react";
+import type { GuestPath, NodePath } from "../api/paths";
 import { useText } from "../i18n/text";
 import { loadTerminal } from "./clients";
 import { Screen } from "./Screen";
-import { requestConsole, keysFrame, openSocket } from "./socket";
+import { requestTerminal, keysFrame, openSocket } from "./socket";
 import { useConsole, type Open, type Session } from "./useConsole";
 
 /** The interval between keepalive messages. Without them, proxies close an idle connection. */
@@ -12,13 +13,13 @@ const KEEPALIVE_MS = 30_000;
 const OK = "OK";
 
 /** The terminal. `path` is the API path of a guest or a node. For a guest, `serial` names the port. */
-export function TerminalConsole({ path, serial, label }: { path: string; serial?: string; label: string }) {
+export function TerminalConsole({ path, serial, label }: { path: GuestPath | NodePath; serial?: string; label: string }) {
   const t = useText();
   const open = useCallback<Open<Session>>(
     async (screen, onEnded, onOpened) => {
       const [{ Terminal, FitAddon, withStyleSubstitutes, strictDocument }, offer] = await Promise.all([
         loadTerminal(),
-        requestConsole(path, "termproxy", { serial }),
+        requestTerminal(path, serial),
       ]);
       const terminal = new Terminal({
         documentOverride: strictDocument(),

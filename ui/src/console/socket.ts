@@ -2,18 +2,13 @@
 
 import type { ConsoleOffer } from "../api/guest";
 import { call } from "../api/client";
+import type { GuestPath, NodePath } from "../api/paths";
 
-export type Kind = "vncproxy" | "termproxy";
+/** Requests a guest's display. */
+export const requestDisplay = (path: GuestPath): Promise<ConsoleOffer> => call("POST", `${path}/vncproxy`, { websocket: 1 });
 
-/** Requests a console of the node or guest at `path`. */
-export async function requestConsole(
-  path: string,
-  kind: Kind,
-  parameters: Record<string, string | undefined> = {},
-): Promise<ConsoleOffer> {
-  const websocket = kind === "vncproxy" ? 1 : undefined;
-  return call<ConsoleOffer>("POST", `${path}/${kind}`, { websocket, ...parameters });
-}
+/** Requests a node's shell, or a guest's serial port. */
+export const requestTerminal = (path: GuestPath | NodePath, serial: string | undefined): Promise<ConsoleOffer> => call("POST", `${path}/termproxy`, { serial });
 
 /** Opens a console's websocket. The browser sends the login cookie by itself. */
 export function openSocket(path: string, offer: ConsoleOffer): WebSocket {

@@ -25,7 +25,7 @@ function cluster(text: string, quorate: boolean) {
     const [name = "", count = "1"] = part.replace("-", "").split(":");
     const online = part.startsWith("-") ? 0 : 1;
     status.push({ type: "node", id: `node/${name}`, name, nodeid: index + 1, online });
-    votes.push({ node: name, quorum_votes: count });
+    votes.push({ node: name, quorum_votes: Number(count) });
   });
   return readQuorum(status, votes, null);
 }

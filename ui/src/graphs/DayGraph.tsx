@@ -1,17 +1,17 @@
 /** A small graph of the last day for a table's row. It asks for its samples only once it is in view. */
 
 import { useEffect, useRef, useState } from "react";
-import { useSamples } from "../api/samples";
+import { useSamples, type Column, type SampledPath } from "../api/samples";
 import { useLanguage } from "../i18n/text";
 import { percent } from "../i18n/units";
 import { outlineOf, sharesOf } from "./model";
 
 interface Props {
   /** The API path of the node or storage. */
-  path: string;
-  column: string;
+  path: SampledPath;
+  column: Column;
   /** The column with the capacity. Without one, the values are shares. */
-  capacity?: string;
+  capacity?: Column;
 }
 
 export function DayGraph(props: Props) {

@@ -1,7 +1,7 @@
 /** Shows the recorded usage of a guest, node or storage for a period that the user chooses. */
 
 import { useState } from "react";
-import { TIMEFRAMES, useSamples, type Timeframe } from "../api/samples";
+import { TIMEFRAMES, useSamples, type SampledPath, type Timeframe } from "../api/samples";
 import { useText } from "../i18n/text";
 import { Panel } from "../shell/parts";
 import { Chart } from "./Chart";
@@ -9,7 +9,7 @@ import { GRAPHS } from "./model";
 import "./graphs.css";
 
 /** `path` is the API path of the guest, node or storage. */
-export function GraphsPanel({ kind, path }: { kind: keyof typeof GRAPHS; path: string }) {
+export function GraphsPanel({ kind, path }: { kind: keyof typeof GRAPHS; path: SampledPath }) {
   const t = useText();
   const [timeframe, setTimeframe] = useState<Timeframe>("hour");
   const { data, error } = useSamples(path, timeframe);

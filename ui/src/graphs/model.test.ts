@@ -2,7 +2,7 @@ import { expect, test } from "vitest";
 import { columnOf, topOf, type Graph, outlineOf, sharesOf } from "./model";
 
 test("a missing sample is a gap, and a zero is a value", () => {
-  expect(columnOf([{ time: 1 }, { time: 2, cpu: 0 }, { time: 3, cpu: null }], "cpu")).toEqual([
+  expect(columnOf([{ time: 1 }, { time: 2, cpu: 0 }, { time: 3, cpu: undefined }], "cpu")).toEqual([
     null,
     0,
     null,

@@ -1,6 +1,6 @@
 /** Defines the graphs of guests, nodes and storages, and scales their axes. Pure. */
 
-import type { Sample } from "../api/samples";
+import type { Column, Sample } from "../api/samples";
 import type { Dictionary } from "../i18n/en";
 
 export type Unit = "share" | "bytes" | "rate";
@@ -11,7 +11,7 @@ export interface Graph {
   /** The columns of the samples that are drawn. */
   lines: readonly (keyof Dictionary["graphs"]["lines"])[];
   /** The column with the capacity, which is the top of the axis. */
-  capacity?: string;
+  capacity?: Column;
 }
 
 const NETWORK: Graph = { title: "network", unit: "rate", lines: ["netin", "netout"] };
@@ -33,12 +33,12 @@ export const GRAPHS: Record<"guest" | "node" | "storage", readonly Graph[]> = {
 };
 
 /** Returns one column. A gap stays a gap, because a zero would claim a measurement. */
-export const columnOf = (samples: readonly Sample[], key: string): (number | null)[] =>
+export const columnOf = (samples: readonly Sample[], key: Column): (number | null)[] =>
   samples.map((sample) => sample[key] ?? null);
 
 /** Returns the top of a graph's axis: its capacity, or else a value above all samples with round quarters. */
 export function topOf({ unit, lines, capacity }: Graph, samples: readonly Sample[]): number {
-  const highest = (key: string) => Math.max(0, ...columnOf(samples, key).map((value) => value ?? 0));
+  const highest = (key: Column) => Math.max(0, ...columnOf(samples, key).map((value) => value ?? 0));
   const peak = Math.max(...lines.map(highest));
   if (capacity !== undefined && highest(capacity) > 0) return Math.max(peak, highest(capacity));
   if (unit === "share") return [0.04, 0.2, 0.4, 1].find((top) => top >= peak) ?? peak;
@@ -46,7 +46,7 @@ export function topOf({ unit, lines, capacity }: Graph, samples: readonly Sample
 }
 
 /** Returns one column as shares of the column `capacity`, from 0 to 1. A gap stays a gap. */
-export function sharesOf(samples: readonly Sample[], key: string, capacity?: string): (number | null)[] {
+export function sharesOf(samples: readonly Sample[], key: Column, capacity?: Column): (number | null)[] {
   return samples.map((sample) => {
     const [value, total] = [sample[key], capacity === undefined ? 1 : sample[capacity]];
     return typeof value === "number" && total ? Math.min(1, value / total) : null;

@@ -20,7 +20,7 @@ const NODES = [
   { name: "n2", state: "online" },
   { name: "n3", state: "offline" },
 ] as const;
-const QUORUM: HaRow = { type: "quorum", node: "n1", status: "OK", quorate: true };
+const QUORUM: HaRow = { type: "quorum", node: "n1", status: "OK", quorate: 1 };
 const MASTER: HaRow = {
   type: "master",
   node: "n1",
@@ -87,13 +87,13 @@ describe("what a guest waits for", () => {
   const DISARMED: HaRow = { type: "fencing", node: "n1", status: "", "armed-state": "disarmed" };
   test.each<[string, string, HaRow[], string | undefined]>([
     ["started", "n1", ALL, undefined],
-    ["started", "n1", [{ ...QUORUM, quorate: false }], undefined],
+    ["started", "n1", [{ ...QUORUM, quorate: 0 }], undefined],
     ["queued", "n1", ALL, waits.turn],
     ["queued", "n1", [QUORUM], waits.master],
     ["starting", "n1", ALL, waits.task],
     ["starting", "n3", ALL, waits.agent("n3")],
     ["starting", "n1", [...ALL, DISARMED], waits.armed],
-    ["migrate", "n1", [{ ...QUORUM, quorate: false }, MASTER], waits.quorum],
+    ["migrate", "n1", [{ ...QUORUM, quorate: 0 }, MASTER], waits.quorum],
     ["fence", "n3", ALL, waits.fence("n3")],
     ["recovery", "n3", ALL, waits.recovery],
     ["freeze", "n1", ALL, waits.agent("n1")],

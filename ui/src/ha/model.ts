@@ -94,8 +94,8 @@ export function readSettings(row: HaRow | HaResource, request: string | undefine
   return {
     sid: row.sid ?? "",
     request: request === "enabled" ? "started" : request,
-    maxRestart: row.max_restart ?? 1,
-    maxRelocate: row.max_relocate ?? 1,
+    maxRestart: Number(row.max_restart ?? 1),
+    maxRelocate: Number(row.max_relocate ?? 1),
     comment: row.comment ?? "",
   };
 }
@@ -158,7 +158,7 @@ export function waitReason(
     if (!fencing) return waits.fence(node);
     if (fencing.unprotected) return waits.unprotected(node);
     const remaining = fencing.left === undefined ? undefined : duration(fencing.left - elapsed);
-    return waits.fencing(node, duration(fencing.silent + elapsed), remaining);
+    return waits.fencing(node, duration((fencing.silent ?? 0) + elapsed), remaining);
   }
   if (state === "recovery") return waits.recovery;
   if (state === "queued" || state === "deleting") return waits.turn;

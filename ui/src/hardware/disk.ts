@@ -51,7 +51,7 @@ export function diskValue({ file, storage, gib, image, format, options }: DiskFo
 /** Returns the storages of a node that accept this content. */
 export function storagesFor(rows: readonly StorageRow[] | undefined, content: string): StorageRow[] {
   return (rows ?? []).filter(
-    (row) => row.active !== 0 && row.active !== false && row.content.split(",").includes(content),
+    (row) => row.active !== 0 && row.content.split(",").includes(content),
   );
 }
 

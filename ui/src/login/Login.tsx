@@ -19,7 +19,7 @@ import { LANGUAGES, useLanguage, type Language } from "../i18n/text";
 import { SecondStep } from "./SecondStep";
 import { Logo } from "../shell/Logo";
 
-const PAM: Realm[] = [{ realm: "pam", type: "pam" }];
+const PAM: Realm[] = [{ realm: "pam", type: "pam", comment: "" }];
 
 export function Login({ reason }: { reason?: string | undefined }) {
   const { t, language, setLanguage } = useLanguage();

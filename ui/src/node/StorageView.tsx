@@ -1,7 +1,7 @@
 /** The view of one storage, as one node reports it. */
 
 import { Alert } from "@patternfly/react-core";
-import { nodePath } from "../api/paths";
+import { storagePath } from "../api/paths";
 import { Graphs } from "../graphs/Graphs";
 import { useText } from "../i18n/text";
 import { ProblemsOf } from "../problems/ProblemsPanel";
@@ -18,7 +18,7 @@ export function StorageView({ storage, cluster }: { storage: Storage; cluster: C
   const t = useText();
   const { nodes } = cluster;
   const { name, node, available, resource } = storage;
-  const path = `${nodePath(node)}/storage/${encodeURIComponent(name)}`;
+  const path = storagePath(node, name);
   const state = available ? "available" : "unknown";
   const nodesWithStorage = nodes.filter((member) => member.storages.some((other) => other.name === name));
   return (

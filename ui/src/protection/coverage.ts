@@ -1,5 +1,6 @@
 /** Judges each guest's backup, replica and HA, and finds the backups of deleted guests. Pure. */
 
+import type { Row } from "../api/answers";
 import type { BackupLocation, BackupRow, LastBackup } from "../api/backup";
 import type { BackupJob } from "../api/backupJobs";
 import type { GuestFate, NodeOutlook } from "../api/ha";
@@ -33,7 +34,7 @@ export interface Coverage {
 export interface Sources {
   backupJobs: readonly BackupJob[];
   lastBackups: readonly LastBackup[];
-  jobs: readonly ReplicationRow[];
+  jobs: readonly Row<"/cluster/replication">[];
   /** The jobs with their states, by id. A silent node's jobs are missing. */
   states: ReadonlyMap<string, ReplicationRow>;
   outlook: readonly NodeOutlook[];
@@ -51,7 +52,8 @@ export function coverageOf(cluster: Cluster, sources: Sources, t: Dictionary, p:
   const backups = new Map(sources.lastBackups.map((row) => [row.vmid, row]));
   const fates = new Map(sources.outlook.flatMap(({ guests }) => guests.map((fate) => [fate.vmid, fate])));
   const jobs = new Map<number, ReplicationRow[]>();
-  for (const job of sources.jobs) jobs.set(parseInt(job.id), [...(jobs.get(parseInt(job.id)) ?? []), job]);
+  for (const job of sources.jobs)
+    jobs.set(parseInt(job.id), [...(jobs.get(parseInt(job.id)) ?? []), { target: "", ...job }]);
   const enabled = sources.backupJobs.filter((job) => job.enabled);
   const hasPeers = cluster.nodes.length > 1;
   const rows = cluster.guests

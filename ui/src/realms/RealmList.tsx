@@ -70,7 +70,7 @@ function RealmDialog({ stored, onClose }: { stored?: Values; onClose: () => void
   const t = useText();
   const a = useAdminText();
   const name = stored?.realm;
-  const withDigest = useDigest(name && realmPath(name), stored?.digest);
+  const withDigest = useDigest(name ? realmPath(name) : undefined, stored?.digest);
   const initial: Values = stored ? { mode: stored.secure === "1" ? "ldaps" : "ldap", ...stored } : DEFAULTS;
   const save = (values: Values) => {
     if (name === undefined) return addRealm(filled(values));

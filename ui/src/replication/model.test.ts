@@ -8,7 +8,7 @@ test("a job is overdue when its run does not begin", () => {
   expect(stateOf(row, 1100)).toBe("overdue");
   expect(stateOf({ ...row, pid: 7 }, 1100)).toBe("running");
   expect(stateOf({ ...row, pid: 7, error: "no route" }, 1100)).toBe("failed");
-  expect(stateOf({ ...row, disable: true }, 1100)).toBe("disabled");
+  expect(stateOf({ ...row, disable: 1 }, 1100)).toBe("disabled");
   expect(stateOf({ id: "100-0", target: "n2" }, 1100)).toBe("waiting");
 });
 

@@ -6,7 +6,6 @@ import { call } from "../api/client";
 import { liveData } from "../api/live";
 import { guestPath } from "../api/paths";
 import type { May } from "../api/rights";
-import type { GuestConfig } from "../api/types";
 import type { Guest } from "../tree/model";
 
 /** A browser has six connections to a host, and the rest of the page needs some. */
@@ -40,8 +39,7 @@ export function useGuestAddresses(guests: readonly Guest[], may: May, isWanted: 
 async function addressesOf({ node, vmid, state }: Guest, may: May): Promise<string[]> {
   const cached = <T>(key: string, queryFn: () => Promise<T>) =>
     liveData.query({ queryKey: [key, vmid, node], queryFn, staleTime: KEEP_MS }).catch(() => undefined);
-  const config =
-    (await cached("config", () => call<GuestConfig>("GET", `${guestPath(node, vmid)}/config`))) ?? {};
+  const config = (await cached("config", () => call("GET", `${guestPath(node, vmid)}/config`))) ?? {};
   const configured = Object.entries(config)
     .filter(([key]) => /^(net|ipconfig)\d+$/.test(key))
     .flatMap(

@@ -10,9 +10,11 @@ function propertiesOf(value: unknown): Values {
   return typeof value === "string" ? readProperties(value, "type") : valuesOf(value ?? {});
 }
 
+const optionOf = (options: Options, name: string): unknown => options[name as keyof Options];
+
 export function flatten(options: Options): Values {
   const properties = WITH_PROPERTIES.flatMap((option) =>
-    Object.entries(propertiesOf(options[option])).map(([key, value]) => [`${option}.${key}`, value] as const),
+    Object.entries(propertiesOf(optionOf(options, option))).map(([key, value]) => [`${option}.${key}`, value] as const),
   );
   return { ...valuesOf(options), ...Object.fromEntries(properties) };
 }
@@ -24,7 +26,7 @@ export function parametersFor(options: Options, changes: Values): Values {
     const [option = name, key] = name.split(".");
     if (key === undefined) texts[option] = value;
     else {
-      const properties = filled({ ...propertiesOf(texts[option] ?? options[option]), [key]: value });
+      const properties = filled({ ...propertiesOf(texts[option] ?? optionOf(options, option)), [key]: value });
       texts[option] = Object.entries(properties)
         .map((pair) => pair.join("="))
         .join();

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from typing import NotRequired, TypedDict
+from typing import Literal, NotRequired, TypedDict, cast
 
 from kvorum.interface import Command, Context, NoParameters, method
 from kvorum.notifications.configuration import Origin
@@ -11,12 +11,14 @@ from kvorum.notifications.methods.models import USE, Named
 from kvorum.notifications.notifier import Notifier, configuration
 from kvorum.notifications.senders import SENDMAIL
 
+TargetType = Literal["sendmail", "smtp", "gotify", "webhook"]
+
 
 class TargetRow(TypedDict):
     """A row of the list of targets."""
 
     name: str
-    type: str
+    type: TargetType
     origin: Origin
     comment: NotRequired[str]
     disable: NotRequired[bool]
@@ -30,7 +32,7 @@ async def targets(ctx: Context, p: NoParameters) -> list[TargetRow]:
     """List the notification targets of all types, including the built-in and disabled ones."""
     rows = []
     for target in configuration(ctx.store).targets.values():
-        row: TargetRow = {"name": target.name, "type": target.type, "origin": target.origin}
+        row: TargetRow = {"name": target.name, "type": cast(TargetType, target.type), "origin": target.origin}
         if target.get("comment"):
             row["comment"] = target.get("comment")
         if target.disabled:
