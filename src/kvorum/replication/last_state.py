@@ -426,7 +426,13 @@ class LastStates(Keeper):
             )
         for state in states:
             operation = Operation(Kind.CLEAN_UP, vmid, Origin.USER, "removal of its last state")
-            async with self._manager.gate.hold(operation), self._receiver.exclusive(state.job):
+            async with self._manager.gate.hold(operation), contextlib.AsyncExitStack() as locks:
+                # After migrations, the volumes may belong to the replica of another job than ``state.job``.
+                replicas = await asyncio.to_thread(self._receiver.replicas.all)
+                for job in sorted(
+                    {state.job, *(replica.job for replica in replicas if replica.vmid == vmid)}
+                ):
+                    await locks.enter_async_context(self._receiver.exclusive(job))
                 await self._remove(state, log)
             await durable.in_thread(self._intent(state).remove)
             log.line(f"removed the last state of VM {vmid} from before the failure of this node")

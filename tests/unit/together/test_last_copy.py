@@ -399,3 +399,24 @@ async def test_a_last_state_stays_usable_when_its_node_fails_a_second_time(three
             "POST", "/kvorum/nodes/n1/replicas/100-0/clone", {"newid": newid, "point": state}
         )
         assert three_nodes.read(newid) == byte
+
+
+async def test_a_last_state_is_removed_while_another_job_replicates_into_its_volume(
+    three_nodes: ThreeNodes,
+) -> None:
+    await replicated(three_nodes)
+    await three_nodes.replicate(100, "n3", 1)
+    await three_nodes["n1"].kill()
+    await three_nodes.run("POST", "/kvorum/nodes/n2/replicas/100-0/take-over", OFF)
+    await three_nodes["n1"].boot()
+    await three_nodes["n2"].service(Runner).run("100-0", print, announced=True)
+    await until(lambda: failover.read(three_nodes.store, 100) is None)
+    for target in ("n1", "n3"):
+        await three_nodes.run("POST", f"{three_nodes.vm(100)}/migrate", {"target": target})
+    await until(lambda: jobs(three_nodes.store)["100-1"].target == "n1")
+    await power(three_nodes, "start")
+    await three_nodes.write(100, 9)
+    await three_nodes.run_replication(100, 1)  # its volumes stay open for the next run
+    await three_nodes.run("POST", "/kvorum/nodes/n1/leftovers", {"last-state": 100})
+    assert "last state" not in await advice(three_nodes, "n1")
+    await three_nodes.run_replication(100, 1)
