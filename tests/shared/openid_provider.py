@@ -14,7 +14,7 @@ from urllib.parse import parse_qs, urlsplit
 
 from aiohttp import web
 from aiohttp.typedefs import Handler
-from joserfc import jwt
+from joserfc import jws, jwt
 from joserfc.jwk import KeySet, RSAKey
 
 CLIENT, SECRET = "kvorum", "client: secret"
@@ -36,6 +36,8 @@ class OpenIdProvider:
         self.claims: dict[str, Any] = {"sub": "4711"}
         self.token: dict[str, Any] = {}
         """Claims that override the correct ones in the ID token."""
+        self.header: dict[str, Any] = {}
+        """Fields that are added to the ID token's header, or override the usual ones."""
         self.userinfo: dict[str, Any] = {"sub": "4711"}
         self._codes: dict[str, dict[str, str]] = {}
 
@@ -75,7 +77,9 @@ class OpenIdProvider:
             "iss": self.issuer, "aud": CLIENT, "exp": int(time.time()) + 60, "nonce": query["nonce"],
             **self.claims, **self.token,
         }  # fmt: skip
-        token = jwt.encode({"alg": "RS256", "kid": self.signing_key.kid}, claims, self.signing_key)
+        header = {"alg": "RS256", "kid": self.signing_key.kid, **self.header}
+        lenient = jws.JWSRegistry(algorithms=[header["alg"]], strict_check_header=False)
+        token = jwt.encode(header, claims, self.signing_key, registry=lenient)
         return web.json_response({"access_token": "access", "token_type": "Bearer", "id_token": token})
 
     async def get_keys(self, request: web.Request) -> web.Response:

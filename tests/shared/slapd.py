@@ -65,6 +65,13 @@ objectClass: groupOfNames
 cn: admins
 member: uid=anna, ou=People, {BASE}
 member: uid=gone,ou=people,{BASE}
+
+dn: cn=wheel,{BASE}
+objectClass: posixGroup
+cn: wheel
+gidNumber: 10
+memberUid: ben
+memberUid: gone
 """
 
 
@@ -115,7 +122,8 @@ def running(folder: Path) -> Iterator[Slapd]:
         (folder / f"{name}.pem").write_bytes(data)
     (folder / "data").mkdir()
     schema = "".join(
-        f"include {root}/etc/ldap/schema/{name}.schema\n" for name in ("core", "cosine", "inetorgperson")
+        f"include {root}/etc/ldap/schema/{name}.schema\n"
+        for name in ("core", "cosine", "nis", "inetorgperson")
     )
     (folder / "slapd.conf").write_text(
         f"{schema}modulepath {root}/usr/lib/ldap\nmoduleload back_mdb.so\nsizelimit 2\n"

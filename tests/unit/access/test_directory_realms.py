@@ -104,6 +104,33 @@ async def test_the_second_server_and_starttls_are_used(world: World, server: sla
         )  # fmt: skip
 
 
+@pytest.mark.parametrize("mode", ["ldap", "ldap+starttls"])
+async def test_a_first_server_that_accepts_but_never_answers_delays_only_one_login(
+    monkeypatch: pytest.MonkeyPatch, world: World, server: slapd.Slapd, mode: str
+) -> None:
+    monkeypatch.setattr(link, "CONNECT_TIMEOUT_S", 2.0)
+    monkeypatch.setattr(client, "TIMEOUT_S", 2)
+    monkeypatch.setattr(realm, "_failed_at", {})
+    with socket.create_server(("127.0.0.2", server.port)) as silent:
+        await add(world, server, server1="127.0.0.2", server2="127.0.0.1", mode=mode, port=server.port)
+        await world.call("POST", "/access/users", userid="anna@corp")
+        assert (await world.login("anna@corp", "annas secret"))["username"] == "anna@corp"
+        silent.accept()[0].close()
+        assert "new user 'ben@corp'" in await sync(world, scope="both")
+        silent.setblocking(False)
+        with pytest.raises(BlockingIOError):
+            silent.accept()
+
+
+@pytest.mark.parametrize(("attribute", "member"), [("uid", "ben@corp"), ("sn", "Ben@corp")])
+async def test_a_posix_group_has_its_members(
+    world: World, server: slapd.Slapd, attribute: str, member: str
+) -> None:
+    await add(world, server, group_classes="posixGroup", user_attr=attribute)
+    await sync(world, scope="both")
+    assert world.authority.config.groups["wheel-corp"].users == {member}
+
+
 async def test_a_sync_brings_users_and_groups_and_a_dry_run_nothing(
     world: World, server: slapd.Slapd
 ) -> None:

@@ -9,12 +9,13 @@ from access_world import World
 
 from kvorum.core.errors import AuthenticationError, KvorumError, ParameterError
 from kvorum.interface import Identity
+from kvorum.store import ClusterLog
 from kvorum.store.memory import MemoryStore
 
 pytest.importorskip("joserfc")
 
 import openid_provider
-from joserfc.jwk import RSAKey
+from joserfc.jwk import OctKey, RSAKey
 from openid_provider import OpenIdProvider
 
 PAGE = "https://n1.example.com:8006/"
@@ -77,6 +78,45 @@ async def test_new_users_and_their_groups_come_from_the_claims(
     provider.claims["groups"] = ["users"]
     await log_in(world, provider)
     assert world.authority.config.groups_of("anna@sso") == {"users-sso"}
+
+
+async def test_groups_count_in_each_form_in_which_providers_send_them(
+    world: World, provider: OpenIdProvider, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    lines: list[str] = []
+    monkeypatch.setattr(ClusterLog, "note", lambda self, user, text, severity: lines.append(text))
+    await add(world, provider, autocreate=1, groups__claim="groups", groups__overwrite=1)
+    for name in ("admins-sso", "users-sso"):
+        await world.call("POST", "/access/groups", groupid=name)
+    for claimed, groups in (
+        (["/admins", "/users/guests", "others"], {"admins-sso"}),
+        ("users", {"users-sso"}),
+        ({"admins": 1}, set()),
+        ("/admins", {"admins-sso"}),
+    ):
+        provider.claims["groups"] = claimed
+        await log_in(world, provider)
+        assert world.authority.config.groups_of("4711@sso") == groups
+    logged = "\n".join(lines)
+    assert "invalid names: users/guests-sso" in logged and "exist here: others-sso" in logged
+    provider.claims = {"sub": "4711", "_claim_names": {"groups": "src1"}}
+    with pytest.raises(AuthenticationError, match="more than 200 groups"):
+        await log_in(world, provider)
+    assert world.authority.config.groups_of("4711@sso") == {"admins-sso"}
+
+
+async def test_a_tokens_header_may_be_long_and_an_unusable_token_names_the_setting(
+    world: World, provider: OpenIdProvider
+) -> None:
+    await add(world, provider, autocreate=1)
+    provider.header = {"x5c": ["QUJD" * 500] * 3, "vendor": "1.0"}
+    assert (await log_in(world, provider))["username"] == "4711@sso"
+    provider.claims["sub"] = provider.userinfo["sub"] = "f" * 64
+    with pytest.raises(AuthenticationError, match=r"64 characters.*Subject mode"):
+        await log_in(world, provider)
+    provider.header, provider.signing_key = {"alg": "HS256"}, OctKey.generate_key(256, {"kid": "h"})
+    with pytest.raises(AuthenticationError, match=r"'HS256'.*Signing Key"):
+        await log_in(world, provider)
 
 
 async def test_only_an_answer_to_this_login_counts(world: World, provider: OpenIdProvider) -> None:

@@ -7,6 +7,7 @@ is a python-ldap ``LDAPObject``.
 from __future__ import annotations
 
 import logging
+from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field
@@ -14,12 +15,14 @@ from typing import Any
 
 from kvorum.access.directory.link import Unreachable
 from kvorum.access.directory.settings import Directory
+from kvorum.core.connection_errors import describe
 from kvorum.core.errors import AuthenticationError, KvorumError
 
 TIMEOUT_S = 15
 PAGE_SIZE = 500
 """The number of entries per page of search results. Active Directory sends at most 1,000."""
 MEMBER_ATTRIBUTES = ("member", "uniqueMember")
+"""The attributes that name a group's members by DN. A posixGroup has ``memberUid``, with their ``uid``."""
 _log = logging.getLogger(__name__)
 
 Attributes = Mapping[str, list[bytes]]
@@ -76,19 +79,25 @@ def read(directory: Directory, connection: Any) -> tuple[list[FoundUser], list[F
     with _translate_errors():
         _bind(directory, connection)
         base = directory.base or _default_base(connection)
-        attribute_names = [directory.user_attribute, *directory.properties.values()]
-        users = []
+        attribute_names = [directory.user_attribute, "uid", *directory.properties.values()]
+        users, dns_by_uid = [], defaultdict[str, list[str]](list)
         for dn, attributes in _search(connection, base, directory.user_filter, attribute_names):
             if name := _text(attributes, directory.user_attribute):
                 properties = {key: _text(attributes, value) for key, value in directory.properties.items()}
                 users.append(FoundUser(name, normalized(dn), {k: v for k, v in properties.items() if v}))
+                for uid in _texts(attributes, "uid") or [name]:
+                    dns_by_uid[uid].append(dn)
         groups = []
-        attribute_names = [directory.group_attribute, *MEMBER_ATTRIBUTES]
+        attribute_names = [directory.group_attribute, "memberUid", *MEMBER_ATTRIBUTES]
         for dn, attributes in _search(
             connection, directory.group_base or base, directory.group_filter, attribute_names
         ):
             name = _text(attributes, directory.group_attribute) or _first_value(dn)
-            groups.append(FoundGroup(name, frozenset(map(normalized, _members(connection, dn, attributes)))))
+            members = [
+                *_members(connection, dn, attributes),
+                *(member for uid in _texts(attributes, "memberUid") for member in dns_by_uid[uid]),
+            ]
+            groups.append(FoundGroup(name, frozenset(map(normalized, members))))
         return users, groups
 
 
@@ -111,9 +120,9 @@ def _translate_errors() -> Iterator[None]:
     try:
         yield
     except (ldap.SERVER_DOWN, ldap.TIMEOUT, ldap.CONNECT_ERROR, ldap.UNAVAILABLE, ldap.BUSY) as error:
-        raise Unreachable(f"the directory does not answer: {_cause(error)}") from None
+        raise Unreachable(f"the directory does not answer: {describe(error)}") from None
     except ldap.LDAPError as error:
-        raise KvorumError(f"the directory refuses the request: {_cause(error)}") from None
+        raise KvorumError(f"the directory refuses the request: {describe(error)}") from None
 
 
 def _bind(directory: Directory, connection: Any) -> None:
@@ -206,19 +215,17 @@ def _members(connection: Any, dn: str, attributes: Attributes) -> Iterator[str]:
 
 
 def _text(attributes: Attributes, name: str) -> str:
-    """Returns the first value of an attribute. Attribute names are case-insensitive."""
+    """Returns the first value of an attribute, or ""."""
+    return next(iter(_texts(attributes, name)), "")
+
+
+def _texts(attributes: Attributes, name: str) -> list[str]:
+    """Returns the values of an attribute. Attribute names are case-insensitive."""
     values = next((values for key, values in attributes.items() if key.casefold() == name.casefold()), [])
-    return values[0].decode("utf-8", "replace").strip() if values else ""
+    return [value.decode("utf-8", "replace").strip() for value in values]
 
 
 def _first_value(dn: str) -> str:
     from ldap.dn import str2dn
 
     return str(str2dn(dn)[0][0][1])
-
-
-def _cause(error: Exception) -> str:
-    """Returns the message of a python-ldap error: its ``desc`` and ``info``."""
-    details = error.args[0] if error.args and isinstance(error.args[0], dict) else {}
-    parts = [str(details[key]).strip() for key in ("desc", "info") if details.get(key)]
-    return ", ".join(dict.fromkeys(parts)) or type(error).__name__

@@ -19,6 +19,7 @@ from urllib.parse import urlsplit
 
 from kvorum.access.directory.settings import Directory
 from kvorum.core import outgoing_tls
+from kvorum.core.connection_errors import describe
 from kvorum.core.errors import KvorumError
 
 CONNECT_TIMEOUT_S = 5.0
@@ -34,16 +35,16 @@ _log = logging.getLogger(__name__)
 
 
 class Unreachable(KvorumError):
-    """Raised if no directory server can be reached, or if the server stops answering."""
+    """Raised if a directory server can't be reached, or stops answering."""
 
 
 @asynccontextmanager
-async def connected(directory: Directory) -> AsyncIterator[Any]:
-    """Yield an ``LDAPObject`` for the first server that answers. Raises ``Unreachable`` if none does."""
+async def connected(directory: Directory, url: str) -> AsyncIterator[Any]:
+    """Yield an ``LDAPObject`` for one of the directory's servers. Raises ``Unreachable``."""
     import ldap
 
-    context = tls_context(directory) if directory.start_tls or directory.urls[0][:5] == "ldaps" else None
-    url, reader, writer = await _connect_first(directory, None if directory.start_tls else context)
+    context = tls_context(directory) if directory.start_tls or url.startswith("ldaps") else None
+    reader, writer = await _connect(url, None if directory.start_tls else context)
     relay_end, library_end = socket.socketpair()
     from_library, to_library = await asyncio.open_connection(sock=relay_end)
     relays = [
@@ -73,24 +74,19 @@ def tls_context(directory: Directory) -> ssl.SSLContext:
         if directory.minimum_tls:
             context.minimum_version = _VERSIONS[directory.minimum_tls]
     except OSError as error:
-        raise KvorumError(f"can't read the realm's certificates on this node: {error}") from None
+        raise KvorumError(f"can't read the realm's certificates on this node: {describe(error)}") from None
     return context
 
 
-async def _connect_first(
-    directory: Directory, context: ssl.SSLContext | None
-) -> tuple[str, asyncio.StreamReader, asyncio.StreamWriter]:
-    causes = []
-    for url in directory.urls:
-        server = urlsplit(url)
-        try:
-            async with asyncio.timeout(CONNECT_TIMEOUT_S):
-                return url, *await asyncio.open_connection(server.hostname, server.port, ssl=context)
-        except TimeoutError:
-            causes.append(f"{url} does not answer within {CONNECT_TIMEOUT_S:.0f} s")
-        except OSError as error:
-            causes.append(f"{url}: {error}")
-    raise Unreachable(f"can't connect to the directory: {'; '.join(causes)}")
+async def _connect(
+    url: str, context: ssl.SSLContext | None
+) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+    server = urlsplit(url)
+    try:
+        async with asyncio.timeout(CONNECT_TIMEOUT_S):
+            return await asyncio.open_connection(server.hostname, server.port, ssl=context)
+    except OSError as error:
+        raise Unreachable(f"can't connect to the directory: {describe(error)}") from None
 
 
 async def _encrypt(connection: Any, writer: asyncio.StreamWriter, context: ssl.SSLContext, url: str) -> None:
@@ -103,9 +99,11 @@ async def _encrypt(connection: Any, writer: asyncio.StreamWriter, context: ssl.S
             await asyncio.to_thread(connection.extop_s, ExtendedRequest(START_TLS, None))
             await writer.start_tls(context, server_hostname=urlsplit(url).hostname)
     except TimeoutError:
-        raise Unreachable(f"{url} did not start encryption within {CONNECT_TIMEOUT_S:.0f} s") from None
+        raise Unreachable(
+            f"the directory did not start encryption within {CONNECT_TIMEOUT_S:.0f} s"
+        ) from None
     except (ldap.LDAPError, OSError) as error:
-        raise Unreachable(f"can't encrypt the connection to {url}: {error}") from None
+        raise Unreachable(f"can't encrypt the connection: {describe(error)}") from None
 
 
 async def _copy_stream(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -115,5 +113,5 @@ async def _copy_stream(reader: asyncio.StreamReader, writer: asyncio.StreamWrite
             writer.write(data)
             await writer.drain()
     except OSError as error:
-        _log.info("the connection to a directory was closed: %s", error)
+        _log.info("the connection to a directory was closed: %s", describe(error))
     writer.close()

@@ -8,19 +8,26 @@ from __future__ import annotations
 import asyncio
 import functools
 import logging
+import math
+import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import TypeVar
 
 from kvorum.access.directory import client
 from kvorum.access.directory.client import FoundGroup, FoundUser
-from kvorum.access.directory.link import connected
+from kvorum.access.directory.link import Unreachable, connected
 from kvorum.access.directory.settings import Directory
 from kvorum.access.files.domains_cfg import RealmEntry
 from kvorum.access.realms import Realm
 from kvorum.core.errors import AuthenticationError, DeadlineExceeded, KvorumError
 
-LOGIN_TIMEOUT_S = 20.0
+LOGIN_TIMEOUT_S = 25.0
+"""This leaves time for the second server after the first has been silent for ``client.TIMEOUT_S``."""
+AVOID_S = 300.0
+"""For this many seconds, a server that has failed is asked last, so that not every login waits for it."""
+_failed_at: dict[str, float] = {}
+"""When each server last failed, by URL."""
 _THREADS_PER_REALM = 4
 _log = logging.getLogger(__name__)
 
@@ -62,11 +69,26 @@ class DirectoryRealm(Realm):
         return await self._run(client.read)
 
     async def _run(self, query: Callable[..., T], *arguments: str) -> T:
+        """Run a query, and repeat all of it on the next server if one fails at any step."""
         directory, threads = Directory.of(self._entry, self._password), _threads(self.name)
-        async with connected(directory) as connection:
-            return await asyncio.get_running_loop().run_in_executor(
-                threads, query, directory, connection, *arguments
-            )
+        causes, recently = [], time.monotonic() - AVOID_S
+        for url in sorted(directory.urls, key=lambda url: max(_failed_at.get(url, -math.inf), recently)):
+            try:
+                async with connected(directory, url) as connection:
+                    result = await asyncio.get_running_loop().run_in_executor(
+                        threads, query, directory, connection, *arguments
+                    )
+            except Unreachable as error:
+                _failed_at[url] = time.monotonic()
+                _log.warning("realm '%s': %s: %s", self.name, url, error)
+                causes.append(f"{url}: {error}")
+            except asyncio.CancelledError:  # several slow answers have used up the login's time
+                _failed_at[url] = time.monotonic()
+                raise
+            else:
+                _failed_at.pop(url, None)
+                return result
+        raise Unreachable("; ".join(causes))
 
 
 @functools.cache

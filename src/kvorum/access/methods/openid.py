@@ -23,6 +23,7 @@ from kvorum.access.second_factor import SecondFactor
 from kvorum.access.throttle import Throttle
 from kvorum.core.errors import AuthenticationError, KvorumError, ParameterError
 from kvorum.interface import Anyone, Context, LoggedIn, NoParameters, Parameters, method
+from kvorum.store import ClusterLog, Severity
 
 _log = logging.getLogger(__name__)
 
@@ -84,14 +85,17 @@ async def login(ctx: Context, p: ProvidersAnswer) -> Ticket:
             provider = await _provider(ctx, attempt.realm)
             claims = await provider.claims(attempt, p.code)
             logged_name = user = user_of(attempt.realm, provider.entry, claims)
-            await change(
+            skipped = await change(
                 ctx.store,
                 lambda draft: provision_user(draft, attempt.realm, provider.entry, user, claims),
                 who=user,
             )
+            for line in skipped:
+                ctx.service(ClusterLog).note(user, line, Severity.INFO)
             if not ctx.service(AccessAuthority).active(user):
                 raise AuthenticationError(FAILURE)
-        except AuthenticationError:
+        except AuthenticationError as error:
+            _log.info("login of '%s' refused: %s", logged_name, error)
             note_failure(ctx, logged_name)
             raise
     challenge = ctx.service(SecondFactor).challenge(user)

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import base64
 import time
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 from urllib.parse import quote, urlencode, urlsplit
@@ -14,7 +15,7 @@ import msgspec
 from kvorum.access.files.domains_cfg import RealmEntry
 from kvorum.access.openid.state import Attempt
 from kvorum.core import outgoing_tls
-from kvorum.core.connection_errors import describe
+from kvorum.core.connection_errors import describe, excerpt
 from kvorum.core.errors import AuthenticationError, KvorumError
 
 ALGORITHMS = ("RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "EdDSA")
@@ -25,6 +26,8 @@ DISCOVERY_CACHE_S = 300.0
 """Seconds for which a provider's discovery document is cached."""
 _HTTP_TIMEOUT = aiohttp.ClientTimeout(total=15, connect=5)
 _MAX_RESPONSE_BYTES = 1 << 20
+_MAX_HEADER_BYTES = 32 << 10
+"""The limit for a token's header, which may contain the provider's chain of certificates (``x5c``)."""
 _LOOPBACK = ("localhost", "127.0.0.1", "::1")
 
 
@@ -98,8 +101,9 @@ class Provider:
             )
         elif self.secret:
             form["client_secret"] = self.secret
+        secrets = (self.secret, headers.get("Authorization", "").removeprefix("Basic "))
         tokens = await _fetch_json(
-            "POST", str(self.description["token_endpoint"]), data=form, headers=headers
+            "POST", str(self.description["token_endpoint"]), secrets, data=form, headers=headers
         )
         keys = await _fetch_json("GET", str(self.description["jwks_uri"]))
         claims = verified(
@@ -109,7 +113,7 @@ class Provider:
         if url and self.entry.flag("query-userinfo", True):
             require_safe(url)
             headers = {"Authorization": f"Bearer {tokens.get('access_token', '')}"}
-            userinfo = await _fetch_json("GET", url, headers=headers)
+            userinfo = await _fetch_json("GET", url, [str(tokens.get("access_token", ""))], headers=headers)
             if userinfo.get("sub") != claims["sub"]:
                 raise AuthenticationError("the provider's answer is about another user")
             claims = {**userinfo, **claims}
@@ -133,10 +137,14 @@ def verified(token: str, keys: Mapping[str, Any], issuer: str, client_id: str, n
 
     Raises ``AuthenticationError`` unless the provider issued the token for this login.
     """
-    from joserfc import jwt
+    from joserfc import jws, jwt
     from joserfc.errors import JoseError
     from joserfc.jwk import import_key
 
+    # RFC 7515, section 4, says to ignore unknown header fields. Those that `crit` lists are still refused.
+    registry = jws.JWSRegistry(algorithms=ALGORITHMS, strict_check_header=False)
+    registry.max_header_length = _MAX_HEADER_BYTES
+    _require_signed(token)
     rules = jwt.JWTClaimsRegistry(
         leeway=CLOCK_SKEW_S,
         iss={"essential": True, "value": issuer},
@@ -150,22 +158,47 @@ def verified(token: str, keys: Mapping[str, Any], issuer: str, client_id: str, n
         if not isinstance(key, dict) or key.get("kty") not in ("RSA", "EC", "OKP") or key.get("use") == "enc":
             continue
         try:
-            claims = dict(jwt.decode(token, import_key(key), algorithms=ALGORITHMS).claims)
+            claims = dict(jwt.decode(token, import_key(key), registry=registry).claims)
         except (JoseError, ValueError) as error:
-            cause = str(error)
+            cause = error.error.replace("_", " ") if isinstance(error, JoseError) else "it is malformed"
             continue
         try:
             rules.validate(claims)
         except JoseError as error:
-            raise AuthenticationError(f"the provider's answer is not for this login: {error}") from None
+            cause = f"{error.error.replace('_', ' ')} ({getattr(error, 'claim', 'unknown')})"
+            raise AuthenticationError(f"the provider's answer is not for this login: {cause}") from None
         if claims.get("azp", client_id) != client_id:
             raise AuthenticationError("the provider's answer is for another client")
         return claims
     raise AuthenticationError(f"the provider's answer has no valid signature: {cause}")
 
 
-async def _fetch_json(verb: str, url: str, **options: Any) -> dict[str, Any]:
-    """Returns the JSON object at ``url``. Redirects are not followed."""
+def _require_signed(token: str) -> None:
+    """Raise ``AuthenticationError`` if the provider is set up to send tokens that Kvorum can't verify."""
+    if not token:
+        raise AuthenticationError("the provider sends no ID token; allow the scope 'openid' for this client")
+    if token.count(".") == 4:
+        raise AuthenticationError(
+            "the provider encrypts its ID tokens; turn that off for this client (in Authentik, remove the "
+            "provider's 'Encryption Key')"
+        )
+    try:
+        header = msgspec.json.decode(base64.urlsafe_b64decode(token.partition(".")[0] + "=="), type=_Header)
+    except (ValueError, msgspec.MsgspecError):
+        raise AuthenticationError("the provider's ID token is malformed") from None
+    if header.alg not in ALGORITHMS:
+        raise AuthenticationError(
+            f"the provider signs its ID tokens with '{excerpt(header.alg, limit=20)}', which is not "
+            "supported; choose RS256 for this client (in Authentik, select a 'Signing Key')"
+        )
+
+
+class _Header(msgspec.Struct):
+    alg: str
+
+
+async def _fetch_json(verb: str, url: str, secrets: Iterable[str] = (), **options: Any) -> dict[str, Any]:
+    """Returns the JSON object at ``url``. Redirects are not followed. No error quotes the ``secrets``."""
     require_safe(url)
     try:
         async with (
@@ -183,6 +216,6 @@ async def _fetch_json(verb: str, url: str, **options: Any) -> dict[str, Any]:
                 return msgspec.json.decode(data, type=dict[str, Any])
     except (aiohttp.ClientError, TimeoutError, msgspec.MsgspecError) as error:
         raise KvorumError(f"the provider does not answer at {url}: {describe(error)}") from None
-    text = data[:200].decode("utf-8", "replace")
+    text = excerpt(data.decode("utf-8", "replace"), secrets)
     message = f"the provider refused the request to {url} with status {response.status}: {text}"
     raise AuthenticationError(message) if verb == "POST" else KvorumError(message)
