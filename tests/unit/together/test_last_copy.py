@@ -405,15 +405,16 @@ async def test_a_last_state_is_removed_while_another_job_replicates_into_its_vol
     three_nodes: ThreeNodes,
 ) -> None:
     await replicated(three_nodes)
-    await three_nodes.replicate(100, "n3", 1)
     await three_nodes["n1"].kill()
     await three_nodes.run("POST", "/kvorum/nodes/n2/replicas/100-0/take-over", OFF)
     await three_nodes["n1"].boot()
     await three_nodes["n2"].service(Runner).run("100-0", print, announced=True)
     await until(lambda: failover.read(three_nodes.store, 100) is None)
+    await three_nodes.replicate(100, "n3", 1)
     for target in ("n1", "n3"):
         await three_nodes.run("POST", f"{three_nodes.vm(100)}/migrate", {"target": target})
-    await until(lambda: jobs(three_nodes.store)["100-1"].target == "n1")
+        await reconcile(three_nodes)
+    assert jobs(three_nodes.store)["100-1"].target == "n1"
     await power(three_nodes, "start")
     await three_nodes.write(100, 9)
     await three_nodes.run_replication(100, 1)  # its volumes stay open for the next run
