@@ -2,6 +2,7 @@
 
 The format is that of systemd.time(7), ``[WEEKDAYS] [[YEARS-]MONTHS-DAYS] [HOURS:MINUTES[:SECONDS]]``. In
 addition, the minutes may stand alone (``*/15``). A schedule without a time, such as ``sat``, means midnight.
+Two parts of systemd's format are missing: time zones, and days counted from the end of the month (``~``).
 
 This module is pure: it reads no clock and knows no time zone. The caller passes in the wall-clock time.
 """
@@ -34,6 +35,7 @@ _SHORTHANDS = {
     "annually": "*-1-1 00:00",
 }
 _NUMBERS = re.compile(r"(?P<first>\*|\d+)(?:\.\.(?P<last>\d+))?(?:/(?P<step>\d+))?")
+_ZONE = re.compile(r"utc|gmt|cest|cet|[a-z]+/[a-z_/+-]+")
 
 
 def _build_pattern() -> str:
@@ -75,11 +77,27 @@ class CalendarEvent:
     seconds: Values
 
     @classmethod
+    def checked(cls, text: str) -> CalendarEvent:
+        """Parse a new schedule. Unlike ``parse``, this also refuses a step that can't mean what it says.
+
+        ``*/90`` selects only minute 0, so it runs every hour. Stored jobs with such a schedule keep running.
+        """
+        event = cls.parse(text)
+        for part in text.lower().split():
+            for field, (unit, count) in _step_units(part):
+                for step in map(int, re.findall(r"/(\d+)", field)):
+                    if step > count:
+                        raise ValueError(_long_step(text, step, unit, count))
+        return event
+
+    @classmethod
     def parse(cls, text: str) -> CalendarEvent:
         """Parse a schedule. Raises ``ValueError`` with a message that names the invalid part."""
         if not text.strip() or len(text) > MAX_LENGTH:
             raise ValueError(f"a schedule has 1 to {MAX_LENGTH} characters, such as '*/15' or 'sat 02:00'")
         parts = _SHORTHANDS.get(text.strip().lower(), text.strip().lower()).split()
+        if advice := _other_format(text, parts):
+            raise ValueError(advice)
         weekdays: Values | None = None
         date: tuple[Values | None, Values, Values] | None = None
         time: tuple[Values, Values, Values] | None = None
@@ -133,6 +151,45 @@ class CalendarEvent:
                 if seconds:
                     return datetime.time(hour, minute, min(seconds))
         return None
+
+
+def _other_format(text: str, parts: list[str]) -> str:
+    """Returns what to write instead of a schedule in a format of cron or systemd that Kvorum lacks, or ""."""
+    if len(parts) == 5 or parts[0].startswith("@"):
+        minute, hour, *days = parts if len(parts) == 5 else ("", "")
+        if days == ["*"] * 3 and all(_NUMBERS.fullmatch(field) for field in (hour, minute)):
+            return f"'{text}' is a schedule of cron; write '{hour}:{minute.zfill(2)}'"
+        return f"'{text}' is a schedule of cron; write [WEEKDAYS] [DATE] [TIME], such as 'sat 02:00'"
+    if len(parts) > 1 and _ZONE.fullmatch(parts[-1]):
+        *rest, zone = text.split()
+        return (
+            f"schedules use the node's time zone, so '{zone}' is not supported; write '{' '.join(rest)}' "
+            "in local time"
+        )
+    if "~" in text:
+        return f"days from the month's end ('~' in '{text}') are not supported; name a day, such as '*-*-28'"
+    if len(parts) > 1 and parts[0] in _SHORTHANDS:
+        return f"'{parts[0]}' must stand alone; for every day at a certain time, write only that, as '02:00'"
+    if parts[0][0].isalpha() and "-" in parts[0] and parts[0][:3] in _WEEKDAYS:
+        return f"a range of weekdays has two dots; write '{parts[0].replace('-', '..')}' for '{parts[0]}'"
+    return ""
+
+
+def _step_units(part: str) -> Iterator[tuple[str, tuple[str, int]]]:
+    """Pairs the fields of a date or a time with their units, and with the number of values that they have."""
+    if "-" in part:
+        return zip(reversed(part.split("-")), (("days", 31), ("months", 12)), strict=False)
+    units = (("hours", 24), ("minutes", 60), ("seconds", 60))
+    return zip(part.split(":"), units if ":" in part else units[1:], strict=False)
+
+
+def _long_step(text: str, step: int, unit: str, count: int) -> str:
+    larger = max(1, round(step / count))
+    example = {"seconds": f"*/{min(larger, 60)}", "minutes": f"*/{min(larger, 24)}:00", "hours": "mon,thu"}
+    return (
+        f"the schedule '{text}' can't repeat every {step} {unit}, because the count starts again after "
+        f"{count}; use a larger unit, such as '{example.get(unit, 'quarterly')}'"
+    )
 
 
 def _all(first: int, last: int) -> Values:

@@ -79,7 +79,7 @@ class InvalidSchedule(ValueError):
 
 def _schedule(text: str) -> str:
     try:
-        calendar_event.CalendarEvent.parse(text)
+        calendar_event.CalendarEvent.checked(text)
     except ValueError as error:
         raise InvalidSchedule(str(error)) from None
     return text

@@ -9,6 +9,7 @@ A missed run is normally skipped. A job with the option ``repeat-missed`` runs l
 
 from __future__ import annotations
 
+import bisect
 import datetime
 from collections.abc import Mapping
 
@@ -88,11 +89,23 @@ def enabled(job: Section) -> bool:
 def next_run(event: CalendarEvent, moment: float) -> float | None:
     """Returns the schedule's next due time after ``moment``, or ``None`` if there is none.
 
-    Both times are in Unix seconds. The schedule is interpreted in the node's time zone.
+    Both times are in Unix seconds. The schedule is interpreted in the node's time zone. When daylight saving
+    time ends, a job with certain hours runs once, and a job for every hour keeps its pace.
     """
-    next_time = event.next_after(datetime.datetime.fromtimestamp(moment))
+    local = datetime.datetime.fromtimestamp(moment)
+    next_time = event.next_after(local)
     if next_time is None:
         return None
     # When daylight saving time ends, the local times of one hour occur twice. If the first occurrence of the
     # due time has already passed, use the second.
-    return next_time.timestamp() if next_time.timestamp() > moment else next_time.replace(fold=1).timestamp()
+    first = next_time.timestamp()
+    due_at = first if first > moment else next_time.replace(fold=1).timestamp()
+    # A job for every hour of the day runs in both passes, or a frequent one would pause for an hour.
+    again = int(local.replace(fold=1, microsecond=0).timestamp())
+    if len(event.hours) == 24 and again > moment:
+        seconds = range(int(moment), again + 1)
+        set_back = seconds[bisect.bisect(seconds, 0, key=lambda at: datetime.datetime.fromtimestamp(at).fold)]
+        repeated = event.next_after(datetime.datetime.fromtimestamp(set_back) - datetime.timedelta(seconds=1))
+        if repeated is not None:
+            return min(due_at, repeated.replace(fold=1).timestamp())
+    return due_at

@@ -52,11 +52,37 @@ def test_the_next_moments_are_later_than_now_and_in_order(schedule: str, next_ti
         ("1-2-3-4", "is not a date"),
         ("*-13-01", "'13' is not a valid month"),
         ("12:00 mon", "'mon' .* in the wrong place"),
+        ("0 2 * * *", "schedule of cron; write '2:00'"),
+        ("*/5 * * * *", "schedule of cron; write '\\*:\\*/5'"),
+        ("0 2 * * 6", "schedule of cron"),
+        ("@daily", "schedule of cron"),
+        ("21:00 UTC", "'UTC' is not supported; write '21:00' in local time"),
+        ("sat 2:00 Europe/Berlin", "'Europe/Berlin' is not supported"),
+        ("*-*~01", "month's end"),
+        ("daily 02:00", "'daily' must stand alone"),
+        ("mon-fri 2:00", "write 'mon..fri'"),
     ],
 )
 def test_a_wrong_schedule_is_refused_by_naming_the_part(schedule: str, names: str) -> None:
     with pytest.raises(ValueError, match=names):
         CalendarEvent.parse(schedule)
+
+
+@pytest.mark.parametrize(
+    ("schedule", "advice"),
+    [("*/90", "*/2:00"), ("*/120", "*/2:00"), ("*:0/61", "*/1:00"), ("*:*:0/300", "*/5"),
+     ("*/48:00", "mon,thu"), ("*-*-1/45", "quarterly")],
+)  # fmt: skip
+def test_a_step_beyond_its_unit_is_refused_but_a_stored_one_still_runs(schedule: str, advice: str) -> None:
+    with pytest.raises(ValueError, match="the count starts again") as refusal:
+        CalendarEvent.checked(schedule)
+    assert str(refusal.value).endswith(f"'{advice}'") and CalendarEvent.checked(advice)
+    assert CalendarEvent.parse(schedule).next_after(SATURDAY) is not None
+
+
+@pytest.mark.parametrize("schedule", ["*/60", "*/24:00", "semi-annually", "mon..fri 2030/100-1-1 8..17:0/30"])
+def test_a_step_that_fits_its_unit_is_accepted(schedule: str) -> None:
+    assert CalendarEvent.checked(schedule) == CalendarEvent.parse(schedule)
 
 
 def test_an_event_that_never_occurs_has_no_next_time() -> None:

@@ -4,13 +4,17 @@ from __future__ import annotations
 
 import asyncio
 import datetime
+import itertools
 from pathlib import Path
 
+import pytest
+
+from kvorum.core.calendar_event import CalendarEvent
 from kvorum.core.errors import KvorumError
 from kvorum.core.sections import Section
 from kvorum.store import Membership
 from kvorum.store.memory import MemoryStore
-from kvorum.tasks.schedule import CLOCK_SET_BACK_S, MISSED_S, JobState, due
+from kvorum.tasks.schedule import CLOCK_SET_BACK_S, MISSED_S, JobState, due, next_run
 from kvorum.tasks.scheduler import LocalJobStateStore, Scheduler, SharedJobStateStore, shared_runs
 
 NIGHT = datetime.datetime(2026, 3, 13, 21, 0, 0).timestamp()
@@ -69,6 +73,28 @@ def test_a_job_that_is_new_in_the_repeated_hour_runs_once_when_it_is_due(summer_
     assert (run, next_time) == ([], half_past)
     run, states, next_time = due(jobs, states, "n1", half_past + 1)
     assert (run, next_time) == (["a"], half_past + 24 * HOUR)
+
+
+@pytest.mark.parametrize(
+    ("schedule", "period"), [("*/15", 900), ("*:*:0/30", 30), ("hourly", 3600), ("*:10", 3600)]
+)
+@pytest.mark.parametrize("days", [0, 154], ids=["autumn", "spring"])
+def test_a_job_for_every_hour_keeps_its_pace_when_the_clock_changes(
+    summer_time_ends: float, schedule: str, period: int, days: int
+) -> None:
+    change, event = summer_time_ends + days * 24 * HOUR, CalendarEvent.parse(schedule)
+    runs = [next_run(event, change - 2 * HOUR + 0.5)]
+    while runs[-1] < change + 2 * HOUR:
+        runs.append(next_run(event, runs[-1]))
+    assert {later - earlier for earlier, later in itertools.pairwise(runs)} == {period}
+    for moment in range(int(runs[0]), int(runs[-1]), 97):
+        assert next_run(event, moment + 0.25) == next(run for run in runs if run > moment + 0.25)
+
+
+def test_a_daily_job_runs_once_in_the_repeated_hour(summer_time_ends: float) -> None:
+    event = CalendarEvent.parse("02:30")
+    assert next_run(event, summer_time_ends - HOUR) == summer_time_ends - HOUR / 2
+    assert next_run(event, summer_time_ends - HOUR / 2) == summer_time_ends + 24.5 * HOUR
 
 
 def test_a_run_that_is_made_up_for_in_the_repeated_hour_starts_once(summer_time_ends: float) -> None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import datetime
+import contextlib
 import time
 
 from pydantic import Field
@@ -10,6 +10,7 @@ from pydantic import Field
 from kvorum.core.calendar_event import CalendarEvent
 from kvorum.interface import Context, LoggedIn, Parameters, Schedule, method
 from kvorum.node.methods.models import Row
+from kvorum.tasks.schedule import next_run
 
 
 class ScheduleQuery(Parameters):
@@ -27,16 +28,10 @@ class ScheduleQuery(Parameters):
 async def schedule_analyze(ctx: Context, p: ScheduleQuery) -> list[Row]:
     """List the next times at which a job with a given schedule would run."""
     event = CalendarEvent.parse(p.schedule)
-    try:
-        moment = datetime.datetime.fromtimestamp(p.starttime if p.starttime is not None else time.time())
-    except (ValueError, OverflowError, OSError):
-        return []
+    moment: float | None = p.starttime if p.starttime is not None else time.time()
     rows: list[Row] = []
-    for _ in range(p.iterations):
-        next_run = event.next_after(moment)
-        if next_run is None:
-            break
-        moment = next_run
-        timestamp = int(moment.timestamp())
-        rows.append({"timestamp": timestamp, "utc": time.asctime(time.gmtime(timestamp))})
+    with contextlib.suppress(ValueError, OverflowError, OSError):  # the start time is not a date
+        while moment is not None and len(rows) < p.iterations:
+            if (moment := next_run(event, moment)) is not None:
+                rows.append({"timestamp": int(moment), "utc": time.asctime(time.gmtime(moment))})
     return rows
