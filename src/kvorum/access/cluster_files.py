@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from kvorum.access import keys, realm_secrets, sessions
+from kvorum.access import checks, keys, realm_secrets, sessions
 from kvorum.access.edits import remove_guest
 from kvorum.access.files import domains_cfg, secrets_cfg, tfa_cfg, user_cfg
 from kvorum.access.files.user_cfg import UserConfig
-from kvorum.core import sections
+from kvorum.core.entry_checks import Named
 from kvorum.core.plain_text import lines
-from kvorum.store.cluster_files import ClusterFile, RemovedGuest, RemovedNode
+from kvorum.store.cluster_files import ClusterFile, Listed, RemovedGuest, RemovedNode
 
 
 def _is_on_node(line: str, node: str) -> bool:
@@ -41,12 +41,28 @@ def _remove_guest(text: str, guest: RemovedGuest) -> str:
 FILES = (
     ClusterFile(
         user_cfg.FILE,
-        check=lambda text: UserConfig.parse(text).problems,
+        check=checks.user_problems,
+        lists=(
+            Listed("/access/users", "userid", "user:"),
+            Listed("/access/groups", "groupid", "group:"),
+            Listed("/access/roles", "roleid", "role:"),
+            Listed("/access/acl", "path", "acl:"),
+            Listed("/pools", "poolid", "pool:"),
+        ),
+        defines={
+            Named.USER: lambda text: UserConfig.parse(text or "").users,
+            Named.POOL: lambda text: UserConfig.parse(text or "").pools,
+        },
         rename_node=_rename_node,
         remove_node=_remove_node,
         remove_guest=_remove_guest,
     ),
-    ClusterFile(domains_cfg.FILE, check=sections.problems),
+    ClusterFile(
+        domains_cfg.FILE,
+        check=checks.realm_problems,
+        lists=(Listed("/access/domains", "realm"),),
+        defines={Named.REALM: checks.realm_names},
+    ),
     ClusterFile(realm_secrets.FILE),
     ClusterFile(secrets_cfg.SHADOW),
     ClusterFile(secrets_cfg.TOKENS),

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import re
 
-from kvorum.backup.jobs import JOB_TYPE, overdue
+from kvorum.backup.jobs import JOB_TYPE, checks, overdue
 from kvorum.backup.jobs.coverage import selections
-from kvorum.core import plain_text, sections
+from kvorum.core import plain_text
 from kvorum.core.sections import Section
-from kvorum.store.cluster_files import ClusterFile, NodeOptions, RemovedGuest, change_sections
+from kvorum.store.cluster_files import ClusterFile, Listed, NodeOptions, RemovedGuest, change_sections
 from kvorum.tasks import scheduler
 
 _NODE = NodeOptions(
@@ -52,12 +52,14 @@ def _remove_state(text: str, guest: RemovedGuest) -> str:
 FILES = (
     ClusterFile(
         scheduler.FILE,
-        check=sections.problems,
+        check=checks.problems,
+        lists=(Listed("/cluster/backup", "id"), Listed("/cluster/jobs/realm-sync", "id")),
         report=str,
         rename_node=_NODE.rename,
         remove_node=_NODE.remove,
         remove_guest=_remove_from_jobs,
     ),
+    ClusterFile(checks.CRON_FILE, check=checks.cron_problems),
     ClusterFile(scheduler.SHARED_FILE),
     ClusterFile(overdue.FILE, remove_guest=_remove_state),
 )

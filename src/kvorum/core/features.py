@@ -56,6 +56,8 @@ EXTRA_POINTS = Feature("extra-points", "A restore point outside the schedule", "
 REPLICA_AGE = Feature("replica-age", "A limit on the age of replicas", "0.3")
 OFF_RECORDS = Feature("off-records", "A lasting record that a lost node is off", "0.3")
 ORDERLY_SHUTDOWN = Feature("orderly-shutdown", "An orderly shutdown of several nodes", "0.3")
+TOLERANT_FILES = Feature("tolerant-files", "A comment after a value", "0.3")
+NEGATIVE_NODE_RULES = Feature("negative-node-rules", "A rule that keeps guests off nodes", "0.3")
 FEATURES: tuple[Feature, ...] = (
     SIGNED_PARAMETERS,
     HIGH_AVAILABILITY,
@@ -74,6 +76,8 @@ FEATURES: tuple[Feature, ...] = (
     REPLICA_AGE,
     OFF_RECORDS,
     ORDERLY_SHUTDOWN,
+    TOLERANT_FILES,
+    NEGATIVE_NODE_RULES,
 )
 """The features that were added after 0.1.0. Only append to this list: older nodes rely on these names."""
 

@@ -13,7 +13,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from urllib.parse import quote, unquote
 
-from kvorum.core import plain_text
+from kvorum.core import comments, plain_text
 from kvorum.core.plain_text import line_ending, lines, single_line, stripped, visible
 from kvorum.core.sections import Problem
 
@@ -55,22 +55,23 @@ class OptionsFile:
         """The problems in the file: lines that are not options, and repeated keys."""
         problems, line_numbers = [], dict[str, int]()
         for number, line in enumerate(self.body, len(self.head) + 1):
-            key, _ = _option(line)
-            if not key and stripped(line) and not _is_comment(line):
+            key, value = _option(line)
+            if not key and stripped(line) and not stripped(line).startswith("#"):
                 cause = f"'{visible(stripped(line))}' is not an option; write 'KEY: VALUE'"
                 problems.append(Problem(number, cause))
             elif key and key in line_numbers:
                 earlier = line_numbers[key]
                 cause = f"'{visible(key)}' is already set in line {earlier}; only the last one takes effect"
                 problems.append(Problem(number, cause))
+            elif cause := comments.doubt(key, value):
+                problems.append(Problem(number, cause))
             line_numbers[key] = number
         return tuple(problems)
 
-    def line_of(self, key: str) -> int:
-        """Returns the number of the last line that sets an option, or 0 if the option is not set."""
-        return max(
-            (n for n, line in enumerate(self.body, len(self.head) + 1) if _option(line)[0] == key), default=0
-        )
+    @property
+    def line_numbers(self) -> dict[str, int]:
+        """The number of the last line that sets each option."""
+        return {_option(line)[0]: number for number, line in enumerate(self.body, len(self.head) + 1)}
 
     def with_description(self, text: str) -> OptionsFile:
         """Returns the same options with another description. An empty text removes the description."""
@@ -117,7 +118,9 @@ class OptionsFile:
 def _option(line: str) -> tuple[str, str]:
     """Returns the key and value of a line, or two empty strings if it is not an option."""
     key, colon, value = stripped(line).partition(":")
-    return (stripped(key), stripped(value)) if colon and not key.startswith("#") else ("", "")
+    if not colon or key.startswith("#"):
+        return "", ""
+    return stripped(key), comments.split(stripped(key), stripped(value))[0]
 
 
 def _is_comment(line: str) -> bool:

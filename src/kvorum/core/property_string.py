@@ -57,11 +57,27 @@ def render(properties: Mapping[str, str], default_key: str | None = None) -> str
     return ",".join(parts)
 
 
+YES, NO = frozenset({"1", "on", "yes", "true"}), frozenset({"0", "off", "no", "false"})
+
+
 def boolean(text: str) -> bool:
-    """Parse a boolean as users write it: 1/0, on/off, yes/no, true/false. Raises ``ValueError`` otherwise."""
+    """Parse a boolean as users write it: 1/0, on/off, yes/no, true/false. Raises ``ValueError`` otherwise.
+
+    Case does not matter. All files, parameters and property strings use this function, or ``flag``.
+    """
     lowered = text.lower()
-    if lowered in ("1", "on", "yes", "true"):
-        return True
-    if lowered in ("0", "off", "no", "false"):
-        return False
-    raise ValueError(f"'{text}' is neither true nor false; use 1 or 0")
+    if lowered not in YES and lowered not in NO:
+        raise ValueError(f"'{text}' is neither true nor false; use 1 or 0")
+    return lowered in YES
+
+
+def flag(text: str | None, default: bool = False, *, invalid: bool) -> bool:
+    """Returns a boolean from a file, or ``default`` if ``text`` is ``None``. Never raises.
+
+    An unreadable text gives ``invalid``. Pass the value that does less harm if the opposite was meant. The
+    file's ``check`` reports the line.
+    """
+    try:
+        return default if text is None else boolean(text)
+    except ValueError:
+        return invalid

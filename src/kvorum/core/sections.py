@@ -2,15 +2,18 @@
 
 storage.cfg, domains.cfg, replication.cfg, jobs.cfg and ha/*.cfg have this format. A ``SectionFile`` preserves
 every line. An edit changes only the lines of the options that it sets or removes. An error in a section is
-recorded in ``Section.problems`` and does not affect the other sections.
+recorded in ``Section.problems`` and does not affect the other sections. A line may end with a comment (see
+``core/comments.py``).
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
+from kvorum.core import comments, property_string
+from kvorum.core.errors import ParameterError
 from kvorum.core.plain_text import (
     indented,
     key_and_value,
@@ -23,6 +26,8 @@ from kvorum.core.plain_text import (
 )
 
 _HEADER = re.compile(r"(?P<type>[A-Za-z][A-Za-z0-9_-]*)\s*:(?P<id>.*)", re.DOTALL)
+_TYPE = re.compile(r"([A-Za-z][A-Za-z0-9_-]*):\s.*\n?")
+_SECRET = re.compile("password|key|token|secret|url|header")
 _WORD = re.compile(r"[^\s:]+")
 _INDENT = "\t"
 _FLAGS = frozenset({
@@ -45,6 +50,10 @@ class Problem:
 
     line: int
     cause: str
+    entry: str = field(default="", compare=False)
+    """The name of the affected entry in its list, or "" if no list shows that entry."""
+    fatal: bool = field(default=False, compare=False)
+    """Whether the error leaves the whole entry without effect."""
 
     def __str__(self) -> str:
         return f"line {self.line}: {self.cause}"
@@ -76,10 +85,20 @@ class Section:
     """The lines from the section's header to its last option."""
     below: tuple[str, ...] = field(default=(), compare=False, repr=False)
     """The blank lines and comments between this section and the next one."""
+    offsets: Mapping[str, int] = field(default_factory=dict, compare=False, repr=False)
+    """The index in ``body`` of each key's first line."""
+
+    def flag(self, key: str, default: bool = False, *, invalid: bool) -> bool:
+        """Returns a boolean option (see ``property_string.flag``)."""
+        return property_string.flag(self.options.get(key), default, invalid=invalid)
+
+    def entries(self) -> Iterator[tuple[int, str, str]]:
+        """Yields the line number, the key and the value of each option. A value may be empty."""
+        return ((self.line + n, key, _value(key, value)) for n, key, value in _options(self.body))
 
     def line_of(self, key: str) -> int:
         """Returns an option's line number, or the section's first line number if the option is not set."""
-        return next((self.line + n for n, name, _ in _options(self.body) if name == key), self.line)
+        return self.line + self.offsets.get(key, 0)
 
     def values(self, key: str) -> tuple[str, ...]:
         """Returns all values of a key that may be repeated, in order."""
@@ -95,7 +114,7 @@ class Section:
         body, insert_at = list(self.body[:1]), 1
         indent = _INDENT
         for line in self.body[1:]:
-            key, value = ("", "") if _is_blank_or_comment(line) else key_and_value(line)
+            key, value = ("", "") if _is_blank_or_comment(line) else _key_and_value(line)
             if key in delete or (key in pending and not pending[key]):
                 continue
             if key in pending:
@@ -123,7 +142,7 @@ class Section:
         body = list(self.body)
         for offset, key, value in _options(self.body):
             if key in keys and value:
-                body[offset] = change(value).join(body[offset].rsplit(value, 1))
+                body[offset] = _replaced(body[offset], key, value, change(value))
         return self if tuple(body) == self.body else _section(self.line, self.above, body, self.below)
 
 
@@ -146,11 +165,16 @@ class SectionFile:
 
         Two exceptions allow for bad indentation. A line that starts with one of ``types`` always begins a
         section. A line that starts with one of ``keys`` is an option of the section above.
+
+        Without ``types``, they are the types of the file's other sections. Without ``keys``, a flag or a
+        line ``key value`` is an option if it directly follows an option or a header.
         """
+        all_lines = lines(with_newlines(text))
+        seen = () if types else {match[1] for line in all_lines if (match := _TYPE.match(line))}
         top: list[str] = []
         problems: list[Problem] = []
         blocks: list[tuple[int, list[str], list[str], list[str]]] = []
-        for number, line in enumerate(lines(with_newlines(text)), 1):
+        for number, line in enumerate(all_lines, 1):
             content = stripped(line)
             below = blocks[-1][3] if blocks else top
             if not content or content.startswith("#"):
@@ -158,7 +182,11 @@ class SectionFile:
                 continue
             word = _WORD.match(content)
             first = word[0] if word else ""
-            if first.lower() in types or not (indented(line) or first in keys):
+            has_colon = content[len(first) :].lstrip().startswith(":")
+            is_option = indented(line) or first in keys
+            if not (keys or is_option or has_colon or first in seen):
+                is_option = bool(blocks) and not below and (content != first or first in _FLAGS)
+            if first.lower() in types or (has_colon and first in seen) or not is_option:
                 above = _pop_trailing_comments(below)
                 blocks.append((number - len(above), above, [line], []))
             elif blocks:
@@ -166,7 +194,7 @@ class SectionFile:
                 below.clear()
             else:
                 top.append(line)
-                cause = f"'{visible(content)}' does not belong to a section; write 'TYPE: NAME' above it"
+                cause = f"'{_excerpt(content)}' does not belong to a section; write 'TYPE: NAME' above it"
                 problems.append(Problem(number, cause))
         sections = (_section(n + len(above), above, body, below) for n, above, body, below in blocks)
         return cls(tuple(sections), tuple(top), tuple(problems))
@@ -227,20 +255,11 @@ class SectionFile:
 
 
 def parse(text: str) -> tuple[Section, ...]:
-    """Returns all sections that have a name, in order."""
-    return tuple(section for section in SectionFile.parse(text).sections if section.id)
-
-
-def problems(text: str) -> tuple[Problem, ...]:
-    """Returns a file's syntax errors and duplicates. The meaning of the options is not checked."""
-    file = SectionFile.parse(text)
-    result = [*file.problems, *(problem for section in file.sections for problem in section.problems)]
-    first_lines: dict[tuple[str, str], int] = {}
-    for section in file.sections:
-        first = first_lines.setdefault((section.type, section.id), section.line)
-        if section.id and first != section.line:
-            result.append(duplicate_problem(section, first))
-    return tuple(sorted(result, key=lambda problem: problem.line))
+    """Returns the sections that have a name, in order. Of two with one type and name, the first counts."""
+    first: dict[tuple[str, str], Section] = {}
+    for section in SectionFile.parse(text).sections:
+        first.setdefault((section.type, section.id), section)
+    return tuple(section for section in first.values() if section.id)
 
 
 def duplicate_problem(section: Section, first: int) -> Problem:
@@ -254,36 +273,51 @@ def duplicate_problem(section: Section, first: int) -> Problem:
 
 def _section(line: int, above: Iterable[str], body: list[str], below: Iterable[str]) -> Section:
     header = _HEADER.fullmatch(stripped(body[0]))
-    type, id = (header["type"], stripped(header["id"])) if header else ("", "")
+    type, id = (header["type"], comments.split("", stripped(header["id"]))[0]) if header else ("", "")
     errors = []
     if not id:
-        cause = f"'{visible(stripped(body[0]))}' does not start a section; write '{type or 'TYPE'}: NAME'"
+        cause = f"'{_excerpt(body[0])}' does not start a section; write '{type or 'TYPE'}: NAME'"
         errors.append(Problem(line, cause))
     options: dict[str, str] = {}
+    offsets: dict[str, int] = {}
     for offset, key, value in _options(body):
         if not indented(body[offset]):
-            excerpt = key if "password" in key or "key" in key else visible(stripped(body[offset]))
-            cause = f"'{excerpt}' is not indented; add a tab before it"
+            cause = f"'{_excerpt(body[offset])}' is not indented; add a tab before it"
             errors.append(Problem(line + offset, cause))
         elif key in options:
             errors.append(
                 Problem(line + offset, f"key '{visible(key)}' is set twice in '{id}'; remove one of them")
             )
         options.setdefault(key, _value(key, value))
+        offsets.setdefault(key, offset)
     options = {key: value for key, value in options.items() if value}
-    return Section(type, id, options, line, tuple(errors), tuple(above), tuple(body), tuple(below))
+    return Section(type, id, options, line, tuple(errors), tuple(above), tuple(body), tuple(below), offsets)
+
+
+def _excerpt(line: str) -> str:
+    """Returns a line for a message, without the value if that may be a secret."""
+    key = re.split(r"[\s=:]", stripped(line))[0]
+    return visible(key if _SECRET.search(key.lower()) else stripped(line))
 
 
 def _value_list(key: str, value: str | Sequence[str]) -> list[str]:
-    """Returns a key's values as a list. Refuses line breaks, which would start a new option or section."""
-    return [single_line(key, text) for text in ([value] if isinstance(value, str) else value)]
+    """Returns a key's values as a list. Refuses what would be read as a new line or as a comment."""
+    values = [single_line(key, text) for text in ([value] if isinstance(value, str) else value)]
+    if any(comments.split(key, text)[1] for text in values):
+        raise ParameterError({key: "a '#' at the start of a word would begin a comment; leave it out"})
+    return values
 
 
 def _options(body: Iterable[str]) -> Iterable[tuple[int, str, str]]:
     """Yields (line offset within the section, key, value) for each option."""
     for offset, line in enumerate(body):
         if offset and not _is_blank_or_comment(line):
-            yield offset, *key_and_value(line)
+            yield offset, *_key_and_value(line)
+
+
+def _key_and_value(line: str) -> tuple[str, str]:
+    key, written = key_and_value(line)
+    return key, comments.split(key, written)[0]
 
 
 def _value(key: str, written: str) -> str:
@@ -296,11 +330,17 @@ def _is_blank_or_comment(line: str) -> bool:
 
 
 def _with_value(line: str, key: str, old: str, new: str) -> str:
-    """Replace the value in an option's line. An indented line keeps its spacing if it had a value."""
+    """Replace the value in an option's line. An indented line with a value keeps its spacing and comment."""
     if not old or not indented(line):
         return f"{_INDENT}{key} {new}".rstrip() + line_ending(line)
     start = line.index(old, line.index(key) + len(key))
-    return line[:start] + new + line_ending(line)
+    return line[:start] + new + comments.split(*key_and_value(line))[1] + line_ending(line)
+
+
+def _replaced(line: str, key: str, old: str, new: str) -> str:
+    """Replace the value in an option's line, and keep everything around it."""
+    start = line.index(old, line.index(key) + len(key))
+    return line[:start] + new + line[start + len(old) :]
 
 
 def _joined(body: list[str]) -> list[str]:

@@ -1,18 +1,23 @@
-"""Declares the files in /etc/pve that belong to one guest."""
+"""Declares the files in /etc/pve that belong to one guest, and the firewall's files."""
 
+from functools import partial
+
+from kvorum.guests import firewall
+from kvorum.guests.config import checks
 from kvorum.store.cluster_files import ClusterFile
 
-FIREWALL_FILE = "firewall/{vmid}.fw"
-"""A guest's firewall rules. Kvorum only backs them up and restores them."""
-
 FILES = (
-    ClusterFile("nodes/{node}/qemu-server/{vmid}.conf"),
+    ClusterFile("nodes/{node}/qemu-server/{vmid}.conf", check=checks.problems),
     # The text is the name of the fenced node, for the start's log. It is empty if that node is unknown.
     ClusterFile(
         "nodes/{node}/fenced-guests/{vmid}",
         rename_node=lambda text, old, new: f"{new}\n" if text.strip() == old else text,
         remove_node=lambda text, node: "\n" if text.strip() == node.name else text,
     ),
-    ClusterFile(FIREWALL_FILE),
+    ClusterFile(
+        firewall.CLUSTER_FILE, check=firewall.problems
+    ),  # first, because the next path matches it too
+    ClusterFile(firewall.GUEST_FILE, check=firewall.problems),
+    ClusterFile(firewall.HOST_FILE, check=partial(firewall.problems, default=True)),
     ClusterFile("disk-ids/{vmid}"),
 )

@@ -104,6 +104,7 @@ def _checked_settings(parameters: Parameters, non_settings: frozenset[str]) -> d
         try:
             if key not in non_settings:
                 _check_length(key, str(value))
+                options.refuse_empty_parts(key, str(value))
                 result[key] = options.normalize(key, str(value))
         except ValueError as error:
             errors[key] = str(error).removeprefix(f"key '{key}': ")

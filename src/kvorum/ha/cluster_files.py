@@ -7,9 +7,10 @@ import re
 from collections.abc import Callable
 from functools import partial
 
+from kvorum.core.entry_checks import Named
 from kvorum.core.plain_text import lines
 from kvorum.core.sections import Section, SectionFile
-from kvorum.ha import closing, config, status_file
+from kvorum.ha import checks, closing, config, status_file
 from kvorum.ha.changes import COMMANDS
 from kvorum.ha.config import FENCING, GROUPS, RESOURCES, RULES, HaFile
 from kvorum.ha.daemons import late_resets, records, waivers
@@ -18,6 +19,7 @@ from kvorum.ha.model import Move
 from kvorum.ha.orders import MaintenanceOrder, OffOrder, ResourceOrder, parse_order
 from kvorum.store.cluster_files import (
     ClusterFile,
+    Listed,
     NodeOptions,
     RemovedGuest,
     RemovedNode,
@@ -110,23 +112,35 @@ def _remove_guest_orders(text: str, guest: RemovedGuest) -> str:
 
 
 FILES = (
-    ClusterFile(RESOURCES, check=partial(config.problems, RESOURCES), remove_guest=_remove_resource),
+    ClusterFile(
+        RESOURCES,
+        check=partial(checks.problems, RESOURCES),
+        lists=(Listed("/cluster/ha/resources", "sid"),),
+        defines={
+            Named.HA_RESOURCE: lambda text: config.resources(HaFile.parse(RESOURCES, text or "")).entries
+        },
+        remove_guest=_remove_resource,
+    ),
     ClusterFile(
         RULES,
-        check=partial(config.problems, RULES),
+        check=partial(checks.problems, RULES),
+        lists=(Listed("/cluster/ha/rules", "rule"),),
         rename_node=_RULE_NODES.rename,
         remove_node=_RULE_NODES.remove,
         remove_guest=_remove_from_rules,
     ),
     ClusterFile(
         GROUPS,
-        check=partial(config.problems, GROUPS),
+        check=partial(checks.problems, GROUPS),
+        lists=(Listed("/cluster/ha/groups", "group"),),
+        defines={Named.HA_GROUP: lambda text: config.groups(HaFile.parse(GROUPS, text or "")).entries},
         rename_node=_GROUP_NODES.rename,
         remove_node=_GROUP_NODES.remove,
     ),
     ClusterFile(
         FENCING,
-        check=partial(config.problems, FENCING),
+        check=partial(checks.problems, FENCING),
+        lists=(Listed("/kvorum/cluster/ha/fence-devices", "device"),),
         rename_node=_FENCED_NODE.rename,
         remove_node=_remove_fence_devices,
     ),

@@ -34,7 +34,7 @@ _KEYS: Mapping[str, Mapping[str, tuple[str, ...]]] = {
         ("state", "group", "max_restart", "max_relocate", "failback", "max_replica_age", "comment"),
     ),
     RULES: {
-        "node-affinity": ("resources", "nodes", "strict", "disable", "comment"),
+        "node-affinity": ("resources", "nodes", "affinity", "strict", "disable", "comment"),
         "resource-affinity": ("resources", "affinity", "disable", "comment"),
     },
     GROUPS: {"group": ("nodes", "restricted", "nofailback", "comment")},
@@ -114,7 +114,7 @@ class HaFile:
         values.unknown(_KEYS[self.path].get(section.type, ()))
         _READERS[self.path](section, values)
         for key, problem in values.problems:
-            if key in settings or key not in section.options:
+            if key in settings or key not in section.options or (key == "nodes" and "affinity" in settings):
                 raise KvorumError(f"{self._name(section)}: {problem.cause}")
         return replace(self, file=file)
 
@@ -198,11 +198,13 @@ class _SectionReader:
 
     def add_problem(self, key: str, cause: str) -> None:
         """Record what is wrong with an option."""
-        self.problems.append((key, Problem(self._section.line_of(key), visible(f"{key}: {cause}"))))
+        self.problems.append(
+            (key, Problem(self._section.line_of(key), visible(f"{key.partition('=')[0]}: {cause}")))
+        )
 
     def unknown(self, known_keys: Collection[str]) -> None:
         """Record a problem for each unknown option."""
-        for key in self._section.options:
+        for key in {**self._section.offsets, **self._section.options}:
             if key not in known_keys:
                 self.add_problem(key, f"it is unknown and ignored; known: {', '.join(known_keys)}")
 
@@ -258,22 +260,22 @@ def _read(file: HaFile, reader: _Reader[T]) -> Found[T]:
     problems = list(file.file.problems)
     keys_by_type = _KEYS[file.path]
     for section in file.file.sections:
-        problems += section.problems
-        name = file._name(section)
-        if not section.id:
+        name = file._name(section) if section.id else ""
+        problems += (replace(problem, entry=name, fatal=not name) for problem in section.problems)
+        if not name:
             continue
         if name in lines:
-            problems.append(duplicate_problem(section, lines[name]))
+            problems.append(replace(duplicate_problem(section, lines[name]), entry=name))
             continue
         lines[name] = section.line
         if section.type not in keys_by_type:
             cause = f"'{section.type}' is not a type of entry; known: {', '.join(keys_by_type)}"
-            problems.append(Problem(section.line, visible(cause)))
+            problems.append(Problem(section.line, visible(cause), name, fatal=True))
             continue
         values = _SectionReader(section)
         values.unknown(keys_by_type[section.type])
         entry = reader(section, values)
-        problems += [problem for _, problem in values.problems]
+        problems += [replace(problem, entry=name, fatal=entry is None) for _, problem in values.problems]
         if entry is not None:
             entries[name] = entry
     return Found(entries, tuple(sorted(problems, key=lambda problem: problem.line)))
@@ -309,10 +311,8 @@ def _resource(section: Section, values: _SectionReader) -> Resource | None:
 def _rule(section: Section, values: _SectionReader) -> Rule | None:
     members, disabled = values.sids(), values.flag("disable", False)
     if section.type == "node-affinity":
-        nodes, strict = values.nodes(), values.flag("strict", False)
-        return (
-            NodeAffinity(section.id, members, nodes, strict) if members and nodes and not disabled else None
-        )
+        rule = _node_rule(section, members, values)
+        return rule if members and not disabled else None
     affinity = section.options.get("affinity", "")
     if affinity not in ("positive", "negative"):
         values.add_problem(
@@ -320,6 +320,25 @@ def _rule(section: Section, values: _SectionReader) -> Rule | None:
         )
         return None
     return ResourceAffinity(section.id, members, affinity == "positive") if members and not disabled else None
+
+
+def _node_rule(section: Section, members: frozenset[str], values: _SectionReader) -> NodeAffinity | None:
+    nodes, strict = values.nodes(), values.flag("strict", False)
+    affinity = section.options.get("affinity", "positive")
+    if affinity not in ("positive", "negative"):
+        values.add_problem(
+            "affinity", f"'{affinity}' is not valid; use positive (on the nodes) or negative (off them)"
+        )
+        return None
+    # A mistyped line 'affinity negative' must not send the guests to the nodes that they should avoid.
+    unknown = (
+        f"{key} {value}" for _, key, value in section.entries() if key not in _KEYS[RULES][section.type]
+    )
+    if any("negativ" in line.lower() for line in unknown):
+        return None
+    if affinity == "negative" and any(nodes.values()):
+        values.add_problem("nodes", "a negative rule has no priorities; write for example n1,n2")
+    return NodeAffinity(section.id, members, nodes, strict, affinity == "negative") if nodes else None
 
 
 def _group(section: Section, values: _SectionReader) -> Group | None:

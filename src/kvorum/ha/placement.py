@@ -79,10 +79,7 @@ class Scheduler:
             return value / 100 if value >= 2 else value
 
         def flag(key: str) -> bool:
-            try:
-                return property_string.boolean(str(options.get(key, "0")))
-            except ValueError:
-                return False
+            return property_string.flag(str(options.get(key, "0")), invalid=False)
 
         mode, defaults = options.get("ha", "basic"), cls()
         return cls(

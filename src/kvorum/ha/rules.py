@@ -32,6 +32,8 @@ class NodeAffinity:
     """Each node's priority."""
     strict: bool = False
     """Whether the resources may run only on the listed nodes, even if all of these nodes are offline."""
+    negative: bool = False
+    """Whether the rule keeps the resources off the listed nodes. It then stands for all other nodes."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,6 +98,7 @@ def obey_group(resource: Resource, groups: Mapping[str, Group]) -> Resource:
 
 def compile_rules(rules: Collection[Rule], nodes: Collection[str]) -> Constraints:
     """Returns the combined constraints of the rules. ``nodes`` lists all nodes of the cluster."""
+    rules = [_as_positive(rule, nodes) for rule in rules]
     conflicts = _conflicts(rules, nodes)
     valid = [rule for rule in rules if rule.id not in conflicts]
     pairs = [rule for rule in valid if isinstance(rule, ResourceAffinity)]
@@ -119,6 +122,13 @@ def compile_rules(rules: Collection[Rule], nodes: Collection[str]) -> Constraint
         {sid: frozenset(others) for sid, others in apart.items()},
         tuple(sorted(conflicts.items())),
     )
+
+
+def _as_positive(rule: Rule, nodes: Collection[str]) -> Rule:
+    """Converts a negative node rule to the rule for all other nodes. Placement sees only this form."""
+    if not (isinstance(rule, NodeAffinity) and rule.negative):
+        return rule
+    return replace(rule, nodes={node: 0 for node in nodes if node not in rule.nodes}, negative=False)
 
 
 def _merge_overlapping(sets: Iterable[frozenset[str]]) -> list[frozenset[str]]:
@@ -147,6 +157,8 @@ def _conflicts(rules: Collection[Rule], nodes: Collection[str]) -> dict[str, str
 
     rules_of = defaultdict[str, list[NodeAffinity]](list)
     for rule in node_rules:
+        if not rule.nodes:
+            conflict(rule, "It keeps its resources off all nodes. Leave at least one node out.")
         for sid in rule.resources:
             rules_of[sid].append(rule)
     for sid, sid_rules in rules_of.items():

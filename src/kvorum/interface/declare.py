@@ -176,6 +176,8 @@ class Services:
         """The checks that fill the list of problems (see ``core.problems``)."""
         self.observers: list[Observer] = []
         """They see each call of a user, except for GET requests."""
+        self.markers: list[Callable[[Context, str, object], object]] = []
+        """They add fields to the result of each GET request. They get the method's path and its result."""
 
     def add(self, kind: type[S], service: S) -> S:
         """Register a service under its type, and return it. Each type can only be registered once."""

@@ -189,7 +189,7 @@ def _is_sequence(annotation: object) -> bool:
 def _error_messages(errors: Iterable[ErrorDetails]) -> dict[str, str]:
     messages: dict[str, str] = {}
     for error in errors:
-        messages.setdefault(_name(error), _error_message(error))
+        messages.setdefault(_name(error), error_message(error))
     return messages
 
 
@@ -209,7 +209,7 @@ def _cause(error: ErrorDetails) -> Cause | None:
     return ErrorCode.INVALID_SCHEDULE.cause() if isinstance(context.get("error"), InvalidSchedule) else None
 
 
-def _error_message(error: ErrorDetails) -> str:
+def error_message(error: ErrorDetails) -> str:
     """Converts a pydantic error to the message that the API returns for an invalid parameter."""
     kind, value, context = error["type"], error.get("input"), error.get("ctx", {})
     match kind:

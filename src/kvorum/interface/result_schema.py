@@ -68,6 +68,12 @@ class Beside:
 Opaque = Annotated[Mapping[str, object], Fields({}, others=object)]
 """An object whose fields are deliberately left undeclared, such as a dump for debugging."""
 
+TROUBLE = "kvorum-trouble"
+"""The field of a list's row that says what is wrong with the entry."""
+_Row = typing.TypeVar("_Row")
+Marked = Annotated[_Row, TROUBLE]
+"""A row that gets ``TROUBLE`` if its entry in a file has an error (see ``ClusterFile.lists``)."""
+
 
 def body_schema(result: Any) -> Schema:
     """Returns the schema of the whole body of a method's answer."""
@@ -92,6 +98,9 @@ def result_schema(result: Any) -> Schema:
     if result in _PLAIN:
         return dict(_PLAIN[result])
     origin, parts = typing.get_origin(result), typing.get_args(result)
+    if origin is typing.Annotated and parts[-1] == TROUBLE:
+        row = _fields(parts[-2]) if isinstance(parts[-2], Fields) else result_schema(parts[0])
+        return {**row, "properties": {**row.get("properties", {}), TROUBLE: {"type": "string"}}}
     if origin is typing.Annotated and isinstance(parts[-1], Fields):
         return _fields(parts[-1])
     if origin in (typing.Annotated, Encoded, Download, ViewerFile):

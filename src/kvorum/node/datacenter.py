@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import contextlib
-import difflib
 import ipaddress
 import re
 from collections.abc import Mapping
 
 from kvorum.core import property_string
+from kvorum.core.entry_checks import Speller
 from kvorum.core.options_file import OptionsFile
 from kvorum.core.plain_text import visible
 from kvorum.core.sections import Problem
@@ -134,20 +134,28 @@ def value_pattern(key: str) -> str:
 def problems(text: str) -> tuple[Problem, ...]:
     """Returns the errors in a datacenter.cfg. An invalid option does not affect the others."""
     file = OptionsFile.parse(text)
-    errors = list(file.problems)
+    errors, line_numbers, speller = list(file.problems), file.line_numbers, Speller()
     known_keys = (*_CHOICES, *_FORMATS, *_FREE_FORM, "mac_prefix")
     for key, value in file.values.items():
         cause = ""
         if key not in known_keys:
-            similar = difflib.get_close_matches(key, known_keys, 1)
-            cause = f"'{key}' is not an option" + (f"; write '{similar[0]}'" if similar else "")
+            similar = speller.similar(key, known_keys)
+            cause = f"'{key}' is not an option" + (f"; write '{similar}'" if similar else "")
+        elif key == "max_workers" and value and not value.isdecimal():
+            cause = f"{key}: '{value}' is not a whole number"
+        elif key == "migration_unsecure" and value.lower() not in (
+            "",
+            *property_string.YES,
+            *property_string.NO,
+        ):
+            cause = f"{key}: '{value}' is neither true nor false; use 1 or 0"
         elif key not in _FREE_FORM and value:
             try:
                 check(key, value)
             except ValueError as error:
                 cause = str(error) if key in str(error) else f"{key}: {error}"
         if cause:
-            errors.append(Problem(file.line_of(key), visible(cause)))
+            errors.append(Problem(line_numbers[key], visible(cause)))
     return tuple(sorted(errors, key=lambda problem: problem.line))
 
 

@@ -1,59 +1,90 @@
-"""Reports errors in the cluster's configuration files as soon as a file is written.
+"""Reports errors in the cluster's configuration files: in the logs, and in the list of problems.
 
 The store accepts a file even if it has errors, so that an administrator's edits are never lost. An invalid
 entry does not affect the other entries. Each node logs the errors to its journal, and one node also writes
-them to the cluster log.
+them to the cluster log. Only its own node checks the file of a node or a guest.
 """
 
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Mapping, Sequence
 
-from kvorum.core.plain_text import lines, readable, stripped
+from kvorum.core import sections
+from kvorum.core.problems import Object, Problem, Severity
 from kvorum.notifications.conditions import is_reporter
-from kvorum.store import File, Store
-from kvorum.store.cluster_files import ClusterFiles
+from kvorum.store import Store
+from kvorum.store.file_checks import FileChecks, shown
 
 log = logging.getLogger(__name__)
 
 
-def problems(files: ClusterFiles, path: str, text: str) -> tuple[str, ...]:
-    """Returns a message for each error in a file. Each message names the file and the line."""
-    declared = files.find(path)
-    if declared is None or declared.check is None:
-        return ()
-    line_numbers = (n for n, line in enumerate(lines(text), 1) if "\r" in stripped(line))
-    line_errors = [
-        f"line {n}: a carriage return does not end a line; save the file with newlines" for n in line_numbers
-    ]
-    return tuple(readable(f"{path} {problem}") for problem in (*line_errors, *declared.check(text)))
-
-
-async def watch(store: Store, files: ClusterFiles, on_new_error: Callable[[str], None]) -> None:
+async def watch(store: Store, checks: FileChecks, on_new_error: Callable[[str], None]) -> None:
     """Log the errors in the cluster's files, now and after each change.
 
     If a change introduces a new error, ``on_new_error`` is also called with its message. To avoid duplicates,
-    only the online node with the lowest id calls ``on_new_error``.
+    only the online node with the lowest id does this for the files that all nodes check.
     """
-    last_problems = {
-        path: _file_problems(files, path, store.read(path)) for path in files.checked_paths(store)
-    }
-    for messages in last_problems.values():
+    last = _messages(checks.of_this_node())
+    for messages in last.values():
         for message in messages:
             log.warning("%s", message)
     async for change in store.watch():
-        if change.directory:
+        declared = None if change.directory else checks.files.find(change.path)
+        if declared is None or declared.check is None or not declared.is_checked_here(change.path, store):
             continue
-        old, new = last_problems.get(change.path, ()), _file_problems(files, change.path, change.file)
-        if new or old:
-            last_problems[change.path] = new
-        for message in new:
-            if message not in old:
+        if declared.defines:  # entries of other files may name what this file defines
+            old, last = last, _messages(checks.of_this_node())
+            new = last
+        else:
+            old = {change.path: last.pop(change.path, [])}
+            new = _messages({change.path: checks.problems(change.path)})
+            last |= new
+        for path, messages in new.items():
+            for message in (message for message in messages if message not in old.get(path, ())):
                 log.warning("%s", message)
-                if is_reporter(store.membership, store.node):
+                if _object(checks, path) != Object.cluster() or is_reporter(store.membership, store.node):
                     on_new_error(message)
 
 
-def _file_problems(files: ClusterFiles, path: str, file: File | None) -> tuple[str, ...]:
-    return problems(files, path, file.text) if file is not None else ()
+async def find_problems(checks: FileChecks) -> list[Problem]:
+    """Returns the errors in the files as entries for the list of problems."""
+    return [
+        _entry(_object(checks, path), path, problem)
+        for path, problems in checks.of_this_node().items()
+        for problem in shown(problems)
+    ]
+
+
+def _messages(problems: Mapping[str, Sequence[sections.Problem]]) -> dict[str, list[str]]:
+    return {path: [f"{path} {each}" for each in shown(found)] for path, found in problems.items() if found}
+
+
+def _object(checks: FileChecks, path: str) -> Object:
+    declared = checks.files.find(path)
+    parts = declared.parts(path) if declared else {}
+    if parts.get("vmid", "").isdecimal():
+        return Object.guest(int(parts["vmid"]))
+    return Object.node(parts["node"]) if "node" in parts else Object.cluster()
+
+
+def _entry(object: Object, path: str, problem: sections.Problem) -> Problem:
+    file, line, reason = f"/etc/pve/{path}", problem.line, problem.cause.rstrip(".")
+    values: dict[str, str | int] = {"file": file, "line": line, "reason": reason}
+    if problem.fatal:
+        return Problem(
+            code="entry-without-effect",
+            severity=Severity.ERROR,
+            object=object,
+            message=f"An entry in {file} can't take effect, because of line {line}: {reason}.",
+            remedy=f"Correct the entry in {file}, or remove it.",
+            values=values,
+        )
+    return Problem(
+        code="line-without-effect",
+        severity=Severity.WARNING,
+        object=object,
+        message=f"Line {line} of {file} does not work as it is written: {reason}.",
+        remedy=f"Correct the line in {file}, or remove it.",
+        values=values,
+    )

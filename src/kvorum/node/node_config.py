@@ -4,16 +4,20 @@ from __future__ import annotations
 
 import ipaddress
 import re
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
 from kvorum.core import property_string
+from kvorum.core.entry_checks import Speller, unknown_key
 from kvorum.core.errors import ParameterError
 from kvorum.core.options_file import OptionsFile
+from kvorum.core.plain_text import visible
+from kvorum.core.sections import Problem
 
 _MAC = re.compile(r"[0-9A-Fa-f]{2}(?::[0-9A-Fa-f]{2}){5}")
 _INTERFACE = re.compile(r"[A-Za-z][A-Za-z0-9_.-]{1,19}")
 _NUMBERS = ("ballooning-target", "startall-onboot-delay")
+_KEYS = (*_NUMBERS, "wakeonlan", "description", "location", "acme", *(f"acmedomain{n}" for n in range(6)))
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,6 +55,23 @@ def check(settings: Mapping[str, object]) -> None:
                 property_string.parse(str(value), "domain")
         except ValueError as error:
             raise ParameterError({key: str(error)}) from None
+
+
+def problems(text: str) -> Iterator[Problem]:
+    """Yields the errors in a node's file."""
+    file, speller = OptionsFile.parse(text), Speller()
+    line_numbers = file.line_numbers
+    yield from file.problems
+    for key, value in file.values.items():
+        if key not in _KEYS:
+            yield Problem(line_numbers[key], unknown_key(key, _KEYS, speller))
+        elif key in _NUMBERS and value and not value.isdecimal():
+            yield Problem(line_numbers[key], visible(f"{key}: '{value}' is not a whole number"))
+        elif value:
+            try:
+                check({key: value})
+            except ParameterError as error:
+                yield Problem(line_numbers[key], visible(f"{key}: {error.errors[key]}"))
 
 
 def wake_request(text: str) -> WakeRequest:

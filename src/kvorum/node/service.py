@@ -14,7 +14,7 @@ from kvorum.node.facts import Sampler
 from kvorum.node.history import Recorder
 from kvorum.node.services import ServiceControl
 from kvorum.store import Store
-from kvorum.store.cluster_files import ClusterFiles
+from kvorum.store.file_checks import FileChecks
 from kvorum.store.node_versions import update_version_files
 from kvorum.tasks.scheduler import Scheduler
 
@@ -24,7 +24,7 @@ log = logging.getLogger(__name__)
 @asynccontextmanager
 async def running(
     store: Store,
-    files: ClusterFiles,
+    files: FileChecks,
     sampler: Sampler,
     recorder: Recorder,
     control: ServiceControl,

@@ -2,9 +2,11 @@
 
 import re
 
-from kvorum.notifications import conditions, configuration, matching
-from kvorum.store.cluster_files import ClusterFile, change_sections
+from kvorum.core.entry_checks import Named
+from kvorum.notifications import checks, conditions, configuration
+from kvorum.store.cluster_files import ClusterFile, Listed, change_sections
 
+_LISTS = ("matchers", "targets", *(f"endpoints/{type}" for type in configuration.TARGETS))
 _HOSTNAMES = "exact:hostname="
 
 
@@ -21,7 +23,13 @@ def _rename_node(text: str, old: str, new: str) -> str:
 
 FILES = (
     # A matcher keeps the name of a removed node, because without that rule it would match more events.
-    ClusterFile(configuration.FILE, check=matching.problems, rename_node=_rename_node),
-    ClusterFile(configuration.PRIVATE_FILE),
+    ClusterFile(
+        configuration.FILE,
+        check=checks.problems,
+        lists=tuple(Listed(f"/cluster/notifications/{name}", "name") for name in _LISTS),
+        defines={Named.TARGET: checks.target_names},
+        rename_node=_rename_node,
+    ),
+    ClusterFile(configuration.PRIVATE_FILE, check=checks.private_problems),
     ClusterFile(conditions.FILE),  # each check of a condition drops the nodes and guests that are gone
 )

@@ -31,7 +31,6 @@ LISTS = frozenset(
     {"header", "mailto", "mailto-user", "match-calendar", "match-field", "match-severity", "secret", "target"}
 )
 """The keys that may be repeated."""
-OFF = frozenset({"0", "no", "off", "false"})
 
 Origin = Literal["user-created", "builtin", "modified-builtin"]
 
@@ -61,8 +60,8 @@ class Entry:
         return self.section.options.get(key, default)
 
     def flag(self, key: str) -> bool:
-        """Returns whether an option is on."""
-        return self.get(key, "0").lower() not in OFF
+        """Returns whether an option is on. An unreadable value is off, so that it disables nothing."""
+        return self.section.flag(key, invalid=False)
 
     def all(self, key: str) -> tuple[str, ...]:
         """Returns the values of an option that may be repeated."""
@@ -75,7 +74,11 @@ class Entry:
 
 def _values(section: Section) -> dict[str, tuple[str, ...]]:
     """Maps each option of a section to all its values. A repeated option has several."""
-    return {key: section.values(key) for key in section.options}
+    values: dict[str, list[str]] = {key: [] for key in section.options}
+    for _, key, value in section.entries():
+        if value and key in values:
+            values[key].append(value)
+    return {key: tuple(texts) for key, texts in values.items()}
 
 
 def _built_in(type: str, id: str, options: Settings) -> Entry:

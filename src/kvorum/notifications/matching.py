@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import datetime
 import re
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 
-from kvorum.notifications.configuration import MATCHER, Configuration, Entry
+from kvorum.notifications.configuration import Configuration, Entry
 from kvorum.notifications.daytime import Daytime
 from kvorum.notifications.model import SEVERITIES, Notification
 
@@ -34,8 +34,11 @@ def targets_of(
 def matches(matcher: Entry, notification: Notification, moment: datetime.datetime) -> bool:
     """Returns whether a matcher applies to a notification.
 
-    An invalid rule never suppresses a notification, even with ``invert-match``.
+    An invalid rule never suppresses a notification, even with ``invert-match``. Nor does an unreadable
+    ``invert-match``.
     """
+    if matcher.section.flag("invert-match", invalid=True) != matcher.flag("invert-match"):
+        return True
     results, inverted = [], matcher.flag("invert-match")
     for key, parse_rule in RULES.items():
         for text in matcher.all(key):
@@ -45,17 +48,6 @@ def matches(matcher: Entry, notification: Notification, moment: datetime.datetim
                 results.append(not inverted)
     matched = any(results) if results and matcher.get("mode") == "any" else all(results)
     return matched != inverted
-
-
-def problems(text: str) -> Iterable[str]:
-    """Checks the rules in notifications.cfg. Yields ``line N: ERROR`` for each invalid rule."""
-    for section in Configuration.parse(text).file.sections:
-        for key, parse_rule in RULES.items() if section.type == MATCHER else ():
-            for value in section.values(key):
-                try:
-                    parse_rule(value)
-                except ValueError as error:
-                    yield f"line {section.line_of(key)}: {error}"
 
 
 def field_rule(text: str) -> Rule:

@@ -56,6 +56,8 @@ async def _follow_files(store: Store, checks: Checks) -> None:
     async for change in store.watch():
         if name := _CHECK_OF_FILE.get(change.path):
             checks.run_soon(name)
+        if change.path.endswith((".cfg", ".cron", ".fw")):
+            checks.run_soon("files")
 
 
 async def _follow_members(store: Store, checks: Checks) -> None:

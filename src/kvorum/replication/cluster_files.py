@@ -4,11 +4,17 @@ from __future__ import annotations
 
 from functools import partial
 
-from kvorum.core import sections
 from kvorum.core.sections import Section
-from kvorum.replication import failover, jobs, off_nodes
+from kvorum.replication import checks, failover, jobs, off_nodes
 from kvorum.replication.freshness_reader import MARKS
-from kvorum.store.cluster_files import ClusterFile, NodeOptions, RemovedGuest, change_sections, rename_in_json
+from kvorum.store.cluster_files import (
+    ClusterFile,
+    Listed,
+    NodeOptions,
+    RemovedGuest,
+    change_sections,
+    rename_in_json,
+)
 
 _ENDS = ("source", "target")
 _NODES = NodeOptions(_ENDS, "replication job '{id}' was to or from node '{node}' and was removed")
@@ -33,7 +39,12 @@ def _remove_guest(text: str, guest: RemovedGuest) -> str:
 FILES = (
     ClusterFile(
         jobs.FILE,
-        check=sections.problems,
+        check=checks.problems,
+        lists=(
+            Listed("/cluster/replication", "id"),
+            Listed("/nodes/{node}/replication", "id", error="error"),
+            Listed("/nodes/{node}/replication/{id}/status", "id", error="error"),
+        ),
         report=str,
         rename_node=_NODES.rename,
         remove_node=_NODES.remove,

@@ -19,7 +19,6 @@ from kvorum.store import Store
 FILE = "replication.cfg"
 SCHEDULE = "*/15"
 MB = 1_000_000
-_OFF = ("0", "no", "off", "false")
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,7 +78,7 @@ def _job(section: Section) -> Job | None:
         source=section.options.get("source", ""),
         event=_event(section.options.get("schedule", SCHEDULE)),
         boot_test=_event(section.options.get("boot-test", "")),
-        disabled=section.options.get("disable", "0") not in _OFF,
+        disabled=section.flag("disable", invalid=True),
         removing="remove_job" in section.options,
         keeps_replica=section.options.get("remove_job") == "local",
         rate_bytes_s=rate,

@@ -109,7 +109,7 @@ from kvorum.ha.managed import ManagedGuests
 from kvorum.ha.prospects import Prospects
 from kvorum.ha.protection import Gaps
 from kvorum.interface import Authority, Caller, NoAudit, Peers, Router, Services
-from kvorum.node import network_probe, network_problems, realm_sync
+from kvorum.node import edited_files, network_probe, network_problems, realm_sync
 from kvorum.node import service as node_service
 from kvorum.node.facts import Sampler
 from kvorum.node.history import Databases, Recorder
@@ -147,7 +147,7 @@ from kvorum.replication.storages import ReplicaClaims, StorageVolumes
 from kvorum.replication.takeover import Takeovers
 from kvorum.replication.target import Receiver
 from kvorum.server import packages
-from kvorum.server.cluster_files import CLUSTER_FILES
+from kvorum.server.cluster_files import CLUSTER_FILES, add_file_checks
 from kvorum.server.machine import Machine
 from kvorum.server.peers import NodePeers
 from kvorum.storage import IncompleteVolumes, Storages
@@ -157,6 +157,7 @@ from kvorum.storage.problems import unsafe_mounts
 from kvorum.storage.renames import RenameClaims, Renames
 from kvorum.store import ClusterLog, Severity, Store
 from kvorum.store.cluster_files import ClusterFiles
+from kvorum.store.file_checks import FileChecks
 from kvorum.store.node_versions import node_versions
 from kvorum.tasks import TaskRunner
 from kvorum.tasks import service as tasks_service
@@ -255,6 +256,7 @@ def build(
     peers = services.add(Peers, NodePeers(store, router, caller, other_nodes(authentication)))
     storages = services.add(Storages, Storages(store, paths, _claimants(store, paths.state)))
     services.add(ClusterFiles, CLUSTER_FILES)
+    services.checks.add("files", partial(edited_files.find_problems, add_file_checks(services, store)))
     base = _Base(store, paths, services, tasks, cluster_log, peers, storages)
 
     services.add(Renames, Renames(storages, paths.state / "renames", partial(_record_rename, services)))
@@ -547,7 +549,8 @@ def _node(
         add(ServiceControl, ServiceControl()),
         realm_sync.scheduler(store, router, job_caller),
     )
-    part = node_service.running(store, CLUSTER_FILES, sampler, recorder, control, realm_jobs, base.warn)
+    checks = base.services.get(FileChecks)
+    part = node_service.running(store, checks, sampler, recorder, control, realm_jobs, base.warn)
     return _Package([change.finisher], part)
 
 

@@ -1,15 +1,20 @@
 """Joins the packages' declarations of their files in /etc/pve (see ``store/cluster_files.py``)."""
 
+from functools import partial
+
 from kvorum.access import cluster_files as access
 from kvorum.backup import cluster_files as backup
 from kvorum.cluster import cluster_files as cluster
 from kvorum.guests import cluster_files as guests
 from kvorum.ha import cluster_files as ha
+from kvorum.interface import Services, file_entries
 from kvorum.node import cluster_files as node
 from kvorum.notifications import cluster_files as notifications
 from kvorum.replication import cluster_files as replication
 from kvorum.storage import cluster_files as storage
+from kvorum.store import Store
 from kvorum.store.cluster_files import ClusterFiles
+from kvorum.store.file_checks import FileChecks
 
 CLUSTER_FILES = ClusterFiles(
     (
@@ -24,3 +29,10 @@ CLUSTER_FILES = ClusterFiles(
         *notifications.FILES,
     )
 )
+
+
+def add_file_checks(services: Services, store: Store) -> FileChecks:
+    """Give a daemon the checks of hand-edited files, and let its lists show their errors."""
+    checks = services.add(FileChecks, FileChecks(store, CLUSTER_FILES))
+    services.markers.append(partial(file_entries.mark, checks))
+    return checks

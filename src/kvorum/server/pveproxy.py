@@ -23,6 +23,7 @@ from kvorum.node.resource_rows import ResourceRows
 from kvorum.server import packages
 from kvorum.server.api import METRICS, PREFIX, Api
 from kvorum.server.certificates import Certificates
+from kvorum.server.cluster_files import add_file_checks
 from kvorum.server.daemon import main
 from kvorum.server.events import Events
 from kvorum.server.forward import PORT, DaemonForwarder, NodeForwarder, close_all
@@ -80,6 +81,7 @@ def proxy_services(store: Store, authentication: Authentication, realms: Sequenc
     services = Services()
     services.add(Authentication, authentication)
     services.add(Realms, Realms([*realms, PveRealm(store)], lambda name: None))  # pvedaemon asks the others
+    add_file_checks(services, store)
     services.add(ResourceRows, ResourceRows(store))
     services.add(Prospects, Prospects(store))
     services.add(DefaultsFile, DefaultsFile())

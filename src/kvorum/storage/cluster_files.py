@@ -2,25 +2,77 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+import re
+from collections.abc import Iterator
+from dataclasses import replace
 
-from kvorum.storage.config import FILE, StorageConfig, parse_sections
+from kvorum.core.entry_checks import Known, Named, Speller, check_layout, missing, unknown_key
+from kvorum.core.errors import KvorumError
+from kvorum.core.plain_text import visible
+from kvorum.core.sections import Problem
+from kvorum.storage import prune
+from kvorum.storage.config import FILE, KEYS, TYPES, StorageConfig, parse_sections
 from kvorum.storage.errors import StorageError
+from kvorum.storage.kinds.registry import KINDS
 from kvorum.storage.passwords import PASSWORD_FILES, SECRETS, drop_passwords, password_of
-from kvorum.store.cluster_files import ClusterFile, NodeOptions, RemovedNode
+from kvorum.store.cluster_files import ClusterFile, Listed, NodeOptions, RemovedNode
 
 _NODES = NodeOptions(
     ("nodes",),
     "storage '{id}' existed only on node '{node}'; its definition was removed, its data was not",
     parse_sections,
 )
+_LOCATED = re.compile(rf"{re.escape(FILE)} line (\d+): ")
 
 
-def _problems(text: str) -> Iterable[str]:
+def _problems(text: str, known: Known) -> Iterator[Problem]:
     try:
-        return [message.removeprefix(f"{FILE} ") for message in StorageConfig.parse(text).problems]
+        entries = StorageConfig.parse(text).entries
     except StorageError as error:
-        return [f"{str(error).removeprefix(f'{FILE} ')}; no storage can be used until the file is corrected"]
+        yield from _located(f"{error}; no storage can be used until the file is corrected", "", fatal=True)
+        return
+    speller = Speller()
+    for entry in entries:
+        assert entry.section is not None
+        yield from _located(entry.error, entry.id, fatal=True)
+        yield from _located(entry.notice, entry.id, fatal=False)
+        if entry.type not in KINDS and not entry.error and not (entry.disabled and entry.type in TYPES):
+            cause = f"Kvorum has no storages of type '{entry.type}'; known: {', '.join(KINDS)}"
+            yield Problem(entry.line, visible(cause), entry.id, fatal=True)
+        for line, key, value in entry.section.entries():
+            if not value and key not in KEYS:  # the entry's options leave such a line out
+                yield Problem(line, unknown_key(key, KEYS, speller), entry.id)
+        try:
+            prune.parse(entry.options.get("prune-backups", "keep-all=1"))
+        except (ValueError, KvorumError) as error:
+            yield Problem(
+                entry.section.line_of("prune-backups"), visible(f"prune-backups: {error}"), entry.id
+            )
+        nodes = () if entry.error else sorted(entry.nodes)
+        unknown = missing(entry.section.line_of("nodes"), "nodes", Named.NODE, nodes, known)
+        yield from (replace(each, entry=entry.id) for each in (*unknown, *check_layout(entry.section, known)))
+
+
+def _located(messages: str, entry: str, *, fatal: bool) -> Iterator[Problem]:
+    """Splits an entry's messages, each of which begins with the file's name and a line number."""
+    parts = _LOCATED.split(messages)
+    for line, cause in zip(parts[1::2], parts[2::2], strict=True):
+        yield Problem(int(line), cause.removesuffix("; "), entry, fatal)
+
+
+def _names(text: str | None, content: str = "") -> list[str]:
+    """Returns all storages, or the valid ones that allow ``content``. A hook may enable a disabled one."""
+    try:
+        entries = None if text is None else StorageConfig.parse(text).entries
+    except StorageError:
+        return []
+    if entries is None:
+        return ["local"]
+    return [
+        entry.id
+        for entry in entries
+        if not content or (content in entry.content and entry.type in KINDS and not entry.error)
+    ]
 
 
 def _remove_node(text: str, node: RemovedNode) -> str:
@@ -45,6 +97,14 @@ def _remove_node(text: str, node: RemovedNode) -> str:
 
 
 FILES = (
-    ClusterFile(FILE, check=_problems, report=str, rename_node=_NODES.rename, remove_node=_remove_node),
+    ClusterFile(
+        FILE,
+        check=_problems,
+        lists=(Listed("/storage", "storage"),),
+        defines={Named.STORAGE: _names, Named.BACKUP_STORAGE: lambda text: _names(text, "backup")},
+        report=str,
+        rename_node=_NODES.rename,
+        remove_node=_remove_node,
+    ),
     *map(ClusterFile, PASSWORD_FILES),
 )

@@ -9,7 +9,9 @@ file is refused only if it has errors and defines no storage at all.
 
 from __future__ import annotations
 
+import bisect
 import difflib
+from collections import defaultdict
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 
@@ -66,7 +68,7 @@ Only settings that have the same syntax in every kind of storage are listed.
 """
 
 
-_TYPES = frozenset(KINDS) | {
+TYPES = frozenset(KINDS) | {
     "cephfs", "esxi", "glusterfs", "iscsi", "iscsidirect", "lvm", "lvmthin", "pbs", "rbd", "zfs",
 }  # fmt: skip
 """The storage types that may appear in storage.cfg, including those that Kvorum does not support."""
@@ -78,7 +80,7 @@ _FOREIGN_KEYS = frozenset({
     "thinpool", "vgname", "zfs-base-path",
 })  # fmt: skip
 """The settings in storage.cfg that only other products use."""
-_KEYS = _FOREIGN_KEYS.union(_COMMON_KEYS, (setting.key for setting in _SETTINGS))
+KEYS = _FOREIGN_KEYS.union(_COMMON_KEYS, (setting.key for setting in _SETTINGS))
 """The names of all known storage settings, including those of unsupported storage types.
 
 A line that begins with one of these names is never read as a section header.
@@ -160,7 +162,7 @@ class StorageConfig:
 
 def parse_sections(text: str) -> SectionFile:
     """Splits the text of storage.cfg into its sections, without checking the settings."""
-    return SectionFile.parse(text, _TYPES, _KEYS)
+    return SectionFile.parse(text, TYPES, KEYS)
 
 
 def _parse(text: str) -> StorageConfig:
@@ -178,11 +180,12 @@ def _parse(text: str) -> StorageConfig:
             entries[section.id] = _entry(section)
     if file_problems and not entries:
         raise StorageConfigError(f"{FILE} {file_problems[0][1]}")
+    in_order, notices = list(entries.values()), defaultdict[str, list[str]](list)
     for line, message in file_problems:
-        nearest = max((e for e in entries.values() if e.line <= line), key=lambda e: e.line, default=None)
-        nearest = nearest or next(iter(entries.values()))
-        notice = "; ".join(filter(None, (nearest.notice, f"{FILE} {message}")))
-        entries[nearest.id] = replace(nearest, notice=notice)
+        nearest = in_order[max(0, bisect.bisect_right(in_order, line, key=lambda entry: entry.line) - 1)]
+        notices[nearest.id].append(f"{FILE} {message}")
+    for id, messages in notices.items():
+        entries[id] = replace(entries[id], notice="; ".join(filter(None, (entries[id].notice, *messages))))
     problems = [message for entry in entries.values() for message in (entry.error, entry.notice) if message]
     return StorageConfig(tuple(entries.values()), file, tuple(problems))
 
@@ -203,7 +206,7 @@ def _entry(section: Section) -> StorageEntry:
     notices = [
         f"{FILE} line {section.line_of(key)}: '{key}' is ignored; {hint}"
         for key, hint in _IGNORED_SETTINGS.items()
-        if section.options.get(key, "0").lower() not in ("0", "no", "off", "false")
+        if section.flag(key, invalid=True)
     ]
     return replace(entry, notice="; ".join(notices))
 

@@ -120,7 +120,4 @@ def is_on(text: str | None) -> bool:
 
     This never raises, because ``StorageEntry.error`` already reports invalid values.
     """
-    try:
-        return flag(text)
-    except ValueError:
-        return False
+    return text == "" or property_string.flag(text, invalid=False)

@@ -3,7 +3,7 @@
 Each package lists its files in its module ``cluster_files``::
 
     FILES = (
-        ClusterFile("status.cfg", check=sections.problems, report=str),
+        ClusterFile("jobs.cfg", check=problems, lists=(Listed("/cluster/backup", "id"),), report=str),
         ClusterFile("firewall/{vmid}.fw"),
     )
 
@@ -16,10 +16,11 @@ from __future__ import annotations
 import functools
 import json
 import re
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 
-from kvorum.core.sections import Section, SectionFile
+from kvorum.core.entry_checks import Known, Named
+from kvorum.core.sections import Problem, Section, SectionFile
 from kvorum.store.api import Rename, Store
 from kvorum.store.edits import Edit
 
@@ -52,6 +53,19 @@ class RemovedGuest:
 
 
 @dataclass(frozen=True, slots=True)
+class Listed:
+    """An API method whose rows are the entries of a file. A row with an error gets ``kvorum-trouble``."""
+
+    path: str
+    name: str
+    """The field with the entry's name."""
+    prefix: str = ""
+    """What ``Problem.entry`` has before that name, in a file with several kinds of entries."""
+    error: str = ""
+    """The field that gets the error of an entry without effect, if the rows have a state."""
+
+
+@dataclass(frozen=True, slots=True)
 class ClusterFile:
     """Declares one file, or one family of files. Each function gets the text of an existing file.
 
@@ -64,8 +78,14 @@ class ClusterFile:
     A file with ``{node}`` in its path is renamed and deleted with that node. A file with ``{vmid}`` is
     deleted with that guest.
     """
-    check: Callable[[str], Iterable[object]] | None = None
-    """Returns the errors in a hand-edited file, each as ``line N: …``."""
+    check: Callable[[str, Known], Iterable[Problem]] | None = None
+    """Returns the errors in a hand-edited file (see ``core/entry_checks.py``). They must quote no secret.
+
+    The errors appear in the logs when the file is saved, in the list of problems, and in ``lists``.
+    """
+    lists: tuple[Listed, ...] = ()
+    defines: Mapping[Named, Callable[[str | None], Iterable[str]]] = field(default_factory=dict)
+    """Returns the names of the objects in this file, for other files' checks. A missing file is ``None``."""
     report: Callable[[str], str] | None = None
     """Returns the text for the node's report, without secrets. ``str`` shows the whole file."""
     rename_node: Callable[[str, str, str], str] | None = None
@@ -79,20 +99,45 @@ class ClusterFile:
         """Returns whether this declaration covers ``path``."""
         return _pattern(self.path).fullmatch(path) is not None
 
+    def parts(self, path: str) -> dict[str, str]:
+        """Returns what ``{node}``, ``{vmid}`` and ``{name}`` stand for in ``path``."""
+        return match.groupdict() if (match := _pattern(self.path).fullmatch(path)) else {}
+
+    def is_checked_here(self, path: str, store: Store) -> bool:
+        """Returns whether this node checks the file. Only its own node checks a node's or a guest's file."""
+        parts, folder = self.parts(path), _NODE_FOLDER.format(node=store.node)
+        if "vmid" in parts and "node" not in parts:
+            return store.read(f"{folder}qemu-server/{parts['vmid']}.conf") is not None
+        return parts.get("node", store.node) == store.node
+
 
 class ClusterFiles:
     """All files that Kvorum keeps in /etc/pve."""
 
     def __init__(self, files: Iterable[ClusterFile]) -> None:
         self.declared = tuple(files)
+        self._lists: dict[str, list[tuple[str, Listed]]] = {}
+        for file in self.declared:
+            for listed in file.lists:
+                self._lists.setdefault(listed.path, []).append((file.path, listed))
+
+    def listed_by(self, api_path: str) -> Iterable[tuple[str, Listed]]:
+        """Returns the paths of the files whose entries an API method lists."""
+        return self._lists.get(api_path, ())
 
     def find(self, path: str) -> ClusterFile | None:
         """Returns the declaration of a path, or ``None`` if it has none."""
         return next((file for file in self.declared if file.matches(path)), None)
 
     def checked_paths(self, store: Store) -> list[str]:
-        """Returns the paths of the existing files that have a ``check``."""
-        return [path for file in self.declared if file.check for path in _existing(store, file.path)]
+        """Returns the paths of the existing files that have a ``check``, and that this node checks."""
+        return [
+            path
+            for file in self.declared
+            if file.check
+            for path in _existing(store, file.path.replace("{node}", store.node))
+            if file.is_checked_here(path, store)
+        ]
 
     def report(self, store: Store) -> Iterator[tuple[str, str]]:
         """Yields the path and the text of each file that belongs in the node's report."""

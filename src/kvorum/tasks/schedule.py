@@ -25,7 +25,6 @@ CLOCK_SET_BACK_S = 300.0
 
 If ``JobState.handled_until`` is more than this far in the future, the clock is assumed to have been set back.
 """
-OFF = frozenset({"0", "no", "off", "false"})
 
 
 class JobState(msgspec.Struct, frozen=True):
@@ -63,14 +62,14 @@ def due(
         try:
             event = CalendarEvent.parse(schedule)
         except ValueError:
-            continue  # the API's job list reports the invalid schedule
+            continue  # the check of jobs.cfg reports the invalid schedule
         last = states.get(id, JobState(now, schedule))
         # A clock that was set back must not keep a job from running.
         if last.schedule != schedule or last.handled_until > now + CLOCK_SET_BACK_S:
             last = JobState(now, schedule, last.last_run)
         due_at = next_run(event, last.handled_until)
         if due_at is not None and due_at <= now:
-            repeats = repeat_missed or job.options.get("repeat-missed", "0") not in OFF
+            repeats = repeat_missed or job.flag("repeat-missed", invalid=True)
             recent = next_run(event, max(last.handled_until, now - MISSED_S))
             starts = repeats or (recent is not None and recent <= now)
             due_ids += [id] if starts else []
@@ -82,8 +81,11 @@ def due(
 
 
 def enabled(job: Section) -> bool:
-    """Returns whether a job is enabled."""
-    return job.options.get("enabled", "1") not in OFF
+    """Returns whether a job is enabled.
+
+    An unreadable value disables the job, because a run may delete old backups or users.
+    """
+    return job.flag("enabled", True, invalid=False)
 
 
 def next_run(event: CalendarEvent, moment: float) -> float | None:

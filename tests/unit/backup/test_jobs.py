@@ -16,12 +16,15 @@ from kvorum.backup.vzdump.defaults import DefaultsFile
 from kvorum.core.errors import Conflict, KvorumError, ParameterError, PermissionDenied
 from kvorum.guests import config_path
 from kvorum.interface import Context, Identity, NoParameters, Services
+from kvorum.server.cluster_files import add_file_checks
 
 
 def context(user: str = "root@pam") -> Context:
     services = Services()
     services.add(DefaultsFile, DefaultsFile())
-    return Context(MemoryStore("n1"), services, Identity(user), Everything())
+    store = MemoryStore("n1")
+    add_file_checks(services, store)
+    return Context(store, services, Identity(user), Everything())
 
 
 async def test_guests_that_no_job_backs_up_are_named() -> None:
@@ -30,13 +33,14 @@ async def test_guests_that_no_job_backs_up_are_named() -> None:
         await ctx.store.write(config_path(node, vmid), "")
 
     async def uncovered(text: str) -> list[object]:
-        await ctx.store.write("jobs.cfg", text)
+        await ctx.store.write("jobs.cfg", text.replace(": a\n", ": a\n\tschedule daily\n"))
         return [row["vmid"] for row in await jobs.not_backed_up(ctx, NoParameters())]
 
     assert await uncovered("") == [100, 101, 102, 103]
     assert await uncovered("vzdump: a\n\tvmid 100,103\n\nvzdump: b\n\tvmid 101\n\tenabled 0\n") == [101, 102]
     assert await uncovered("vzdump: a\n\tall 1\n\texclude 101\n") == [101]
-    assert await uncovered("vzdump: a\n\tall 1\n\tnode n2\n") == [100, 101]
+    assert await uncovered("vzdump: a\n\tall 1\n\tnode n1\n") == [102, 103]
+    assert await uncovered("vzdump: unscheduled\n\tall 1\n") == [100, 101, 102, 103]
     await ctx.store.write("user.cfg", "pool:web:comment:100,102::\n")
     assert await uncovered("vzdump: a\n\tpool web\n") == [101, 103]
 
@@ -47,7 +51,7 @@ async def test_a_job_of_one_node_does_not_cover_guests_of_another(selection: str
     for node, vmid in (("n1", 100), ("n2", 102)):
         await ctx.store.write(config_path(node, vmid), "")
     await ctx.store.write("user.cfg", "pool:web:comment:100,102::\n")
-    await ctx.store.write("jobs.cfg", f"vzdump: a\n\t{selection}\n\tnode n1\n")
+    await ctx.store.write("jobs.cfg", f"vzdump: a\n\tschedule daily\n\t{selection}\n\tnode n1\n")
     assert [row["vmid"] for row in await jobs.not_backed_up(ctx, NoParameters())] == [102]
 
 

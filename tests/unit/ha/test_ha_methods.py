@@ -279,8 +279,8 @@ async def test_contradicting_rules_are_refused_with_the_reason(api: Api) -> None
         ({"nodes": "n1:high"}, "nodes: 'n1:high' has no whole number as its priority"),
         ({"nodes": "n1", "resources": "vm:100,vm:999"}, "resources: VM 999 does not exist"),
         (
-            {"nodes": "n1", "affinity": "positive"},
-            "affinity: it belongs to rules of type",
+            {"type": "resource-affinity", "nodes": "n1", "affinity": "positive"},
+            "nodes: it belongs to rules of type",
         ),
         ({}, "nodes: a rule of type 'node-affinity' needs a value here, such as n1:2,n2"),
     ],

@@ -13,6 +13,7 @@ from kvorum.access.files.user_cfg import Grant, UserConfig
 from kvorum.core.options_file import OptionsFile
 from kvorum.node import edited_files
 from kvorum.server.cluster_files import CLUSTER_FILES
+from kvorum.store.file_checks import FileChecks
 from kvorum.store.memory import MemoryStore
 
 
@@ -31,9 +32,9 @@ from kvorum.store.memory import MemoryStore
         ),
         (
             "user.cfg",
-            "# ours\nuser:eva@pve:yes::::secret:\nacl:1:/vms:eva@pve:\n",
+            "# ours\nuser:eva@pve:maybe::::secret:\nacl:1:/vms:eva@pve:\n",
             [
-                "user.cfg line 2: 'user:eva@pve' is ignored: 'yes' is neither 0 nor 1",
+                "user.cfg line 2: 'user:eva@pve' is ignored: 'maybe' is neither true nor false",
                 "user.cfg line 3: 'acl:1:/vms:eva@pve:' is ignored: write acl:PROPAGATE:PATH:WHO:ROLE:",
             ],
         ),
@@ -48,11 +49,11 @@ from kvorum.store.memory import MemoryStore
         ),
         (
             "jobs.cfg",
-            "vzdump: a\n\tall 1\n\tall 0\nvzdump: a\n\tall 1\nvzdump b\n\tall 1\n",
+            "vzdump: a\n\tall 1\n\tall 0\n\tschedule daily\nvzdump: a\n\tall 1\nvzdump b\n\tall 1\n",
             [
                 "jobs.cfg line 3: key 'all' is set twice in 'a'; remove one of them",
-                "jobs.cfg line 4: 'a' is defined twice; only the definition in line 1 takes effect",
-                "jobs.cfg line 6: 'vzdump b' does not start a section; write 'TYPE: NAME'",
+                "jobs.cfg line 5: 'a' is defined twice; only the definition in line 1 takes effect",
+                "jobs.cfg line 7: 'vzdump b' does not start a section; write 'TYPE: NAME'",
             ],
         ),
         (
@@ -71,11 +72,19 @@ from kvorum.store.memory import MemoryStore
             ["ha/rules.cfg line 1: nodes: it is missing or empty"],
         ),
         ("nodes/n1/config", "wakeonlan\n", ["nodes/n1/config line 1: 'wakeonlan' is not an option"]),
-        ("nodes/n1/qemu-server/100.conf", "rubbish\n", []),
+        (
+            "nodes/n1/qemu-server/100.conf",
+            "rubbish\n",
+            ["nodes/n1/qemu-server/100.conf line 1: 'rubbish' is"],
+        ),
     ],
 )
-def test_an_error_is_named_with_its_line(path: str, text: str, messages: list[str]) -> None:
-    problems = edited_files.problems(CLUSTER_FILES, path, text)
+async def test_an_error_is_named_with_its_line(path: str, text: str, messages: list[str]) -> None:
+    store = MemoryStore("n1")
+    await store.write("nodes/n1/qemu-server/100.conf", "")
+    await store.write("ha/resources.cfg", "vm: 100\n")
+    await store.write(path, text)
+    problems = [f"{path} {problem}" for problem in FileChecks(store, CLUSTER_FILES).problems(path)]
     assert len(problems) == len(messages)
     for problem, expected in zip(problems, messages, strict=True):
         assert problem.startswith(expected)
@@ -85,7 +94,9 @@ async def test_an_error_is_reported_once_when_it_is_written(caplog: pytest.LogCa
     store = MemoryStore("n1")
     await store.write("datacenter.cfg", "old rubbish\n")
     reports: asyncio.Queue[str] = asyncio.Queue()
-    watching = asyncio.create_task(edited_files.watch(store, CLUSTER_FILES, reports.put_nowait))
+    watching = asyncio.create_task(
+        edited_files.watch(store, FileChecks(store, CLUSTER_FILES), reports.put_nowait)
+    )
     async with asyncio.timeout(10):
         while "old rubbish" not in caplog.text:
             await asyncio.sleep(0)

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import datetime
 import json
+from unittest.mock import Mock
 
 import pytest
 
 from kvorum.core.errors import KvorumError, ParameterError
-from kvorum.notifications import matching, webhook
+from kvorum.notifications import checks, matching, webhook
 from kvorum.notifications.configuration import Configuration
 from kvorum.notifications.model import Notification
 
@@ -125,7 +126,7 @@ def test_disabled_inverted_and_broken_matchers() -> None:
         "matcher: a\n\tmatch-severity {}\n\tinvert-match {}\n\ttarget mail-to-root\n"
     )
 
-    def is_notified(severity: str, invert: int) -> bool:
+    def is_notified(severity: str, invert: int | str) -> bool:
         configuration = Configuration.parse(text.format(severity, invert))
         return bool(matching.targets_of(configuration, notification("info"), SUNDAY))
 
@@ -142,9 +143,12 @@ def test_disabled_inverted_and_broken_matchers() -> None:
     ]
     assert is_notified("severe", 0), "an unreadable rule suppresses nothing"
     assert is_notified("severe", 1), "not even in an inverted matcher"
-    assert list(matching.problems(text.format("severe", 0))) == [
-        "line 6: 'severe' is not a severity; use info, notice, warning, error, unknown"
-    ]
+    assert is_notified("error", "ture") and is_notified("info", "ture"), "nor does an unreadable flag"
+    known = Mock(names=lambda kind: {"mail-to-root"}, lacking=lambda feature: ())
+    assert (
+        "line 6: match-severity: 'severe' is not a severity; use info, notice, warning, error, unknown"
+        in [str(problem) for problem in checks.problems(text.format("severe", 0), known)]
+    )
 
 
 @pytest.mark.parametrize(

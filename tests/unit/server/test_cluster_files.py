@@ -61,11 +61,11 @@ authkey.pub authkey.pub.old datacenter.cfg disk-ids/{vmid} domains.cfg job-runs.
 pve-www.key sessions.json priv/authkey.key priv/corosync-authkey.next priv/ha.key priv/ha.key.next
 priv/notifications.cfg priv/pve-root-ca.key priv/qdevice/hostkey priv/qdevice/qdevice-net-node.p12
 priv/qdevice/qnetd-cacert.crt priv/realm/{name}.pw priv/shadow.cfg priv/storage/{name}.login
-priv/storage/{name}.pw priv/tfa.cfg priv/token.cfg priv/{name}.cred
+priv/storage/{name}.pw priv/tfa.cfg priv/token.cfg priv/{name}.cred firewall/cluster.fw
 """
 """The files that contain no names of nodes or guests."""
-RECORDS = ("renamed-nodes.json", "removed-nodes.json", "notification-state.json")
-"""The files that record past events, and therefore keep former names."""
+RECORDS = ("renamed-nodes.json", "removed-nodes.json", "notification-state.json", "vzdump.cron")
+"""The files that record the past, and therefore keep former names."""
 
 
 def path_of(file: ClusterFile) -> str:

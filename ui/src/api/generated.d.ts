@@ -11,11 +11,18 @@ export interface Answers {
       ugid: string;
       roleid: string;
       propagate: 0 | 1;
+      "kvorum-trouble"?: string;
     }>;
   };
   "PUT /access/acl": { data: null };
   "GET /access/domains": {
-    data: Array<{ realm: string; type: string; comment: string; default?: 0 | 1 }>;
+    data: Array<{
+      realm: string;
+      type: string;
+      comment: string;
+      default?: 0 | 1;
+      "kvorum-trouble"?: string;
+    }>;
   };
   "POST /access/domains": { data: null };
   "DELETE /access/domains/{}": { data: null };
@@ -65,7 +72,14 @@ export interface Answers {
   };
   "PUT /access/domains/{}": { data: null };
   "POST /access/domains/{}/sync": { data: string };
-  "GET /access/groups": { data: Array<{ groupid: string; comment?: string; users: string }> };
+  "GET /access/groups": {
+    data: Array<{
+      groupid: string;
+      comment?: string;
+      users: string;
+      "kvorum-trouble"?: string;
+    }>;
+  };
   "POST /access/groups": { data: null };
   "DELETE /access/groups/{}": { data: null };
   "PUT /access/groups/{}": { data: null };
@@ -83,7 +97,14 @@ export interface Answers {
   };
   "PUT /access/password": { data: null };
   "GET /access/permissions": { data: { [key: string]: { [key: string]: number } } };
-  "GET /access/roles": { data: Array<{ roleid: string; privs: string; special?: 0 | 1 }> };
+  "GET /access/roles": {
+    data: Array<{
+      roleid: string;
+      privs: string;
+      special?: 0 | 1;
+      "kvorum-trouble"?: string;
+    }>;
+  };
   "POST /access/roles": { data: null };
   "DELETE /access/roles/{}": { data: null };
   "GET /access/roles/{}": { data: { [key: string]: 0 | 1 } };
@@ -134,6 +155,7 @@ export interface Answers {
       tokens?: Array<{ tokenid: string; comment?: string; expire: number; privsep: 0 | 1 }>;
       "realm-type"?: string;
       "totp-locked"?: 0 | 1;
+      "kvorum-trouble"?: string;
     }>;
   };
   "POST /access/users": { data: null };
@@ -201,6 +223,7 @@ export interface Answers {
       type: string;
       digest?: string;
       "next-run"?: number;
+      "kvorum-trouble"?: string;
     }>;
   };
   "POST /cluster/backup": { data: null };
@@ -333,6 +356,7 @@ export interface Answers {
       failback?: 0 | 1;
       max_replica_age?: number | string;
       digest?: string;
+      "kvorum-trouble"?: string;
     }>;
   };
   "POST /cluster/ha/resources": { data: { warnings: Array<string> } | null };
@@ -448,6 +472,7 @@ export interface Answers {
       realm?: string;
       "last-run"?: number;
       "next-run"?: number;
+      "kvorum-trouble"?: string;
     }>;
   };
   "DELETE /cluster/jobs/realm-sync/{}": { data: null };
@@ -493,6 +518,7 @@ export interface Answers {
       server?: string;
       origin?: "user-created" | "builtin" | "modified-builtin";
       digest?: string;
+      "kvorum-trouble"?: string;
     }>;
   };
   "POST /cluster/notifications/endpoints/gotify": { data: null };
@@ -519,6 +545,7 @@ export interface Answers {
       "from-address"?: string;
       origin?: "user-created" | "builtin" | "modified-builtin";
       digest?: string;
+      "kvorum-trouble"?: string;
     }>;
   };
   "POST /cluster/notifications/endpoints/sendmail": { data: null };
@@ -552,6 +579,7 @@ export interface Answers {
       "from-address"?: string;
       origin?: "user-created" | "builtin" | "modified-builtin";
       digest?: string;
+      "kvorum-trouble"?: string;
     }>;
   };
   "POST /cluster/notifications/endpoints/smtp": { data: null };
@@ -586,6 +614,7 @@ export interface Answers {
       url?: string;
       origin?: "user-created" | "builtin" | "modified-builtin";
       digest?: string;
+      "kvorum-trouble"?: string;
     }>;
   };
   "POST /cluster/notifications/endpoints/webhook": { data: null };
@@ -618,6 +647,7 @@ export interface Answers {
       target?: Array<string>;
       origin?: "user-created" | "builtin" | "modified-builtin";
       digest?: string;
+      "kvorum-trouble"?: string;
     }>;
   };
   "POST /cluster/notifications/matchers": { data: null };
@@ -645,6 +675,7 @@ export interface Answers {
       origin: "user-created" | "builtin" | "modified-builtin";
       comment?: string;
       disable?: 0 | 1;
+      "kvorum-trouble"?: string;
     }>;
   };
   "GET /cluster/notifications/targets/{}": { data: Array<{ name: string; subdir: string }> };
@@ -715,6 +746,7 @@ export interface Answers {
       guest: number;
       jobnum: number;
       digest?: string;
+      "kvorum-trouble"?: string;
     }>;
   };
   "POST /cluster/replication": { data: null };
@@ -1414,6 +1446,7 @@ export interface Answers {
       boot_tested?: number;
       boot_ok?: 0 | 1;
       boot_text?: string;
+      "kvorum-trouble"?: string;
     }>;
   };
   "POST /nodes/{}/replication/{}/schedule_now": { data: string };
@@ -1449,6 +1482,7 @@ export interface Answers {
       boot_tested?: number;
       boot_ok?: 0 | 1;
       boot_text?: string;
+      "kvorum-trouble"?: string;
     };
   };
   "GET /nodes/{}/report": { data: string };
@@ -1702,6 +1736,7 @@ export interface Answers {
         disk?: number;
         maxdisk?: number;
       }>;
+      "kvorum-trouble"?: string;
     }>;
   };
   "POST /pools": { data: null };
@@ -1752,6 +1787,7 @@ export interface Answers {
       storage: string;
       type: string;
       digest?: string;
+      "kvorum-trouble"?: string;
     }>;
   };
   "POST /storage": { data: { storage: string; type: string } };

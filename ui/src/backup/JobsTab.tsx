@@ -12,6 +12,7 @@ import { useAttempt } from "../shell/form";
 import { Act, Panel } from "../shell/parts";
 import { hrefOf } from "../shell/route";
 import { Table, wide } from "../shell/Table";
+import { Trouble } from "../shell/Trouble";
 import { useTaskFocus } from "../tasks/focus";
 import { StateText } from "../tree/icons";
 import { labelsOf, type Cluster, type Guest } from "../tree/model";
@@ -74,6 +75,7 @@ export function JobsTab({ cluster }: { cluster: Cluster }) {
                   <th scope="row">
                     {name}
                     {job.comment && <div className="kv-quiet">{job.comment}</div>}
+                    <Trouble of={job} />
                   </th>
                   <td>{scheduleLabels[job.schedule ?? ""] ?? job.schedule}</td>
                   <td className="kv-wide">{job.dumpdir ?? job.storage}</td>

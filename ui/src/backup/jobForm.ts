@@ -156,6 +156,7 @@ const JOB_ONLY_KEYS: ReadonlySet<string> = new Set([
     "enabled",
     "schedule",
     "next-run",
+    "kvorum-trouble",
     "repeat-missed",
     "comment",
     "node",

@@ -125,7 +125,7 @@ function forbiddingRule(guest: Guest, node: string, rules: readonly HaRule[]): s
       !rule.disable &&
       rule["kvorum-trouble"] === undefined &&
       splitList(rule.resources).includes(`vm:${guest.vmid}`) &&
-      !byPriority(rule.nodes).flat().includes(node),
+      byPriority(rule.nodes).flat().includes(node) === (rule.affinity === "negative"),
   )?.rule;
 }
 

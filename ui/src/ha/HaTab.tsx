@@ -2,13 +2,14 @@
 
 import { useState } from "react";
 import { Alert, Spinner } from "@patternfly/react-core";
-import { useHaStatus } from "../api/ha";
+import { useHaStatus, useHaResources } from "../api/ha";
 import { useRights } from "../api/rights";
 import { useText } from "../i18n/text";
 import { Act, Facts, Panel } from "../shell/parts";
 import { hrefOf } from "../shell/route";
 import { SortedTable } from "../shell/SortedTable";
 import { wide } from "../shell/Table";
+import { Trouble } from "../shell/Trouble";
 import { StateText } from "../tree/icons";
 import type { Cluster, Guest } from "../tree/model";
 import { ConfirmOffDialog, RemoveDialog, ResourceDialog } from "./dialogs";
@@ -129,6 +130,7 @@ function Resources({ ha, receivedAt, guests, refused, onOpen }: ResourcesProps) 
     receivedAt,
     ha.managed.some(({ fencing, waits }) => (fencing ?? waits) !== undefined),
   );
+  const entries = useHaResources().data;
   const waitText = (reason: string | undefined) => reason && t.outage.waits(reason);
   return (
     <SortedTable
@@ -148,6 +150,7 @@ function Resources({ ha, receivedAt, guests, refused, onOpen }: ResourcesProps) 
             <tr key={managed.sid}>
               <th scope="row">
                 <a href={hrefOf({ view: "guest", vmid: vmidOf(managed.sid) })}>{name}</a>
+                <Trouble of={entries?.find(({ sid }) => sid === managed.sid)} />
               </th>
               <td>
                 <StateText

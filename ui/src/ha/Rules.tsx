@@ -18,10 +18,12 @@ import { CheckField, SelectField } from "../shell/fields";
 import { Field, Help, useAttempt } from "../shell/form";
 import { Act, Panel } from "../shell/parts";
 import { Table } from "../shell/Table";
+import { Trouble } from "../shell/Trouble";
 import type { Cluster } from "../tree/model";
 import { nameOf, ruleText } from "./model";
 import {
   isNodeRule,
+  isNegative,
   isComplete,
   compatibleKinds,
   NEW_RULE,
@@ -68,7 +70,7 @@ export function Rules({ cluster, refused }: { cluster: Cluster; refused: string 
                 {rule["kvorum-group"] && (
                   <div className="kv-quiet">{t.ha.ruleOfGroup(rule["kvorum-group"])}</div>
                 )}
-                {rule["kvorum-trouble"] && <div className="kv-bad">{rule["kvorum-trouble"]}</div>}
+                <Trouble of={rule} />
               </td>
               <td className="kv-acts">
                 {rule["kvorum-group"] === undefined && (
@@ -175,6 +177,7 @@ function RuleDialog({ cluster, managed, rule, onClose }: DialogProps) {
         <NodeFields
           names={cluster.nodes.map(({ name }) => name)}
           priorities={form.nodes}
+          ranked={!isNegative(form.kind)}
           error={errors.nodes}
           onChange={(nodes) => set({ nodes })}
         />
@@ -199,12 +202,14 @@ function RuleDialog({ cluster, managed, rule, onClose }: DialogProps) {
 interface NodeFieldsProps {
   names: readonly string[];
   priorities: RuleForm["nodes"];
+  /** Whether the nodes have priorities. The nodes to avoid have none. */
+  ranked: boolean;
   error: string | undefined;
   onChange: (priorities: RuleForm["nodes"]) => void;
 }
 
 /** The checkboxes for a rule's nodes, with a priority field for each selected node. */
-function NodeFields({ names, priorities, error, onChange }: NodeFieldsProps) {
+function NodeFields({ names, priorities, ranked, error, onChange }: NodeFieldsProps) {
   const t = useText();
   const nodes = [...new Set([...names, ...Object.keys(priorities)])];
   const without = (name: string) =>
@@ -219,7 +224,7 @@ function NodeFields({ names, priorities, error, onChange }: NodeFieldsProps) {
             checked={name in priorities}
             onChange={(on) => onChange(on ? { ...priorities, [name]: "0" } : without(name))}
           />
-          {name in priorities && (
+          {ranked && name in priorities && (
             <label>
               {t.ha.rulePriority}
               <input
@@ -234,7 +239,7 @@ function NodeFields({ names, priorities, error, onChange }: NodeFieldsProps) {
           )}
         </div>
       ))}
-      <Help id="nodes" hint={t.ha.rulePriorityText} error={error} />
+      <Help id="nodes" hint={ranked ? t.ha.rulePriorityText : t.ha.ruleAvoidText} error={error} />
     </FormGroup>
   );
 }

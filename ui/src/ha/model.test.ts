@@ -189,6 +189,10 @@ test("nodes of a rule are grouped by priority", () => {
 
 test.each<[Partial<HaRule>, string]>([
   [{ type: "node-affinity", nodes: "n1:2,n2:1,n3:1" }, "100 web, vm:7: preferably on n1, else n2 or n3"],
+  [
+    { type: "node-affinity", nodes: "n1,n2", strict: 1, affinity: "negative" },
+    "100 web, vm:7: never on n1 or n2",
+  ],
   [{ type: "node-affinity", nodes: "n1,n2", strict: 1 }, "100 web, vm:7: only on n1 or n2"],
   [{ type: "resource-affinity", affinity: "positive" }, "100 web, vm:7: always on the same node"],
   [{ type: "resource-affinity", affinity: "negative" }, "100 web, vm:7: never on the same node"],

@@ -282,6 +282,10 @@ export function ruleText(rule: HaRule, guests: readonly Guest[], t: Dictionary):
     .join(", ");
   if (rule.type === "resource-affinity")
     return rule.affinity === "negative" ? t.ha.apart(guestNames) : t.ha.together(guestNames);
+  if (rule.affinity === "negative") {
+    const avoided = byPriority(rule.nodes).flat().join(` ${t.quorum.or} `);
+    return rule.strict ? t.ha.never(guestNames, avoided) : t.ha.avoid(guestNames, avoided);
+  }
   const placement = byPriority(rule.nodes)
     .map((names) => names.join(` ${t.quorum.or} `))
     .join(`, ${t.ha.otherwise} `);

@@ -39,8 +39,20 @@ test("only the changes and the rule's type are sent", () => {
     strict: 1,
     comment: "x",
   });
-  expect(compatibleKinds("only")).toEqual(["preferred", "only"]);
+  expect(compatibleKinds("only")).toEqual(["preferred", "only", "avoid", "never"]);
   expect(compatibleKinds("together")).toEqual(["together", "apart"]);
+});
+
+test("a rule that keeps VMs off nodes has no priorities", () => {
+  const before = readRule(nodeRule);
+  const never = { type: "node-affinity", nodes: "n1,n2", strict: 1, affinity: "negative" } as const;
+  expect(printRule({ ...before, kind: "never" }, before)).toEqual(never);
+  const saved = readRule({ ...nodeRule, ...never });
+  expect(saved.kind).toBe("never");
+  expect(printRule({ ...saved, kind: "only" }, saved)).toEqual({
+    type: "node-affinity",
+    affinity: "positive",
+  });
 });
 
 test("a rule needs a name, VMs, and nodes or a second VM", () => {

@@ -4,8 +4,8 @@ import type { HaRule } from "../api/ha";
 import type { Parameters } from "../api/client";
 import { splitList } from "./model";
 
-/** The kinds of rules. The first two tie VMs to nodes. The last two keep VMs together or apart. */
-export const RULE_KINDS = ["preferred", "only", "together", "apart"] as const;
+/** The kinds of rules. The first four concern nodes. The last two keep VMs together or apart. */
+export const RULE_KINDS = ["preferred", "only", "avoid", "never", "together", "apart"] as const;
 export type RuleKind = (typeof RULE_KINDS)[number];
 
 export interface RuleForm {
@@ -28,7 +28,10 @@ export const NEW_RULE: RuleForm = {
   comment: "",
 };
 
-export const isNodeRule = (kind: RuleKind): boolean => kind === "preferred" || kind === "only";
+export const isNodeRule = (kind: RuleKind): boolean => kind !== "together" && kind !== "apart";
+
+/** Returns whether the rule keeps VMs off its nodes. */
+export const isNegative = (kind: RuleKind): boolean => kind === "avoid" || kind === "never";
 
 /**
  * Returns the kinds to which an existing rule can be changed.
@@ -39,7 +42,9 @@ export function compatibleKinds(kind: RuleKind): RuleKind[] {
 }
 
 export function readRule(rule: HaRule): RuleForm {
-  const nodeKind = rule.strict ? "only" : "preferred";
+  const [loose, strict] =
+    rule.affinity === "negative" ? (["avoid", "never"] as const) : (["preferred", "only"] as const);
+  const nodeKind = rule.strict ? strict : loose;
   const resourceKind = rule.affinity === "negative" ? "apart" : "together";
   return {
     name: rule.rule,
@@ -70,7 +75,8 @@ export function isComplete({ name, kind, resources, nodes }: RuleForm): boolean 
  */
 export function printRule(form: RuleForm, before?: RuleForm): Parameters {
   const newSettings = settingsOf(form);
-  const oldSettings = before ? settingsOf(before) : { comment: "", disable: 0 };
+  const defaults = { comment: "", disable: 0, affinity: isNodeRule(form.kind) ? "positive" : "" };
+  const oldSettings: Record<string, string | number> = before ? settingsOf(before) : defaults;
   const changed = Object.entries(newSettings).filter(([key, value]) => value !== oldSettings[key]);
   return {
     type: isNodeRule(form.kind) ? "node-affinity" : "resource-affinity",
@@ -80,13 +86,14 @@ export function printRule(form: RuleForm, before?: RuleForm): Parameters {
 
 function settingsOf({ kind, resources, nodes, active, comment }: RuleForm): Record<string, string | number> {
   const entries = Object.entries(nodes).map(([node, priority]) =>
-    Number(priority) > 0 ? `${node}:${priority}` : node,
+    Number(priority) > 0 && !isNegative(kind) ? `${node}:${priority}` : node,
   );
   return {
     resources: resources.join(),
     ...(isNodeRule(kind)
-      ? { nodes: entries.join(), strict: kind === "only" ? 1 : 0 }
-      : { affinity: kind === "apart" ? "negative" : "positive" }),
+      ? { nodes: entries.join(), strict: kind === "only" || kind === "never" ? 1 : 0 }
+      : {}),
+    affinity: kind === "apart" || isNegative(kind) ? "negative" : "positive",
     disable: active ? 0 : 1,
     comment,
   };

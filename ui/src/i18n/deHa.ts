@@ -184,6 +184,8 @@ export const deHa: Shape<typeof enHa> = {
     ruleKinds: {
       preferred: "VMs bevorzugen Knoten",
       only: "VMs laufen nur auf bestimmten Knoten",
+      avoid: "VMs meiden Knoten",
+      never: "VMs laufen nie auf bestimmten Knoten",
       together: "VMs laufen auf demselben Knoten",
       apart: "VMs laufen auf verschiedenen Knoten",
     },
@@ -191,6 +193,9 @@ export const deHa: Shape<typeof enHa> = {
     rulePriority: "Priorität",
     rulePriorityOf: (node) => `Priorität von ${node}`,
     rulePriorityText: "HA bevorzugt den Knoten mit der höchsten Priorität.",
+    ruleAvoidText: "HA hält die VMs von den gewählten Knoten fern.",
+    avoid: (vms, nodes) => `${vms}: möglichst nicht auf ${nodes}`,
+    never: (vms, nodes) => `${vms}: nie auf ${nodes}`,
     ruleActive: "Regel ist aktiv",
     preferred: (vms, nodes) => `${vms}: möglichst auf ${nodes}`,
     only: (vms, nodes) => `${vms}: nur auf ${nodes}`,

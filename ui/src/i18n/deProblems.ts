@@ -94,6 +94,10 @@ export const deProblems: Shape<typeof enProblems> = {
       "Storage {storage} ist nicht nutzbar: {reason}.|Prüfen Sie Festplatte, Server und Einstellungen, oder deaktivieren Sie den Storage.",
     "storage-package-missing":
       "Für den Storage {storage} fehlt ein Paket: {packages}.|Führen Sie auf den betroffenen Knoten „apt install {packages}“ aus.",
+    "entry-without-effect":
+      "Ein Eintrag in {file} kann wegen Zeile {line} nicht wirken: {reason}.|Korrigieren oder entfernen Sie den Eintrag in {file}.",
+    "line-without-effect":
+      "Zeile {line} in {file} wirkt nicht so, wie sie dasteht: {reason}.|Korrigieren oder entfernen Sie die Zeile in {file}.",
     "storage-config-invalid":
       "Kein Storage ist nutzbar, weil die Konfiguration ungültig ist: {reason}.|Korrigieren Sie /etc/pve/storage.cfg.",
     "storage-full":

@@ -181,6 +181,8 @@ export const enHa = {
     ruleKinds: {
       preferred: "VMs prefer nodes",
       only: "VMs run only on certain nodes",
+      avoid: "VMs avoid nodes",
+      never: "VMs never run on certain nodes",
       together: "VMs share a node",
       apart: "VMs run on different nodes",
     },
@@ -188,6 +190,9 @@ export const enHa = {
     rulePriority: "Priority",
     rulePriorityOf: (node: string) => `Priority of ${node}`,
     rulePriorityText: "HA prefers the node with the highest priority.",
+    ruleAvoidText: "HA keeps the VMs off the selected nodes.",
+    avoid: (vms: string, nodes: string) => `${vms}: preferably not on ${nodes}`,
+    never: (vms: string, nodes: string) => `${vms}: never on ${nodes}`,
     ruleActive: "Rule is active",
     preferred: (vms: string, nodes: string) => `${vms}: preferably on ${nodes}`,
     only: (vms: string, nodes: string) => `${vms}: only on ${nodes}`,

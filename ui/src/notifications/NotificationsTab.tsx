@@ -24,6 +24,7 @@ import { Dialog } from "../shell/Dialog";
 import { useAttempt } from "../shell/form";
 import { Act, Panel } from "../shell/parts";
 import { Table, wide } from "../shell/Table";
+import { Trouble } from "../shell/Trouble";
 import { StateText } from "../tree/icons";
 import { MatcherDialog } from "./MatcherDialog";
 import { catchAllName, isUsed, rulesOf } from "./model";
@@ -78,7 +79,10 @@ export function NotificationsTab() {
         <Table columns={[t.fields.name, t.type, t.state, wide(t.fields.comment)]}>
           {rows.map((row) => (
             <tr key={row.name}>
-              <th scope="row">{row.name}</th>
+              <th scope="row">
+                {row.name}
+                <Trouble of={row} />
+              </th>
               <td>{t.types[row.type]}</td>
               <td>
                 {troubleOf(row) ? (
@@ -136,7 +140,10 @@ export function NotificationsTab() {
         <Table columns={[t.fields.name, t.rules, t.targets, t.state]}>
           {(matchers.data ?? []).map((row) => (
             <tr key={row.name}>
-              <th scope="row">{row.name}</th>
+              <th scope="row">
+                {row.name}
+                <Trouble of={row} />
+              </th>
               <td>
                 <Rules matcher={row} />
               </td>

@@ -10,6 +10,7 @@ import { Field, useAttempt } from "../shell/form";
 import { Act, Panel } from "../shell/parts";
 import { SortedTable } from "../shell/SortedTable";
 import { wide } from "../shell/Table";
+import { Trouble } from "../shell/Trouble";
 import { labelsOf, type Cluster } from "../tree/model";
 
 type DialogState = { action: "add"; pool?: undefined } | { action: "edit" | "remove"; pool: Pool };
@@ -53,7 +54,10 @@ export function PoolsTab({ cluster }: { cluster: Cluster }) {
               const [members, refused] = [membersOf(pool), refusal(`/pool/${pool.poolid}`)];
               return (
                 <tr key={pool.poolid}>
-                  <th scope="row">{pool.poolid}</th>
+                  <th scope="row">
+                    {pool.poolid}
+                    <Trouble of={pool} />
+                  </th>
                   <td>{labelsOf(members) || <span className="kv-quiet">{t.ha.outlook.nobody}</span>}</td>
                   <td className="kv-wide">{pool.comment}</td>
                   <td className="kv-acts">

@@ -21,6 +21,7 @@ import { Act, Panel } from "../shell/parts";
 import { hrefOf } from "../shell/route";
 import { SortedTable } from "../shell/SortedTable";
 import { Table, wide } from "../shell/Table";
+import { Trouble } from "../shell/Trouble";
 import { GuestIcon } from "../tree/icons";
 import { isOffline, labelOf, type Cluster } from "../tree/model";
 import {
@@ -174,7 +175,10 @@ function BackupJobs({ jobs, cluster }: { jobs: readonly BackupJob[]; cluster: Cl
       >
         {jobs.map((job) => (
           <tr key={job.id}>
-            <th scope="row">{selectionText(texts, job, (vmid) => nameOf(vmid, cluster.guests))}</th>
+            <th scope="row">
+              {selectionText(texts, job, (vmid) => nameOf(vmid, cluster.guests))}
+              <Trouble of={job} />
+            </th>
             <td className="kv-wide">{job.dumpdir ?? job.storage}</td>
             <td>
               <Result job={job} guests={cluster.guests} />

@@ -22,6 +22,7 @@ import { Field, useAttempt } from "../shell/form";
 import { RowMenu } from "../shell/Menu";
 import { Act, Panel } from "../shell/parts";
 import { Table, wide } from "../shell/Table";
+import { Trouble } from "../shell/Trouble";
 import { useTaskFocus } from "../tasks/focus";
 import type { Cluster } from "../tree/model";
 import { RealmList } from "./RealmList";
@@ -82,7 +83,10 @@ function SyncJobs({ directories }: { directories: readonly Realm[] }) {
         >
           {jobs.data.map((job) => (
             <tr key={job.id}>
-              <th scope="row">{job.id}</th>
+              <th scope="row">
+                {job.id}
+                <Trouble of={job} />
+              </th>
               <td>{job.realm}</td>
               <td className="kv-mono">{job.schedule}</td>
               <td className="kv-wide">{formatTime(job["last-run"])}</td>

@@ -11,6 +11,7 @@ import { Act, Panel } from "../shell/parts";
 import { goTo, hrefOf } from "../shell/route";
 import { SortedTable } from "../shell/SortedTable";
 import { wide } from "../shell/Table";
+import { Trouble } from "../shell/Trouble";
 import { GuestIcon } from "../tree/icons";
 import { isOffline, labelOf, type Cluster, type Guest } from "../tree/model";
 import { JobStateCell, NewestPointCell } from "./ReplicationTab";
@@ -63,6 +64,7 @@ export function JobsOverview({ cluster }: { cluster: Cluster }) {
                     <a href={hrefOf({ view: "guest", vmid: guest.vmid, tab: "replication" })}>
                       <GuestIcon guest={guest} /> {labelOf(guest)}
                     </a>
+                    <Trouble of={job} />
                   </th>
                   <td className="kv-wide">{guest.node}</td>
                   <td>{job.target}</td>

@@ -21,6 +21,7 @@ import { plain, SelectField, toOptions } from "../shell/fields";
 import { Field, useAttempt } from "../shell/form";
 import { Act, Panel } from "../shell/parts";
 import { Table, wide } from "../shell/Table";
+import { Trouble } from "../shell/Trouble";
 import type { Cluster, Guest } from "../tree/model";
 import { nextId, stateOf } from "./model";
 import { PointsDialog } from "./PointsDialog";
@@ -74,7 +75,10 @@ export default function ReplicationTab({ guest, cluster, refusal }: Props) {
         >
           {jobs.data.map((row) => (
             <tr key={row.id}>
-              <th scope="row">{row.target}</th>
+              <th scope="row">
+                {row.target}
+                <Trouble of={row} />
+              </th>
               <NewestPointCell row={row} now={now} />
               <td className="kv-wide">
                 {scheduleLabels[row.schedule ?? DEFAULT_SCHEDULE] ?? (

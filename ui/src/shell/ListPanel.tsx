@@ -10,6 +10,7 @@ import { RowMenu, type RowAction } from "./Menu";
 import { Act, Panel } from "./parts";
 import { SortedTable } from "./SortedTable";
 import { headerOf, type Column } from "./Table";
+import { Trouble } from "./Trouble";
 
 /** A column, the value that it is sorted by, and its cell if that shows more than the value. */
 export type ListColumn<Row> = readonly [Column, (row: Row) => Value, ((row: Row) => ReactNode)?];
@@ -26,7 +27,16 @@ interface Props<Row> {
   actions: (row: Row) => readonly (RowAction | false)[];
 }
 
-export function ListPanel<Row>({ title, text, empty, list, nameOf, columns, add, actions }: Props<Row>) {
+export function ListPanel<Row extends object>({
+  title,
+  text,
+  empty,
+  list,
+  nameOf,
+  columns,
+  add,
+  actions,
+}: Props<Row>) {
   const t = useText();
   const drawRow = (row: Row) => (
     <tr key={nameOf(row)}>
@@ -35,6 +45,7 @@ export function ListPanel<Row>({ title, text, empty, list, nameOf, columns, add,
         return (
           <Cell key={index} scope={index === 0 ? "row" : undefined} className={headerOf(column).className}>
             {draw(row)}
+            {index === 0 && <Trouble of={row} />}
           </Cell>
         );
       })}

@@ -12,6 +12,7 @@ import { Panel } from "../shell/parts";
 import { hrefOf } from "../shell/route";
 import { SortedTable } from "../shell/SortedTable";
 import { wide } from "../shell/Table";
+import { Trouble } from "../shell/Trouble";
 import { StateText } from "../tree/icons";
 import type { Cluster } from "../tree/model";
 import { DirectoryDialog } from "./DirectoryDialog";
@@ -63,6 +64,7 @@ export function StoragesTab({ cluster }: { cluster: Cluster }) {
               <tr key={entry.storage}>
                 <th scope="row">
                   <Name name={entry.storage} cluster={cluster} />
+                  <Trouble of={entry} />
                 </th>
                 <td>
                   <State entry={entry} cluster={cluster} />

@@ -96,7 +96,7 @@ def properties(text: str) -> dict[str, str]:
 
 
 def _is_enabled(options: Mapping[str, str], name: str) -> bool:
-    return options.get(name, "0").lower() not in ("0", "no", "off", "false")
+    return property_string.flag(options.get(name), invalid=True)  # an unreadable value must not turn TLS off
 
 
 def _host(text: str) -> str:

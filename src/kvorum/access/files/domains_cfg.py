@@ -57,10 +57,7 @@ class RealmEntry:
         ``default``.
         """
         text = self.options.get(name)
-        try:
-            return default if text is None else text == "" or property_string.boolean(text)
-        except ValueError:
-            return default
+        return text == "" or property_string.flag(text, default, invalid=default)
 
     def api_options(self) -> dict[str, object]:
         """Returns the options as the API shows them, with the port as a number and the flags as booleans."""
@@ -148,6 +145,11 @@ def _without_default(realm: RealmEntry) -> RealmEntry:
     return replace(realm, options={key: value for key, value in realm.options.items() if key != "default"})
 
 
+def takes_effect(section: Section) -> bool:
+    """Returns whether a section's name is valid, and is not that of a built-in realm of another type."""
+    return bool(_NAME.fullmatch(section.id)) and BUILT_IN.keys().isdisjoint({section.id} - {section.type})
+
+
 def _effective_sections(file: SectionFile) -> dict[str, Section]:
     """Returns the sections that take effect, by realm name.
 
@@ -156,6 +158,6 @@ def _effective_sections(file: SectionFile) -> dict[str, Section]:
     """
     sections: dict[str, Section] = {}
     for section in file.sections:
-        if _NAME.fullmatch(section.id) and BUILT_IN.keys().isdisjoint({section.id} - {section.type}):
+        if takes_effect(section):
             sections.setdefault(section.id, section)
     return sections

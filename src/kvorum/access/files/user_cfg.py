@@ -29,7 +29,7 @@ from urllib.parse import unquote
 
 from kvorum.access.files import names
 from kvorum.access.files.kept_lines import KeptLine, merged
-from kvorum.core import ids
+from kvorum.core import ids, property_string
 from kvorum.core.plain_text import lines, readable, stripped, visible, with_newlines
 from kvorum.core.sections import Problem
 from kvorum.interface import ROOT
@@ -37,6 +37,8 @@ from kvorum.interface import ROOT
 FILE = "user.cfg"
 
 T = TypeVar("T")
+_COMMENT = re.compile(r":\s+#(?!.*:$)")
+"""Matches the start of a comment after a line's last colon. A field may begin with `` #`` too."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -286,6 +288,8 @@ class _Reader:
 
     def _take(self, line: str) -> tuple[_Key, ...]:
         """Parse one line and return the keys of its records. Raises ``ValueError`` if it is invalid."""
+        if comment := _COMMENT.search(line):
+            line = line[: comment.start() + 1]
         kind, *fields = line.split(":")
         if fields and not stripped(fields[-1]):
             fields.pop()
@@ -377,9 +381,7 @@ class _Fields:
 
     def flag(self, default: bool) -> bool:
         text = stripped(self._take())
-        if text not in ("", "0", "1"):
-            raise _InvalidLine(f"'{text}' is neither 0 nor 1")
-        return default if not text else text == "1"
+        return property_string.boolean(text) if text else default
 
     def rest(self) -> tuple[str, ...]:
         return tuple(self._fields[self._next :])

@@ -25,6 +25,7 @@ from kvorum.interface import (
     list_of,
     method,
 )
+from kvorum.interface.result_schema import Marked
 
 
 class AclChange(Parameters):
@@ -66,7 +67,7 @@ def _row(grant: Grant) -> AclRow:
 
 
 @method("GET", "/access/acl", permission=LoggedIn(), commands=(Command("pveum acl list"),))
-async def read_acl(ctx: Context, p: NoParameters) -> list[AclRow]:
+async def read_acl(ctx: Context, p: NoParameters) -> list[Marked[AclRow]]:
     """Get the access control list (ACL), limited to the entries that the caller may audit or change."""
     sees_all = ctx.allowed("/access", "Sys.Audit") or ctx.allowed("/access", "Permissions.Modify")
     grants = sorted(read_users(ctx.store).grants)

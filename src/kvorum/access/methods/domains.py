@@ -41,6 +41,7 @@ from kvorum.interface import (
     Work,
     method,
 )
+from kvorum.interface.result_schema import Marked
 from kvorum.store import Operation
 
 _ALLOCATE = Privilege("/access/realm", "Realm.Allocate")
@@ -91,7 +92,7 @@ RealmRow = Annotated[
 
 
 @method("GET", "/access/domains", permission=Anyone(), commands=(Command("pveum realm list"),))
-async def list_realms(ctx: Context, p: NoParameters) -> list[Domain]:
+async def list_realms(ctx: Context, p: NoParameters) -> list[Marked[Domain]]:
     """List the realms that users can log in to, with their types and labels."""
     built_in = {realm.name: realm for realm in ctx.service(Realms)}
     rows = []

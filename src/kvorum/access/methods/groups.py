@@ -11,6 +11,7 @@ from kvorum.access.changes import Draft, change, read_users
 from kvorum.access.files.names import GroupName
 from kvorum.access.methods.users import Text
 from kvorum.interface import Command, Context, LoggedIn, NoParameters, Parameters, Privilege, method
+from kvorum.interface.result_schema import Marked
 
 _ALLOCATE = Privilege("/access/groups", "Group.Allocate")
 _VIEW_PRIVILEGES = ("User.Modify", "Sys.Audit", "Group.Allocate")
@@ -35,7 +36,7 @@ class GroupRow(TypedDict):
 
 
 @method("GET", "/access/groups", permission=LoggedIn(), commands=(Command("pveum group list"),))
-async def list_groups(ctx: Context, p: NoParameters) -> list[GroupRow]:
+async def list_groups(ctx: Context, p: NoParameters) -> list[Marked[GroupRow]]:
     """List the groups that the caller may manage or audit."""
     rows = []
     for name, group in sorted(read_users(ctx.store).groups.items()):

@@ -25,6 +25,7 @@ from kvorum.interface import (
     list_of,
     method,
 )
+from kvorum.interface.result_schema import Marked
 
 _MODIFY = Privilege("/access", "Sys.Modify")
 
@@ -55,7 +56,7 @@ class RoleRow(TypedDict):
 
 
 @method("GET", "/access/roles", permission=LoggedIn(), commands=(Command("pveum role list"),))
-async def list_roles(ctx: Context, p: NoParameters) -> list[RoleRow]:
+async def list_roles(ctx: Context, p: NoParameters) -> list[Marked[RoleRow]]:
     """List all built-in and custom roles, each with its privileges."""
     roles = all_roles(read_users(ctx.store))
     return [

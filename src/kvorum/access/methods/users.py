@@ -30,6 +30,7 @@ from kvorum.interface import (
     UserPrivilege,
     method,
 )
+from kvorum.interface.result_schema import Marked
 
 Email = Annotated[str, AfterValidator(names.email), SchemaPattern(f"(?:{names.EMAIL})?")]
 
@@ -151,7 +152,7 @@ def token_row(name: str, token: Token) -> TokenRow:
 
 
 @method("GET", "/access/users", permission=LoggedIn(), protected=True, commands=(Command("pveum user list"),))
-async def list_users(ctx: Context, p: UserFilter) -> list[UserRow]:
+async def list_users(ctx: Context, p: UserFilter) -> list[Marked[UserRow]]:
     """List the users whom the caller may manage or audit. The caller is always included."""
     config, realms, factors = read_users(ctx.store), read_realms(ctx.store), read_factors(ctx.store)
     sees_all = _may_see(ctx, "/access/groups")

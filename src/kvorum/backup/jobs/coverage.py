@@ -6,8 +6,9 @@ import re
 from collections.abc import Iterable, Mapping
 
 from kvorum.backup.restore_test.isolation import is_test_vm
+from kvorum.core.property_string import flag
 from kvorum.core.sections import Section
-from kvorum.tasks.schedule import OFF, enabled
+from kvorum.tasks.schedule import enabled
 
 
 def covered(
@@ -61,7 +62,7 @@ def selections(options: Mapping[str, str]) -> int:
 
 
 def _selects_all(options: Mapping[str, str]) -> bool:
-    return "exclude" in options or options.get("all", "0") not in OFF
+    return "exclude" in options or flag(options.get("all"), invalid=False)
 
 
 def _parse_vmids(text: str) -> set[int]:

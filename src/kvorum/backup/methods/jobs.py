@@ -25,7 +25,9 @@ from kvorum.guests.config.drives import is_cloudinit
 from kvorum.guests.rights.settings import is_root
 from kvorum.interface import Boolean, Context, Fields, NoParameters, Parameters, Privilege, Schedule, method
 from kvorum.interface.formats import TextList
-from kvorum.tasks.schedule import OFF, enabled
+from kvorum.interface.result_schema import Marked
+from kvorum.store.file_checks import FileChecks
+from kvorum.tasks.schedule import enabled
 from kvorum.tasks.scheduler import FILE, change_jobs
 
 Row = dict[str, object]
@@ -135,7 +137,7 @@ class Uncovered(TypedDict):
 
 
 @method("GET", "/cluster/backup", permission=AUDIT)
-async def backup_list(ctx: Context, p: NoParameters) -> list[JobRow]:
+async def backup_list(ctx: Context, p: NoParameters) -> list[Marked[JobRow]]:
     """List the cluster's backup jobs, with their settings and the time of their next run."""
     defaults = await _defaults(ctx)
     return [_row(job, defaults) for job in backup_jobs(ctx.store).values()]
@@ -231,13 +233,13 @@ async def included_volumes(ctx: Context, p: JobId) -> Row:
 
 @method("GET", "/cluster/backup-info/not-backed-up", permission=AUDIT)
 async def not_backed_up(ctx: Context, p: NoParameters) -> list[Uncovered]:
-    """List the guests that no enabled backup job backs up."""
+    """List the guests that no enabled backup job backs up. A job that can't run does not count."""
     owner_of = owners(ctx.store.guests())
     names = {guest.vmid: guest.name for guests in read_records(ctx.store).values() for guest in guests}
     users = ctx.store.read("user.cfg")
-    covered = coverage.actually_backed_up(
-        backup_jobs(ctx.store).values(), owner_of, users.text if users else ""
-    )
+    broken = ctx.service(FileChecks).without_effect(FILE)
+    working = [job for job in backup_jobs(ctx.store).values() if job.id not in broken]
+    covered = coverage.actually_backed_up(working, owner_of, users.text if users else "")
     return [
         {"vmid": vmid, "type": "qemu", "name": names[vmid]}
         if names.get(vmid)
@@ -278,7 +280,7 @@ def _row(job: Section, defaults: Mapping[str, object]) -> Row:
         row["dumpdir"] = defaults["dumpdir"]
     for key, text in job.options.items():
         if key in _FLAGS:
-            row[key] = text not in OFF
+            row[key] = job.flag(key, invalid=False)
         else:
             row[key] = int(text) if key in _NUMBERS and text.isdigit() else text
     row |= structured(job)

@@ -155,11 +155,7 @@ def _drive_without_data(key: str, disk: Disk, resources: NodeResources) -> tuple
         return "none,media=cdrom", (
             f"{key}: the storage of '{volume}' does not exist here, so the CD drive is empty"
         )
-    reason = (
-        "it is excluded by backup=0"
-        if disk.options.get("backup") in ("0", "no", "off")
-        else "it was excluded"
-    )
+    reason = "it is excluded by backup=0" if not disk.flag("backup", True) else "it was excluded"
     return (
         "",
         f"{key}: '{disk.file}' is not in the backup ({reason}), so the VM is restored without this disk",

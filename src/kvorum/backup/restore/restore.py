@@ -29,12 +29,12 @@ from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.ids import VolumeId
 from kvorum.guests import GuestConfig, GuestError, GuestManager
 from kvorum.guests.cloudinit import CloudInit
-from kvorum.guests.cluster_files import FIREWALL_FILE
 from kvorum.guests.config import Disk
 from kvorum.guests.config.drives import free_key
 from kvorum.guests.config.references import own_volumes
 from kvorum.guests.destroy import Removal
 from kvorum.guests.disk_ids import volumes_of
+from kvorum.guests.firewall import GUEST_FILE as FIREWALL_FILE
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.lifecycle import power
 from kvorum.guests.point_in_time import storage_daemon

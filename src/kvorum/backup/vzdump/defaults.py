@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import difflib
 from pathlib import Path
 from typing import Literal, TypedDict
 
 from kvorum.core import property_string
+from kvorum.core.entry_checks import Speller
 from kvorum.core.errors import KvorumError
 from kvorum.core.options_file import OptionsFile
 from kvorum.core.plain_text import visible
@@ -92,14 +92,15 @@ def ignored_lines(text: str) -> list[str]:
     """Returns a message for each ignored line in vzdump.conf, such as a line with a misspelled option."""
     file, valid_names = OptionsFile.parse(text), BackupDefaults.__annotations__
     messages = [str(problem) for problem in file.problems]
+    line_numbers, speller = file.line_numbers, Speller()
     for name in file.values:
         if name in _NO_DEFAULTS:
-            messages.append(f"line {file.line_of(name)}: '{name}' is ignored here; pass it to vzdump instead")
+            messages.append(f"line {line_numbers[name]}: '{name}' is ignored here; pass it to vzdump instead")
         elif name not in valid_names:
-            similar = difflib.get_close_matches(name, valid_names, 1)
-            hint = f"; did you mean '{similar[0]}'?" if similar else ""
+            similar = speller.similar(name, valid_names)
+            hint = f"; did you mean '{similar}'?" if similar else ""
             hint = "; use 'prune-backups: keep-last=N'" if name == "maxfiles" else hint
-            messages.append(f"line {file.line_of(name)}: '{visible(name)}' is unknown and ignored{hint}")
+            messages.append(f"line {line_numbers[name]}: '{visible(name)}' is unknown and ignored{hint}")
     return [f"/etc/{FILE} {message}" for message in messages]
 
 

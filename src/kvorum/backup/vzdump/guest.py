@@ -20,10 +20,10 @@ from kvorum.backup.worker.jobs import Packed
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.guests import GuestConfig, GuestManager
-from kvorum.guests.cluster_files import FIREWALL_FILE
 from kvorum.guests.config import Disk
 from kvorum.guests.config.devices import render_size
 from kvorum.guests.config.drives import is_cloudinit
+from kvorum.guests.firewall import GUEST_FILE as FIREWALL_FILE
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.point_in_time import PointInTime, PointsInTime
 from kvorum.storage import Storages, prune

@@ -95,7 +95,7 @@ def known(output: str) -> bool:
 
 
 def result_warnings(entry: Entry, answer: object) -> list[str]:
-    """Returns warnings about guests, HA rules, failover and keys, to print after a command's result.
+    """Returns warnings about guests, entries of files, failover and keys, to print after a command's result.
 
     Print them on stderr. Scripts expect stdout to contain only the result, such as ``status: running``.
     """
@@ -112,8 +112,13 @@ def result_warnings(entry: Entry, answer: object) -> list[str]:
             if "kvorum-failover" in row
         ]
     if entry.program == "ha-manager":
-        return [f"Rule '{row.get('rule')}' has no effect: {row['kvorum-trouble']}" for row in with_problems]
-    if entry.program == "qm" and entry.name in ("list", "status"):
+        troubles = ((row.get("rule"), str(row["kvorum-trouble"])) for row in with_problems)
+        # An error in a file begins with the file's path. Any other text explains a conflict.
+        return [
+            text if text.startswith("ha/") else f"Rule '{rule}' has no effect: {text}"
+            for rule, text in troubles
+        ]
+    if entry.program != "qm" or entry.name in ("list", "status"):
         return [str(row["kvorum-trouble"]) for row in with_problems]
     return []
 

@@ -10,7 +10,8 @@ keys are inserted in alphabetical order.
 
 Parsing never fails. The text is split into lines at each newline. A file without any newline is split at
 carriage returns instead. Invisible characters around keys and values are ignored. A key with an empty value
-counts as not set. If a key occurs several times, the last value is used.
+counts as not set. If a key occurs several times, the last value is used. A line may end with a comment
+(see ``core/comments.py``), which is not part of the notes.
 """
 
 from __future__ import annotations
@@ -21,12 +22,13 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 from urllib.parse import quote, unquote
 
-from kvorum.core import plain_text
+from kvorum.core import comments, plain_text
 from kvorum.guests.errors import GuestConfigError
 
 _LINE = re.compile(r"[^\n]*\n|[^\n]+")
 _CR_LINE = re.compile(r"[^\r]*\r|[^\r]+")
 _KEY = re.compile(r"[a-zA-Z][a-zA-Z0-9_-]*")
+_DRIVE = re.compile(r"(?:ide|sata|scsi|virtio|efidisk|tpmstate|unused)\d+|cdrom|vmstate")
 _TITLE = re.compile(r"\[([^\[\]]*)\]?")
 _WHOLE_TITLE = re.compile(r"\[[^\[\]]+\]")
 _BREAKS = "\x7f\x85\u2028\u2029"
@@ -244,7 +246,14 @@ def _entry(line: str) -> tuple[str, str] | None:
     """Returns the key and the value of a ``key: value`` line, or ``None`` for any other line."""
     key, colon, value = line.partition(":")
     key = plain_text.stripped(key)
-    return (key, plain_text.readable(plain_text.stripped(value))) if colon and _KEY.fullmatch(key) else None
+    if not colon or not _KEY.fullmatch(key):
+        return None
+    value = plain_text.readable(plain_text.stripped(value))
+    if "#" not in value:
+        return key, value
+    # A drive begins with the name of a file, which may contain " #".
+    file, comma, rest = value.partition(",") if _DRIVE.fullmatch(key) else ("", "", value)
+    return key, file + comma + comments.split(key, rest)[0]
 
 
 def _key(line: str) -> str | None:
@@ -272,7 +281,10 @@ def _line_end(line: str) -> str:
 def _setting(key: str, value: str) -> str:
     if "\n" in value or "\r" in value:
         raise GuestConfigError(f"key '{key}': the value must be a single line")
-    return f"{key}: {value}"
+    line = f"{key}: {value}"
+    if "#" in value and (entry := _entry(line)) and entry[1].count("#") != value.count("#"):
+        raise GuestConfigError(f"key '{key}': a '#' at the start of a word would begin a comment")
+    return line
 
 
 def _rank(section: str) -> tuple[bool, bool, str]:

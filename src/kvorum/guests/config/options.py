@@ -19,7 +19,7 @@ import re
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from kvorum.core import ids, plain_text, property_string
+from kvorum.core import comments, ids, plain_text, property_string
 from kvorum.guests.config import cloud, devices, hardware
 
 Check = Callable[[str], object]
@@ -87,6 +87,20 @@ def normalize(key: str, value: str) -> str:
         return ""
     check(key, value)
     return normalizer(value)
+
+
+_EMPTY_PART = re.compile(
+    r"(?:^|,)\s*(bridge|tag|trunks|file|volume|import-from|host|mapping|ip6?)\s*=\s*(?:,|$)"
+)
+
+
+def refuse_empty_parts(key: str, value: str) -> None:
+    """Raise ``ValueError`` for a new value such as ``virtio,bridge=``, which an unset shell variable leaves.
+
+    This concerns the properties that say what a device is connected to. Others just keep their defaults.
+    """
+    if key not in comments.PROSE and (match := _EMPTY_PART.search(value)):
+        raise ValueError(f"'{match[1]}' is empty in '{value}'; give it a value, or leave it out")
 
 
 def shown(key: str, value: str) -> str | float:

@@ -24,6 +24,7 @@ from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import DeadlineExceeded, Failure, KvorumError
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.errors import GuestError
+from kvorum.guests.firewall import start_warning
 from kvorum.guests.gate import Gate, Kind, Operation, Origin, Participant
 from kvorum.guests.lifecycle import hooks, next_start, stray_qemus
 from kvorum.guests.lifecycle.hooks import Phase
@@ -195,6 +196,8 @@ class GuestManager:
             config = await next_start.applied(self.registry, self.starter.storages, config, log_line)
             if iothread_warning := ignored_iothread_warning(config):
                 log_line(iothread_warning)
+            if firewall_warning := start_warning(self.store, vmid):
+                log_line(f"WARN: {firewall_warning}")
             await hooks.run(self.starter.storages, config, Phase.PRE_START, log_line)
             config = await next_start.with_cloudinit(self.registry, self.starter.storages, config)
             async with self.stale_locks.explaining(), turn(self.store, self.starter.storages, config):

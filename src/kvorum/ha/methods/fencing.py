@@ -35,6 +35,7 @@ from kvorum.ha.model import State
 from kvorum.ha.orders import OffOrder
 from kvorum.ha.reports import require_daemons
 from kvorum.interface import Boolean, Command, Context, NodeName, NoParameters, Parameters, RootOnly, method
+from kvorum.interface.result_schema import Marked
 from kvorum.replication import off_nodes
 from kvorum.store import (
     Edit,
@@ -134,7 +135,7 @@ class Tested(TypedDict):
 
 
 @method("GET", _PATH, permission=AUDIT, commands=(Command("ha-manager fence-list", output="table"),))
-async def devices(ctx: Context, p: NoParameters) -> list[Row]:
+async def devices(ctx: Context, p: NoParameters) -> list[Marked[Row]]:
     """List the fence devices, with which HA switches lost nodes off."""
     rows = [row(s, device=s.id) for s in read_file(ctx.store, FENCING).file.sections if s.id]
     for entry in rows:

@@ -28,6 +28,7 @@ from kvorum.ha.methods.models import (
     settings,
 )
 from kvorum.interface import Boolean, Command, Context, NoParameters, Parameters, method
+from kvorum.interface.result_schema import Marked
 
 _PATH = "/cluster/ha/groups/{group}"
 _SETTINGS = ("nodes", "restricted", "nofailback", "comment")
@@ -60,7 +61,7 @@ class Change(Update, GroupPath):
 
 
 @method("GET", "/cluster/ha/groups", permission=AUDIT, commands=(Command("ha-manager groupconfig"),))
-async def groups(ctx: Context, p: NoParameters) -> list[Row]:
+async def groups(ctx: Context, p: NoParameters) -> list[Marked[Row]]:
     """List the HA groups with their nodes and settings."""
     return [_row(section) for section in read_file(ctx.store, GROUPS).file.sections if section.id]
 

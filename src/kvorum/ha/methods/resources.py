@@ -40,6 +40,7 @@ from kvorum.ha.moves import refuse_in_error
 from kvorum.ha.replica_age import schedule_warning
 from kvorum.ha.reports import daemons_run
 from kvorum.interface import Boolean, Command, Context, Fields, NoParameters, Parameters, method
+from kvorum.interface.result_schema import Marked
 from kvorum.store import Store
 from kvorum.store.node_versions import need_feature
 
@@ -131,7 +132,7 @@ async def index(ctx: Context, p: NoParameters) -> list[Row]:
 
 
 @method("GET", "/cluster/ha/resources", permission=AUDIT, commands=(Command("ha-manager config"),))
-async def resources(ctx: Context, p: Resources) -> list[ResourceRow]:
+async def resources(ctx: Context, p: Resources) -> list[Marked[ResourceRow]]:
     """List the guests that HA manages, with their requested states and other settings."""
     sections = read_file(ctx.store, RESOURCES).file.sections
     return [_row(section) for section in sections if section.id and p.type in (None, section.type)]

@@ -9,6 +9,7 @@ from typing import Annotated, Literal
 from pydantic import Field
 
 from kvorum.core.errors import Conflict, ParameterError
+from kvorum.core.features import NEGATIVE_NODE_RULES
 from kvorum.core.sections import Section
 from kvorum.ha.changes import Draft, change, read
 from kvorum.ha.config import RULES, members
@@ -32,10 +33,11 @@ from kvorum.ha.methods.models import (
 )
 from kvorum.ha.rules import group_rule
 from kvorum.interface import Boolean, Command, Context, Fields, Parameters, method, split_list
+from kvorum.store.node_versions import need_feature
 
 TROUBLE, GROUP = "kvorum-trouble", "kvorum-group"
 _PATH = "/cluster/ha/rules/{rule}"
-_SETTINGS_BY_TYPE = {"node-affinity": ("nodes", "strict"), "resource-affinity": ("affinity",)}
+_SETTINGS_BY_TYPE = {"node-affinity": ("nodes", "strict", "affinity"), "resource-affinity": ("affinity",)}
 _REQUIRED = {"node-affinity": {"nodes": "n1:2,n2"}, "resource-affinity": {"affinity": "positive"}}
 """The required settings of each rule type, with example values for error messages."""
 _SETTINGS = ("resources", "nodes", "strict", "affinity", "disable", "comment")
@@ -45,12 +47,13 @@ _NODES = (
     "preferred."
 )
 _STRICT = (
-    "For node-affinity rules: run the resources only on the rule's nodes, even if none of these nodes is "
-    "available."
+    "For node-affinity rules: follow the rule even if no node that it allows is available. The resources "
+    "then stay off."
 )
 _AFFINITY = (
     "For resource-affinity rules: keep the resources on the same node (positive), or on separate nodes "
-    "(negative)."
+    "(negative). For node-affinity rules: keep them on the rule's nodes (positive, the default), or off "
+    "these nodes (negative)."
 )
 
 _Type = Literal["node-affinity", "resource-affinity"]
@@ -153,6 +156,7 @@ async def create(ctx: Context, p: Create) -> None:
         if name not in options:
             raise ParameterError({name: f"a rule of type '{p.type}' needs a value here, such as {example}"})
     _check(ctx, p.type, options)
+    await _check_negative(ctx, p.type, options)
 
     def edit(files: Draft) -> None:
         _refuse_group(files, p.rule, "Choose another name for the rule")
@@ -171,6 +175,7 @@ async def update(ctx: Context, p: Change) -> None:
     """Change an HA rule's guests or other settings. Refused if the rule would then contradict another one."""
     options, delete = edits(p, *_SETTINGS)
     _check(ctx, p.type, options)
+    await _check_negative(ctx, p.type, options)
 
     def edit(files: Draft) -> None:
         _refuse_group(files, p.rule, "Change the group with 'ha-manager groupset {}'")
@@ -229,6 +234,12 @@ def _check(ctx: Context, type: str, options: Mapping[str, str]) -> None:
             raise ParameterError(dict.fromkeys(foreign, f"it belongs to rules of type '{other}'"))
     check_nodes(ctx.store, options)
     check_guests(ctx.store, split_list(options.get("resources", "")), "resources")
+
+
+async def _check_negative(ctx: Context, type: str, options: Mapping[str, str]) -> None:
+    """Refuse a negative node rule while an older manager could read it as a positive one."""
+    if type == "node-affinity" and options.get("affinity") == "negative":
+        await need_feature(ctx.store, NEGATIVE_NODE_RULES)
 
 
 def _resource(text: str) -> str:

@@ -141,7 +141,8 @@ def _rule(fields: Fields) -> Rule:
     fields.any("resources")
     members = frozenset(checked_sid(fields.label, str(entry)) for entry in fields.list("resources"))
     if kind == "node-affinity":
-        return NodeAffinity(name, members, _priorities(fields), fields.flag("strict"))
+        is_negative = fields.text("affinity", "positive", ("positive", "negative")) == "negative"
+        return NodeAffinity(name, members, _priorities(fields), fields.flag("strict"), is_negative)
     affinity = fields.text("affinity", choices=("positive", "negative"))
     return ResourceAffinity(name, members, affinity == "positive")
 

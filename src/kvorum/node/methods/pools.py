@@ -14,6 +14,7 @@ from kvorum.access import Pool, read_users
 from kvorum.access.files.names import PoolName
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.interface import Command, Context, Fields, LoggedIn, Parameters, Privilege, method
+from kvorum.interface.result_schema import Marked
 from kvorum.node import pools
 from kvorum.node.methods.index import may_see_storage
 from kvorum.node.pools import Row
@@ -48,7 +49,7 @@ PoolDetails = Annotated[
 
 
 @method("GET", "/pools", permission=LoggedIn(), commands=(Command("pveum pool list"),))
-async def list_pools(ctx: Context, p: PoolFilter) -> list[PoolDetails]:
+async def list_pools(ctx: Context, p: PoolFilter) -> list[Marked[PoolDetails]]:
     """List the pools that you may see, or one pool with its guests and storages."""
     if p.type is not None and p.poolid is None:
         raise ParameterError({"type": "needs 'poolid'"})

@@ -26,9 +26,10 @@ from kvorum.interface import (
     method,
 )
 from kvorum.interface.formats import TextList
+from kvorum.interface.result_schema import Marked
 from kvorum.node.methods.models import CLUSTER_AUDIT, CLUSTER_MODIFY, Row
 from kvorum.node.realm_sync import OPTIONS, TYPE
-from kvorum.tasks.schedule import OFF, enabled, next_run
+from kvorum.tasks.schedule import enabled, next_run
 from kvorum.tasks.scheduler import FILE, change_jobs, jobs_of_type, shared_runs
 
 _SYNC = AllOf(
@@ -123,7 +124,7 @@ JobRow = Annotated[
 
 
 @method("GET", "/cluster/jobs/realm-sync", permission=CLUSTER_AUDIT)
-async def list_jobs(ctx: Context, p: NoParameters) -> list[JobRow]:
+async def list_jobs(ctx: Context, p: NoParameters) -> list[Marked[JobRow]]:
     """List the jobs that sync a realm's users and groups, with their last and next run times."""
     runs = shared_runs(ctx.store)
     rows = []
@@ -190,7 +191,9 @@ async def delete_job(ctx: Context, p: JobId) -> None:
 
 
 def _row(job: Section) -> Row:
-    options = {name: text not in OFF if name in _FLAGS else text for name, text in job.options.items()}
+    options = {
+        name: job.flag(name, invalid=False) if name in _FLAGS else text for name, text in job.options.items()
+    }
     return {"id": job.id, "enabled": True, **options}
 
 

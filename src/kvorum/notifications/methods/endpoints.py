@@ -10,6 +10,7 @@ from pydantic import AfterValidator, Field
 
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.interface import Context, Fields, NoParameters, Parameters, Requirement, SchemaPattern, method
+from kvorum.interface.result_schema import Marked
 from kvorum.notifications import webhook
 from kvorum.notifications.configuration import SECRETS, Configuration, Entry, Origin
 from kvorum.notifications.methods.models import (
@@ -235,7 +236,10 @@ def _declare(kind: _Kind) -> None:
         hidden=("password", "token"),
     )
     shown_row: Any = Annotated[Row, fields]
-    read.__annotations__["return"], list_targets.__annotations__["return"] = shown_row, list[shown_row]
+    read.__annotations__["return"], list_targets.__annotations__["return"] = (
+        shown_row,
+        list[Marked[shown_row]],
+    )
     create.__annotations__["p"], change.__annotations__["p"] = kind.create, kind.change
     for verb, route, handler, permission, summary in (
         ("GET", path, list_targets, kind.list_permission, f"List the targets of the type {kind.name}."),

@@ -9,6 +9,7 @@ from pydantic import Field
 from kvorum.core import sections
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.interface import Boolean, Command, Context, Fields, NoParameters, method
+from kvorum.interface.result_schema import Marked
 from kvorum.notifications import matching
 from kvorum.notifications.configuration import MATCHER, Configuration, Origin
 from kvorum.notifications.methods.models import (
@@ -77,7 +78,7 @@ MatcherRow = Annotated[
 
 
 @method("GET", _PATH, permission=USE, protected=True, commands=(Command("pvecm notifications matchers"),))
-async def matchers(ctx: Context, p: NoParameters) -> list[MatcherRow]:
+async def matchers(ctx: Context, p: NoParameters) -> list[Marked[MatcherRow]]:
     """List the matchers, whose rules decide which targets get a notification."""
     entries = configuration(ctx.store).matchers.values()
     return [{**row(matcher), "origin": matcher.origin} for matcher in entries]

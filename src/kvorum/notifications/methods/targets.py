@@ -6,6 +6,7 @@ import asyncio
 from typing import Literal, NotRequired, TypedDict, cast
 
 from kvorum.interface import Command, Context, NoParameters, method
+from kvorum.interface.result_schema import Marked
 from kvorum.notifications.configuration import Origin
 from kvorum.notifications.methods.models import USE, Named
 from kvorum.notifications.notifier import Notifier, configuration
@@ -28,7 +29,7 @@ class TargetRow(TypedDict):
     "GET", "/cluster/notifications/targets", permission=USE, protected=True,
     commands=(Command("pvecm notifications targets"),),
 )  # fmt: skip
-async def targets(ctx: Context, p: NoParameters) -> list[TargetRow]:
+async def targets(ctx: Context, p: NoParameters) -> list[Marked[TargetRow]]:
     """List the notification targets of all types, including the built-in and disabled ones."""
     rows = []
     for target in configuration(ctx.store).targets.values():

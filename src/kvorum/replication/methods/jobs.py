@@ -25,6 +25,7 @@ from kvorum.interface import (
     Schedule,
     method,
 )
+from kvorum.interface.result_schema import Marked
 from kvorum.replication.freshness_reader import FreshnessReader
 from kvorum.replication.inventory import Inventory
 from kvorum.replication.jobs import FILE, changed, jobs, without
@@ -147,7 +148,7 @@ JobRow = Annotated[Row, Fields(JOB_FIELDS, CreateParameters)]
 
 
 @method("GET", "/cluster/replication", permission=LoggedIn(), commands=(Command("pvesr list"),))
-async def replication_jobs(ctx: Context, p: NoParameters) -> list[JobRow]:
+async def replication_jobs(ctx: Context, p: NoParameters) -> list[Marked[JobRow]]:
     """List the replication jobs of all guests that the caller may see, with their settings."""
     return [row for row in rows(ctx.store) if ctx.allowed(f"/vms/{row['guest']}", "VM.Audit")]
 
@@ -271,7 +272,7 @@ def rows(store: Store) -> list[Row]:
             continue
         row: Row = {"id": section.id, "type": section.type, "guest": int(guest), "jobnum": int(number)}
         for key, text in section.options.items():
-            row[key] = text not in ("0", "no", "off", "false") if key in _FLAGS else text
+            row[key] = section.flag(key, invalid=True) if key in _FLAGS else text
         if "rate" in section.options:
             row["rate"] = _number(section.options["rate"])
         if "points" in section.options:

@@ -28,6 +28,7 @@ from kvorum.interface import (
     Work,
     method,
 )
+from kvorum.interface.result_schema import Marked
 from kvorum.replication.boot_tests import BootTests, Result, read_results
 from kvorum.replication.freshness import NO_RUNS, Freshness
 from kvorum.replication.freshness_reader import FreshnessReader
@@ -107,7 +108,7 @@ StatusRow = Annotated[
     protected=True,
     commands=(Command("pvesr status"),),
 )
-async def node_replication(ctx: Context, p: NodeReplication) -> list[StatusRow]:
+async def node_replication(ctx: Context, p: NodeReplication) -> list[Marked[StatusRow]]:
     """List the replication jobs of a node's guests, with their runs and the state of their replicas."""
     owner_of = owners(ctx.store.guests())
     test_results = read_results(ctx.store)
@@ -127,7 +128,7 @@ async def index(ctx: Context, p: NodeJob) -> list[Row]:
 
 
 @method("GET", f"{_PATH}/{{id}}/status", permission=LoggedIn(), where=Where.NODE, protected=True)
-async def job_status(ctx: Context, p: NodeJob) -> StatusRow:
+async def job_status(ctx: Context, p: NodeJob) -> Marked[StatusRow]:
     """Get a replication job's settings, the result of its last run, and the time of its next run."""
     return _status(ctx, job_row(ctx, p.id))
 

@@ -27,6 +27,7 @@ from kvorum.interface import (
     method,
     split_list,
 )
+from kvorum.interface.result_schema import Marked
 from kvorum.storage.config import (
     API_TYPES,
     BOOLEANS,
@@ -210,7 +211,7 @@ StateRow = Annotated[
 
 
 @method("GET", "/storage", permission=LoggedIn(), protected=True)
-async def index(ctx: Context, p: IndexParameters) -> list[EntryRow]:
+async def index(ctx: Context, p: IndexParameters) -> list[Marked[EntryRow]]:
     """List the cluster's storages that the caller may see, with their settings."""
     entries = ctx.service(Storages).config().entries
     return [_row(ctx, e) for e in entries if (p.type is None or e.type == p.type) and is_visible(ctx, e.id)]

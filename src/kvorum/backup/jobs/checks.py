@@ -1,0 +1,99 @@
+"""Finds the errors in jobs.cfg, and reports the jobs in vzdump.cron, which Kvorum does not run. No I/O."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Iterator
+from dataclasses import replace
+
+from kvorum.access.checks import SYNC_JOB
+from kvorum.backup.jobs import JOB_TYPE, coverage
+from kvorum.backup.methods.jobs import JobParameters
+from kvorum.backup.methods.options import CHOOSE_GUESTS, BackupParameters
+from kvorum.core.calendar_event import CalendarEvent
+from kvorum.core.entry_checks import EntryType, Key, Known, Named, check_sections, missing, words
+from kvorum.core.plain_text import lines, stripped, visible
+from kvorum.core.sections import Problem, Section, SectionFile
+from kvorum.interface.file_entries import keys_of
+
+CRON_FILE = "vzdump.cron"
+_DAYS = ("sun", "mon", "tue", "wed", "thu", "fri", "sat", "sun")
+
+
+def _whole(job: Section, known: Known) -> Iterator[Problem]:
+    options = job.options
+    if "schedule" not in options:
+        example = " ".join(options[key] for key in ("dow", "starttime") if key in options) or "sat 02:00"
+        cause = f"the job has no 'schedule', so it never runs; write 'schedule {example}'"
+        yield Problem(job.line, visible(cause), fatal=True)
+    if coverage.selections(options) != 1:
+        yield Problem(job.line, CHOOSE_GUESTS, fatal=True)
+    for key in ("vmid", "exclude"):  # the job still backs up the other guests
+        vmids = filter(str.isdecimal, words(options.get(key, "")))
+        yield from missing(job.line_of(key), key, Named.GUEST, vmids, known)
+
+
+def _job_type() -> EntryType:
+    # A run validates all options of vzdump, and does not start if one is invalid.
+    keys = keys_of(JobParameters) | keys_of(BackupParameters, vital=True)
+    for key, kind in (("node", Named.NODE), ("pool", Named.POOL), ("storage", Named.BACKUP_STORAGE)):
+        keys[key] = replace(keys[key], names=kind)
+    keys["enabled"] = replace(keys["enabled"], vital=True)
+    keys["exclude-path"] = Key(repeated=True)
+    keys["schedule"] = Key(CalendarEvent.parse, vital=True)
+    return EntryType(keys, _whole)
+
+
+_TYPES = {JOB_TYPE: _job_type(), "realm-sync": SYNC_JOB}
+
+
+def problems(text: str, known: Known) -> list[Problem]:
+    """Returns the errors in jobs.cfg."""
+    return check_sections(SectionFile.parse(text), _TYPES, known)
+
+
+def cron_problems(text: str, known: Known) -> Iterator[Problem]:
+    """Yields each job of vzdump.cron, with the command that creates it in jobs.cfg."""
+    for number, line in enumerate(map(stripped, lines(text)), 1):
+        if line and not line.startswith("#") and not re.match(r"\w+\s*=", line):
+            cause = f"Kvorum does not run this file; create the job with: {_command(line)}"
+            yield Problem(number, visible(f"{cause}; then delete the line"), fatal=True)
+
+
+def _command(line: str) -> str:
+    """Converts a line such as ``0 2 * * 6 root vzdump 100 --storage nas`` to a command."""
+    try:
+        parts = shlex.split(line[:4096], comments=True)
+    except ValueError:
+        parts = []
+    start = next((n for n, word in enumerate(parts) if word.rpartition("/")[2] == "vzdump"), len(parts))
+    arguments = parts[start + 1 :]
+    arguments = arguments[
+        : next((n for n, word in enumerate(arguments) if re.match(r"\d?[>|&;]", word)), None)
+    ]
+    count = next((n for n, word in enumerate(arguments) if word.startswith("-")), len(arguments))
+    guests = ["--vmid", ",".join(arguments[:count])] if count else []
+    schedule = _schedule(parts[: start - 1]) or "SCHEDULE"
+    return shlex.join(
+        ["pvesh", "create", "/cluster/backup", "--schedule", schedule, *guests, *arguments[count:]]
+    )
+
+
+def _schedule(fields: list[str]) -> str:
+    """Converts cron's five fields to a calendar event. Returns "" if no event means the same."""
+    if len(fields) != 5 or any("/" in field and not field.startswith("*/") for field in fields):
+        return ""
+    minute, hour, day, month, weekdays = (field.replace("-", "..") for field in fields)
+    # Given both kinds of days, cron runs on either, and a calendar event only on days that match both.
+    if ("*" not in (day, weekdays)) or "/" in day + month + weekdays:
+        return ""
+    weekdays = re.sub("[0-7]", lambda digit: _DAYS[int(digit[0])], weekdays)
+    date = "" if day == month == "*" else f"*-{month}-{day}"
+    time = f"{hour.zfill(2) if hour.isdigit() else hour}:{minute.zfill(2) if minute.isdigit() else minute}"
+    schedule = " ".join(filter(None, (weekdays.strip("*"), date, time)))
+    try:
+        CalendarEvent.parse(schedule)
+    except ValueError:
+        return ""
+    return schedule

@@ -1,0 +1,192 @@
+"""Checks the entries of a hand-edited file against their declared keys and the rest of the cluster. No I/O.
+
+    JOB = EntryType({"schedule": Key(CalendarEvent.parse, required=True), "node": Key(names=Named.NODE)})
+    problems = check_sections(SectionFile.parse(text), {"vzdump": JOB}, known)
+
+``store/cluster_files.py`` says where the problems are shown. The work grows linearly with the file.
+"""
+
+from __future__ import annotations
+
+import difflib
+import enum
+import re
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from dataclasses import dataclass, field, replace
+from typing import Protocol
+
+from kvorum.core import comments, property_string
+from kvorum.core.features import TOLERANT_FILES, Feature
+from kvorum.core.plain_text import indented, key_and_value, visible
+from kvorum.core.sections import Problem, Section, SectionFile, duplicate_problem
+
+SUGGESTIONS = 20
+"""How many unknown names in one file are compared with the known names. Each comparison is slow."""
+
+
+class Named(enum.StrEnum):
+    """The kinds of objects that an entry can name. The values appear in messages."""
+
+    NODE = "node"
+    GUEST = "VM"
+    STORAGE = "storage"
+    BACKUP_STORAGE = "storage for backups"
+    POOL = "pool"
+    USER = "user"
+    REALM = "realm"
+    HA_GROUP = "HA group"
+    HA_RESOURCE = "HA resource"
+    TARGET = "target"
+
+
+class Known(Protocol):
+    """Answers a check's questions about the rest of the cluster."""
+
+    def names(self, kind: Named) -> Collection[str]:
+        """Returns the names of all objects of one kind."""
+
+    def text(self, path: str) -> str:
+        """Returns the text of another file in /etc/pve, or "" if it does not exist."""
+
+    def lacking(self, feature: Feature) -> tuple[str, ...]:
+        """Returns the nodes that are known to run a version without this feature."""
+
+
+def words(text: str) -> list[str]:
+    """Returns the items of a list, which are separated by commas, semicolons or blanks."""
+    return re.findall(r"[^,;\s]+", text)
+
+
+def one_of(*choices: str) -> Callable[[str], str]:
+    """Returns a ``Key.parse`` that accepts only these words."""
+
+    def parse(text: str) -> str:
+        if text not in choices:
+            raise ValueError(f"'{text}' is not one of {', '.join(choices)}")
+        return text
+
+    return parse
+
+
+@dataclass(frozen=True, slots=True)
+class Key:
+    """Declares an option of an entry."""
+
+    parse: Callable[[str], object] = str
+    """Raises ``ValueError`` with a sentence for an invalid value."""
+    names: Named | None = None
+    """The kind of object that the value names."""
+    required: bool = False
+    vital: bool = False
+    """Whether a wrong value leaves the whole entry without effect. A required key is always vital."""
+    repeated: bool = False
+
+
+FLAG = Key(property_string.boolean)
+
+
+@dataclass(frozen=True, slots=True)
+class EntryType:
+    """Declares a type of section."""
+
+    keys: Mapping[str, Key] = field(default_factory=dict)
+    whole: Callable[[Section, Known], Iterable[Problem]] = lambda section, known: ()
+    """Returns the errors that concern several options, or the entry's name."""
+
+
+class Speller:
+    """Suggests known names for unknown ones, at most ``SUGGESTIONS`` times."""
+
+    def __init__(self) -> None:
+        self._left = SUGGESTIONS
+
+    def similar(self, word: str, known: Collection[str]) -> str:
+        """Returns the known name that is most like ``word``, or ""."""
+        self._left -= 1
+        if self._left < 0:
+            return ""
+        return next(iter(difflib.get_close_matches(word[:40].lower(), known, 1)), "")
+
+    def advice(self, word: str, known: Collection[str]) -> str:
+        """Returns the end of a message about an unknown name."""
+        if similar := self.similar(word, known):
+            return f"write '{similar}'"
+        return f"known: {', '.join(known)}" if len(known) <= 10 else "remove it"
+
+
+def missing(line: int, key: str, kind: Named, names: Iterable[str], known: Known) -> Iterator[Problem]:
+    """Yields a problem for each of ``names`` that does not exist."""
+    for name in names:
+        if name not in known.names(kind):
+            yield Problem(line, visible(f"{key}: there is no {kind} '{name}'"))
+
+
+def check_sections(file: SectionFile, types: Mapping[str, EntryType], known: Known) -> list[Problem]:
+    """Returns all errors in a section file, in the order of their lines."""
+    problems, first_lines, speller = list(file.problems), dict[str, int](), Speller()
+    for section in file.sections:
+        if not section.id:
+            problems.append(replace(section.problems[0], fatal=True))
+        elif (type := types.get(section.type)) is None:
+            cause = f"'{section.type}' is not a type of entry; {speller.advice(section.type, types)}"
+            problems.append(Problem(section.line, visible(cause), fatal=True))
+        elif (first := first_lines.setdefault(section.id, section.line)) != section.line:
+            problems.append(replace(duplicate_problem(section, first), entry=section.id))
+        else:
+            found = (*_options(section, type, known, speller), *type.whole(section, known))
+            problems += (replace(each, entry=section.id) for each in (*found, *check_layout(section, known)))
+    return sorted(problems, key=lambda problem: problem.line)
+
+
+def check_layout(section: Section, known: Known) -> Iterator[Problem]:
+    """Yields the lines that probably don't mean what they seem to, here or on an older node."""
+    old_nodes = known.lacking(TOLERANT_FILES)
+    for number, key, value in section.entries():
+        if cause := comments.doubt(key, value):
+            yield Problem(number, cause)
+    for number, line in enumerate(section.body, section.line) if old_nodes else ():
+        key, written = key_and_value(line)
+        if not key or key.startswith("#"):
+            continue
+        is_capital = written.lower() in property_string.NO and written not in property_string.NO
+        if is_capital or comments.split(key, written)[1] or (number == section.line and indented(line)):
+            advice = "write 1 or 0, start an entry without blanks, and give comments their own lines"
+            yield Problem(
+                number, f"the older Kvorum on {', '.join(old_nodes)} may misread this line; {advice}"
+            )
+
+
+def _options(section: Section, type: EntryType, known: Known, speller: Speller) -> Iterator[Problem]:
+    repeated = {
+        number for number, key, _ in section.entries() if key in type.keys and type.keys[key].repeated
+    }
+    yield from (
+        each for each in section.problems if not (each.line in repeated and "set twice" in each.cause)
+    )
+    for number, name, value in section.entries():
+        if (key := type.keys.get(name)) is None:
+            yield Problem(number, unknown_key(name, type.keys, speller))
+        elif value and (key.repeated or number == section.line_of(name)):
+            for problem in _value(number, name, value, key, known):
+                yield replace(problem, fatal=key.vital or key.required)
+    for name, key in type.keys.items():
+        if key.required and name not in section.options:
+            yield Problem(section.line, f"{name}: it is missing or empty", fatal=True)
+
+
+def unknown_key(name: str, keys: Collection[str], speller: Speller) -> str:
+    """Returns the message for an unknown key. It leaves out the value, which may be a secret."""
+    word = re.split("[=:]", name)[0]
+    if word != name and word in keys:
+        return f"'{word}' is ignored; write a blank between the key and its value"
+    return visible(f"{word}: it is unknown and ignored; {speller.advice(word, keys)}")
+
+
+def _value(line: int, name: str, value: str, key: Key, known: Known) -> Iterator[Problem]:
+    try:
+        key.parse(value)
+    except ValueError as error:
+        yield Problem(line, visible(f"{name}: {error}"))
+    else:
+        if key.names is not None:
+            yield from missing(line, name, key.names, [value], known)

@@ -1,0 +1,81 @@
+"""Finds the errors in notifications.cfg and in the file with its secrets. Does no I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from dataclasses import replace
+
+from kvorum.core.entry_checks import EntryType, Key, Known, Named, check_sections, missing
+from kvorum.core.sections import Problem, Section, SectionFile
+from kvorum.interface import Parameters
+from kvorum.interface.file_entries import keys_of
+from kvorum.notifications import configuration
+from kvorum.notifications.configuration import LISTS, MATCHER, SECRETS, Configuration
+from kvorum.notifications.methods.endpoints import Gotify, Sendmail, Smtp, Webhook
+from kvorum.notifications.methods.matchers import Matcher
+
+
+def _needs_recipient(target: Section, known: Known) -> Iterator[Problem]:
+    if not target.options.keys() & {"mailto", "mailto-user"}:
+        yield Problem(target.line, "the target has no recipient; write 'mailto ADDRESS'", fatal=True)
+
+
+def _needs_target(matcher: Section, known: Known) -> Iterator[Problem]:
+    """A matcher that was emptied on purpose has no ``target``, so only a name that is wrong counts."""
+    names = matcher.values("target")
+    is_useless = not any(name in known.names(Named.TARGET) for name in names)
+    for line, key, name in matcher.entries():
+        if key == "target" and name:
+            yield from (replace(p, fatal=is_useless) for p in missing(line, key, Named.TARGET, [name], known))
+
+
+def _keys(model: type[Parameters], secret: str = "") -> dict[str, Key]:
+    required = {field.alias or name for name, field in model.model_fields.items() if field.is_required()}
+    keys = {
+        name: replace(key, required=name in required, repeated=name in LISTS)
+        for name, key in keys_of(model, ("name", secret)).items()
+    }
+    if "mailto-user" in keys:
+        keys["mailto-user"] = replace(keys["mailto-user"], names=Named.USER)
+    # The senders accept more than the API: capital letters, and text that is not in Base64.
+    for name in keys.keys() & {"method", "mode"} if model is not Matcher else ():
+        keys[name] = replace(keys[name], parse=_ignoring_case(keys[name].parse))
+    for name in keys.keys() & {"body", "header"}:
+        keys[name] = replace(keys[name], parse=str)
+    return keys | {"origin": Key()}
+
+
+def _ignoring_case(parse: Callable[[str], object]) -> Callable[[str], object]:
+    return lambda text: parse(text.lower())
+
+
+_TYPES = {
+    MATCHER: EntryType(_keys(Matcher), _needs_target),
+    "sendmail": EntryType(_keys(Sendmail), _needs_recipient),
+    "smtp": EntryType(_keys(Smtp, SECRETS["smtp"]), _needs_recipient),
+    "gotify": EntryType(_keys(Gotify, SECRETS["gotify"])),
+    "webhook": EntryType(_keys(Webhook, SECRETS["webhook"])),
+}
+_PRIVATE_TYPES = {type: EntryType({key: Key(repeated=key in LISTS)}) for type, key in SECRETS.items()}
+
+
+def problems(text: str, known: Known) -> list[Problem]:
+    """Returns the errors in notifications.cfg."""
+    return check_sections(SectionFile.parse(text), _TYPES, known)
+
+
+def private_problems(text: str, known: Known) -> Iterator[Problem]:
+    """Yields the errors in priv/notifications.cfg. They quote nothing, because any word may be secret."""
+    file, targets = SectionFile.parse(text), Configuration.parse(known.text(configuration.FILE)).targets
+    for line in dict.fromkeys(problem.line for problem in check_sections(file, _PRIVATE_TYPES, known)):
+        yield Problem(line, "write 'TYPE: NAME', and below it a tab, the secret's key and its value")
+    for section in file.sections:
+        if section.type in SECRETS and (
+            section.id not in targets or targets[section.id].type != section.type
+        ):
+            yield Problem(section.line, f"{configuration.FILE} has no target of this type and name")
+
+
+def target_names(text: str | None) -> list[str]:
+    """Returns the targets that notifications.cfg defines, including the built-in one."""
+    return list(Configuration.parse(text or "").targets)

@@ -1,0 +1,122 @@
+"""Runs the ``check`` of declared files against the rest of the store, and caches the results.
+
+    for problem in FileChecks(store, files).problems("jobs.cfg"):
+        log.warning("jobs.cfg %s", problem)
+
+A result is reused until the file changes, or until one of the check's questions gets another answer. So an
+error also appears and vanishes when a node, a guest or another file changes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Hashable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import TypeVar, cast
+
+from kvorum.core.entry_checks import Named
+from kvorum.core.features import Feature
+from kvorum.core.memo import MemoEach
+from kvorum.core.plain_text import lines, readable, stripped
+from kvorum.core.sections import Problem
+from kvorum.store.api import File, Store
+from kvorum.store.cluster_files import ClusterFiles
+from kvorum.store.node_versions import node_versions
+
+SHOWN = 20
+"""The most errors of one file that are logged or listed."""
+
+T = TypeVar("T")
+
+
+def shown(problems: Sequence[Problem]) -> list[Problem]:
+    """Returns the first ``SHOWN`` problems, and one more that counts the rest."""
+    rest = problems[SHOWN:]
+    count = [Problem(first.line, f"{len(rest)} more errors follow, from this line on") for first in rest[:1]]
+    return [*problems[:SHOWN], *count]
+
+
+class _Questions:
+    """Implements ``Known``, and records each question with its answer."""
+
+    def __init__(self, store: Store, names: Callable[[Named], Collection[str]]) -> None:
+        self._store, self._names = store, names
+        self._asked: dict[Hashable, tuple[Callable[[], object], object]] = {}
+
+    def names(self, kind: Named) -> Collection[str]:
+        return self._ask(("names", kind), lambda: self._names(kind))
+
+    def text(self, path: str) -> str:
+        return self._ask(("text", path), lambda: file.text if (file := self._store.read(path)) else "")
+
+    def lacking(self, feature: Feature) -> tuple[str, ...]:
+        def find() -> tuple[str, ...]:
+            nodes = ((each.node, each.advertised) for each in node_versions(self._store).nodes)
+            return tuple(n for n, has in nodes if has.version and feature.name not in (has.features or ()))
+
+        return self._ask(feature, find)
+
+    def are_current(self) -> bool:
+        """Returns whether all questions still have the same answers."""
+        return all(find() == answer for find, answer in self._asked.values())
+
+    def _ask(self, question: Hashable, find: Callable[[], T]) -> T:
+        if question not in self._asked:
+            self._asked[question] = find, find()
+        return cast(T, self._asked[question][1])
+
+
+@dataclass(frozen=True, slots=True)
+class _Result:
+    file: File
+    questions: _Questions
+    problems: tuple[Problem, ...]
+
+
+class FileChecks:
+    """Finds the errors in the files that people edit."""
+
+    def __init__(self, store: Store, files: ClusterFiles) -> None:
+        self.files, self._store = files, store
+        self._results: dict[str, _Result] = {}
+        self._definers = {kind: file for file in files.declared for kind in file.defines}
+        self._defined: MemoEach[Named, File | None, frozenset[str]] = MemoEach(
+            lambda kind, file: frozenset(self._definers[kind].defines[kind](file.text if file else None))
+        )
+
+    def problems(self, path: str) -> tuple[Problem, ...]:
+        """Returns the errors in a file, in the order of their lines. A missing file has none."""
+        file, last = self._store.read(path), self._results.get(path)
+        if last is not None and last.file == file and last.questions.are_current():
+            return last.problems
+        if file is None or (declared := self.files.find(path)) is None or declared.check is None:
+            self._results.pop(path, None)
+            return ()
+        questions, text = _Questions(self._store, self._names), file.text
+        found = [
+            Problem(number, "a carriage return does not end a line; save the file with newlines")
+            for number, line in enumerate(lines(text), 1)
+            if "\r" in stripped(line)
+        ]
+        found += (replace(each, cause=readable(each.cause)) for each in declared.check(text, questions))
+        self._results[path] = _Result(file, questions, tuple(sorted(found, key=lambda each: each.line)))
+        return self._results[path].problems
+
+    def without_effect(self, path: str) -> set[str]:
+        """Returns the names of a file's entries that an error leaves without effect."""
+        return {problem.entry for problem in self.problems(path) if problem.fatal}
+
+    def of_this_node(self) -> Mapping[str, tuple[Problem, ...]]:
+        """Returns the errors by path, in the cluster's files and those of this node and its guests."""
+        paths = self.files.checked_paths(self._store)
+        for path in self._results.keys() - set(paths):
+            del self._results[path]
+        return {path: problems for path in paths if (problems := self.problems(path))}
+
+    def _names(self, kind: Named) -> Collection[str]:
+        if kind is Named.NODE:
+            return frozenset((self._store.node, *self._store.membership.nodes))
+        if kind is Named.GUEST:
+            return frozenset(
+                path.rpartition("/")[2].partition(".")[0] for path in self._store.guests().values()
+            )
+        return self._defined.of(kind, self._store.read(self._definers[kind].path))

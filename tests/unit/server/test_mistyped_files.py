@@ -1,0 +1,364 @@
+"""Tests that a mistyped line of any hand-edited file either works as it was meant, or is reported.
+
+Each file with a ``check`` needs a sample here, and a function that reads it as the product does.
+"""
+
+from __future__ import annotations
+
+import os
+import random
+import re
+import sys
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import astuple, replace
+from functools import partial
+
+import pytest
+
+from kvorum.access.directory.settings import Directory
+from kvorum.access.files.domains_cfg import RealmConfig
+from kvorum.access.files.user_cfg import UserConfig
+from kvorum.backup.jobs import backup_jobs, coverage
+from kvorum.backup.vzdump.defaults import ignored_lines
+from kvorum.core import comments, property_string
+from kvorum.core.errors import KvorumError, ParameterError
+from kvorum.core.features import Advertised, own_advertised, render_version_file, version_file_path
+from kvorum.core.options_file import OptionsFile
+from kvorum.core.sections import SectionFile
+from kvorum.guests import GuestConfig, firewall
+from kvorum.guests.config.document import Document
+from kvorum.ha import config as ha
+from kvorum.interface.result_schema import TROUBLE, result_schema
+from kvorum.notifications.configuration import Configuration
+from kvorum.replication.jobs import jobs
+from kvorum.server import packages
+from kvorum.server.cluster_files import CLUSTER_FILES
+from kvorum.storage.config import StorageConfig
+from kvorum.store import Edit, Member, Membership, Store
+from kvorum.store.file_checks import FileChecks
+from kvorum.store.memory import MemoryStore
+from kvorum.tasks.schedule import enabled
+from kvorum.tasks.scheduler import jobs_of_type
+
+SEED = int(os.environ.get("KVORUM_SEED", "37"))
+GUEST = "nodes/{node}/qemu-server/{vmid}.conf"
+SAMPLES = {
+    "storage.cfg": "dir: local\n\tpath /var/lib/vz\n\tcontent images,backup\n\tshared 0\n\n"
+    "nfs: nas\n\tserver 192.0.2.5\n\texport /tank\n\tcontent backup\n\tnodes alpha,bravo\n\tdisable 1\n"
+    "\tprune-backups keep-last=3\n",
+    "datacenter.cfg": "keyboard: de\nmax_workers: 4\nmigration: type=secure\ncrs: ha-rebalance-on-start=1\n",
+    "nodes/{node}/config": "startall-onboot-delay: 30\nwakeonlan: 02:00:5E:00:53:01\n",
+    "replication.cfg": "local: 100-0\n\ttarget bravo\n\tsource alpha\n\tschedule mon 02:00\n\trate 10\n"
+    "\tdisable 0\n\nlocal: 101-0\n\ttarget bravo\n\tdisable 1\n\tpoints 3\n\tcomment rack #2\n",
+    "jobs.cfg": "vzdump: nightly\n\tschedule sat 02:00\n\tvmid 100,101\n\tstorage local\n\tnode alpha\n"
+    "\tenabled 0\n\tmode snapshot\n\nvzdump: rest\n\tschedule daily\n\tall 1\n\texclude 100\n\tenabled 1\n"
+    "\tprune-backups keep-last=2\n\nvzdump: sites\n\tschedule daily\n\tpool web\n\tall 0\n\n"
+    "realm-sync: people\n\trealm corp\n\tschedule hourly\n\tscope both\n\tenable-new 0\n",
+    "vzdump.cron": "0 2 * * * root vzdump 100 --storage local\n",
+    "user.cfg": "user:eva@pve:0:0::::::\ntoken:eva@pve!ci:0:1::\ngroup:admins:eva@pve::\n"
+    "pool:web::100,101:local:\nrole:Starter:VM.PowerMgmt:\nacl:1:/:@admins:Starter:\n"
+    "acl:0:/:eva@pve:PVEAuditor:\n",
+    "domains.cfg": "pve: pve\n\tdefault 1\n\nldap: corp\n\tserver1 192.0.2.7\n\tbase_dn dc=example\n"
+    "\tuser_attr uid\n\tmode ldaps\n\tverify 1\n\tcase-sensitive 0\n\tport 636\n",
+    GUEST: "memory: 2048\nonboot: 0\nprotection: 1\nscsi0: local:100/vm-100-disk-0.qcow2,backup=0\n"
+    "net0: virtio=BC:24:11:00:00:01,link_down=1\nostype: win11\n",
+    "firewall/cluster.fw": "[OPTIONS]\nenable: 1\n",
+    "firewall/{vmid}.fw": "[OPTIONS]\nenable: 1\n",
+    "nodes/{node}/host.fw": "[OPTIONS]\nenable: 1\n",
+    "ha/resources.cfg": "vm: 100\n\tstate stopped\n\tfailback 0\n\nvm: 101\n\tgroup fast\n\tmax_restart 3\n",
+    "ha/rules.cfg": "node-affinity: away\n\tresources vm:100\n\tnodes bravo\n\taffinity negative\n"
+    "\tstrict 1\n\nresource-affinity: apart\n\tresources vm:100,vm:101\n\taffinity negative\n\tdisable 1\n",
+    "ha/groups.cfg": "group: fast\n\tnodes alpha:2,bravo:1\n\trestricted 1\n\tnofailback 0\n",
+    "ha/fence.cfg": "device: pdu\n\tnode alpha\n\tagent fence_apc\n\tlevel 2\n\trequired 0\n",
+    "notifications.cfg": "smtp: relay\n\tserver 192.0.2.9\n\tfrom-address a@example.com\n"
+    "\tmailto-user eva@pve\n\tmode starttls\n\tdisable 0\n\nmatcher: default-matcher\n\ttarget relay\n"
+    "\ttarget mail-to-root\n\tmatch-severity error,warning\n\tmode any\n\tinvert-match 0\n",
+    "priv/notifications.cfg": "smtp: relay\n\tpassword hunter2 #3\n",
+}
+ALWAYS_REPORTED = ("vzdump.cron", "firewall/cluster.fw", "firewall/{vmid}.fw", "nodes/{node}/host.fw")
+NOT_CHECKED = """
+corosync.conf priv/known_hosts priv/authorized_keys
+authkey.pub authkey.pub.old backup-state.json disk-ids/{vmid} ha/crm_commands ha/failover/{vmid}
+ha/fence/{node} ha/off/{node}
+ha/manager_status job-runs.json link-change.json notification-state.json pve-root-ca.pem pve-www.key
+removed-nodes.json renamed-nodes.json replicated/{vmid} sessions.json
+"""
+"""The store itself checks corosync.conf, and SSH its own files. Only Kvorum writes the others."""
+OPEN_VALUES = frozenset({"agent", "from-address", "server", "server1", "user_attr", "wakeonlan"})
+"""The options that name something outside the cluster. No check can know that such a name is mistyped."""
+
+_LINE = re.compile(r"(?P<indent>\s*)(?P<key>[\w-]+)(?P<separator>:? |:)(?P<value>.*)")
+_SPELLINGS = {"0": ("False", "NO", "Off"), "1": ("True", "YES", "On")}
+
+
+def path_of(template: str) -> str:
+    return template.format(node="alpha", vmid=100)
+
+
+def _options(options: Mapping[str, str]) -> dict[str, object]:
+    def plain(value: str) -> str:
+        return {**dict.fromkeys(property_string.YES, "1"), **dict.fromkeys(property_string.NO, "0")}.get(
+            value.lower(), value
+        )
+
+    options = {key: value.lower() if key == "schedule" else value for key, value in options.items()}
+    return {key: [plain(part) for part in re.split("[,=]", value)] for key, value in options.items()}
+
+
+def _jobs(store: Store, text: str) -> object:
+    every = {**backup_jobs(store), **jobs_of_type(store, "realm-sync")}
+    owners, users = {100: "alpha", 101: "alpha"}, Edit(store).text("user.cfg")
+    return {
+        id: (job.type, _options(job.options), enabled(job), coverage.covered([job], owners, users))
+        for id, job in every.items()
+    }
+
+
+def _users(store: Store, text: str) -> object:
+    config = UserConfig.parse(text)
+    tables = (config.users, config.groups, config.pools, config.roles)
+    return config.grants, [
+        {name: replace(each, extra=()) for name, each in table.items()} for table in tables
+    ]
+
+
+def _realms(store: Store, text: str) -> object:
+    realms = RealmConfig.parse(text).realms
+    return {name: (each.type, each.api_options()) for name, each in realms.items()}, Directory.of(
+        realms["corp"]
+    )
+
+
+def _notifications(store: Store, text: str) -> object:
+    config = Configuration.parse(
+        *(Edit(store).text(f"{folder}notifications.cfg") for folder in ("", "priv/"))
+    )
+    return {
+        name: (
+            entry.type,
+            entry.disabled,
+            entry.all("target"),
+            entry.secrets(),
+            {key: str(value).lower() for key, value in _options(entry.section.options).items()},
+        )
+        for name, entry in (config.targets | config.matchers).items()
+    }
+
+
+def _ha(read: Callable[[ha.HaFile], ha.Found[object]], path: str, store: Store, text: str) -> object:
+    return read(ha.HaFile.parse(path, text)).entries
+
+
+MEANINGS: Mapping[str, Callable[[Store, str], object]] = {
+    "storage.cfg": lambda store, text: [
+        (each.type, each.id, each.disabled, each.shared, _options(each.options))
+        for each in StorageConfig.parse(text).entries
+    ],
+    "datacenter.cfg": lambda store, text: _options(OptionsFile.parse(text).values),
+    "nodes/{node}/config": lambda store, text: OptionsFile.parse(text).values,
+    "replication.cfg": lambda store, text: [astuple(job) for job in jobs(store).values()],
+    "jobs.cfg": _jobs,
+    "user.cfg": _users,
+    "domains.cfg": _realms,
+    GUEST: lambda store, text: GuestConfig.parse(100, text).settings,
+    "ha/resources.cfg": partial(_ha, ha.resources, ha.RESOURCES),
+    "ha/rules.cfg": partial(_ha, ha.rules, ha.RULES),
+    "ha/groups.cfg": partial(_ha, ha.groups, ha.GROUPS),
+    "ha/fence.cfg": partial(_ha, ha.fence_devices, ha.FENCING),
+    "notifications.cfg": _notifications,
+    "priv/notifications.cfg": _notifications,
+}
+
+
+def misspelt(word: str, rng: random.Random) -> str:
+    at = rng.randrange(1, len(word)) if len(word) > 1 else 0
+    return rng.choice((word[:at] + word[at + 1 :], word[:at] + word[at] + word[at:], f"{word}z"))
+
+
+def tolerated(line: str) -> Iterator[str]:
+    """Yields the spellings of a line that must work without a report."""
+    if (match := _LINE.fullmatch(line)) is None:
+        return
+    if match["key"] not in comments.PROSE | comments.NAMES:
+        yield from (f"{line} # bravo first", f"{line}\t#0")
+    for flag in re.finditer(r"(?<=[ =])[01]$|^(?:user:[^:]*:|acl:)[01]", line):
+        for spelling in _SPELLINGS[flag[0][-1]]:
+            yield line[: flag.end() - 1] + spelling + line[flag.end() :]
+
+
+def mistyped(line: str, rng: random.Random) -> Iterator[str]:
+    """Yields the ways in which people mistype a line."""
+    if (match := _LINE.fullmatch(line)) is None:
+        return
+    indent, key, separator, value = match.groups()
+    yield line.lstrip() if indent else f"  {line}"
+    for other in (key.upper(), key.capitalize(), misspelt(key, rng), key.replace("-", "_"), f'"{key}"'):
+        yield f"{indent}{other}{separator}{value}"
+    for other in ("=", " = ", ": ", ":", " ", "\t"):
+        yield f"{indent}{key}{other}{value}"
+    start = f"{indent}{key}{separator}"
+    if key not in comments.PROSE:
+        yield f"{line} # note"
+    is_name = (
+        not indent and separator == ": " and key in ("dir", "nfs", "vzdump", "realm-sync", "ldap", "smtp")
+    )
+    is_name |= key in ("matcher", "node-affinity", "resource-affinity", "device") or line == "group: fast"
+    if is_name or key in comments.PROSE | comments.NAMES | OPEN_VALUES:
+        return
+    yield from (
+        start + other for other in (f'"{value}"', f"'{value}'", f"{value} ; note", f"{value} // note")
+    )
+    if value in _SPELLINGS:
+        yield from (start + other for other in ("flase", "ture", "y", "n", "disabled"))
+    for word in re.finditer(r"[A-Za-z][A-Za-z_]+|\b10[01]\b", value):
+        if separator == ":" and key != "acl" and ":" not in value[: word.start()]:
+            continue  # another name for a new user, group, pool or role
+        if key in ("scsi0", "net0") and re.match(r"vm|disk|qcow|BC|100", word[0]):
+            continue  # another file, or another MAC address
+        for other in ("109",) if word[0].isdigit() else (word[0].upper(), misspelt(word[0], rng)):
+            yield start + value[: word.start()] + other + value[word.end() :]
+
+
+@pytest.fixture
+async def store() -> MemoryStore:
+    members = tuple(Member(name, number, "", True) for number, name in enumerate(("alpha", "bravo"), 1))
+    store = MemoryStore("alpha", Membership("home", members, True, 1))
+    await store.write("nodes/alpha/qemu-server/101.conf", "memory: 64\n")
+    for template, text in SAMPLES.items():
+        await store.write(path_of(template), text)
+    return store
+
+
+def meaning(template: str, store: Store, text: str) -> object:
+    try:
+        return MEANINGS[template](store, text)
+    except (KvorumError, KeyError) as error:
+        return error
+
+
+def test_every_declared_file_has_a_sample_or_is_not_edited_by_hand() -> None:
+    unchecked = {file.path for file in CLUSTER_FILES.declared if file.check is None}
+    assert {file.path for file in CLUSTER_FILES.declared} - unchecked == set(SAMPLES)
+    assert set(SAMPLES) == {*MEANINGS, *ALWAYS_REPORTED}
+    # Below these folders, files without a check are keys, secrets and the nodes' own records.
+    unchecked = {path for path in unchecked if not path.startswith(("priv/", "nodes/{node}/"))}
+    assert unchecked <= set(NOT_CHECKED.split()), "give the file a check, or say here that nobody edits it"
+
+
+@pytest.mark.parametrize("template", MEANINGS)
+async def test_a_mistyped_line_works_as_meant_or_is_reported(template: str, store: MemoryStore) -> None:
+    print("seed", SEED)
+    rng, path, lines = random.Random(SEED), path_of(template), SAMPLES[template].split("\n")
+    checks, meant = FileChecks(store, CLUSTER_FILES), meaning(template, store, SAMPLES[template])
+    assert checks.problems(path) == () and meant and not isinstance(meant, Exception)
+    wrong, tried = [], 0
+    for index, line in enumerate(lines):
+        fine = list(tolerated(line))
+        for changed in (*fine, *mistyped(line, rng), f"{line}\n{line}"):
+            text = "\n".join((*lines[:index], changed, *lines[index + 1 :]))
+            await store.write(path, text)
+            problems, tried = checks.problems(path), tried + 1
+            works = meaning(template, store, text) == meant
+            is_twice = changed == f"{line}\n{line}" and "\ttarget " in line  # a list may repeat an item
+            if (problems or not works) if changed in fine else not (works or problems or is_twice):
+                wrong.append((changed, [str(problem) for problem in problems]))
+            assert not any("hunter2" in problem.cause for problem in problems)
+    assert tried > 20 and not wrong, "\n".join(map(repr, wrong))
+
+
+@pytest.mark.parametrize("template", ALWAYS_REPORTED)
+async def test_a_file_that_kvorum_does_not_follow_is_reported_however_it_is_spelt(
+    template: str, store: MemoryStore
+) -> None:
+    checks, path = FileChecks(store, CLUSTER_FILES), path_of(template)
+    *head, line = SAMPLES[template].splitlines()
+    spellings = (f" {line}", f"{line} # x", line.upper(), line.replace(": ", "="), line.replace(" 1", ' "1"'))
+    for changed in (line, *spellings, *tolerated(line)):
+        await store.write(path, "\r\n".join((*head, changed)))
+        assert [problem.line for problem in checks.problems(path)] == [len(head) + 1], changed
+        assert firewall.start_warning(store, 100)
+    await store.write(
+        path, "# 0 2 * * * root vzdump\nPATH=/bin\n" if "cron" in path else "enable: False # x\n"
+    )
+    assert checks.problems(path) == ()
+    assert bool(firewall.start_warning(store, 100)) == ("{vmid}" not in template)
+
+
+def test_each_list_of_a_file_declares_the_mark_and_the_entrys_name() -> None:
+    results = {method.path: method.result for method in packages.methods() if method.verb == "GET"}
+    for listed in (listed for file in CLUSTER_FILES.declared for listed in file.lists):
+        schema = result_schema(results[listed.path])
+        row = schema.get("items", schema)
+        assert TROUBLE in row["properties"], f"declare the rows of {listed.path} as Marked"
+        assert listed.name in row["properties"] or len(row["properties"]) == 1, listed.path
+
+
+def calls(function: Callable[[], object]) -> int:
+    """Returns the number of function calls that ``function`` makes."""
+    count = 0
+
+    def note(*event: object) -> None:
+        nonlocal count
+        count += 1
+
+    sys.setprofile(note)
+    try:
+        function()
+    finally:
+        sys.setprofile(None)
+    return count
+
+
+def long_texts(sample: str, count: int) -> Iterator[str]:
+    """Yields files with many unknown options, many entries, or both entries and rubbish."""
+    first = sample.split("\n\n")[0]
+    yield sample + "".join(f"k{n:03}: v\n" for n in range(count))
+    yield sample + "".join(f"\tk{n:03} v\n" for n in range(count))
+    for rubbish in ("", "\nrubbish\n"):
+        yield "".join(f"{first.replace(chr(10), f'{n}{chr(10)}', 1)}\n{rubbish}" for n in range(count // 2))
+
+
+@pytest.mark.parametrize("template", [*SAMPLES, "vzdump.conf"])
+async def test_the_work_grows_linearly_with_the_file(template: str, store: MemoryStore) -> None:
+    path, checks = path_of(template), FileChecks(store, CLUSTER_FILES)
+    checks.problems(path)  # builds the validators
+
+    async def work(text: str) -> int:
+        await store.write(path, text)
+        return calls(lambda: checks.problems(path) if template in SAMPLES else ignored_lines(text))
+
+    sample = SAMPLES.get(template, "mode: stop\n")
+    for small, large in zip(long_texts(sample, 30), long_texts(sample, 120), strict=True):
+        assert await work(large) < 4.4 * await work(small), small[-80:]
+
+
+async def test_lines_that_an_older_node_misreads_are_reported_until_its_upgrade(store: MemoryStore) -> None:
+    checks = FileChecks(store, CLUSTER_FILES)
+    await store.write("replication.cfg", "local: 100-0\n\ttarget bravo # rack 2\n\tdisable False\n")
+    await store.write(version_file_path("bravo"), render_version_file(Advertised("0.2.0", ())))
+    misread = [each.line for each in checks.problems("replication.cfg") if "bravo may misread" in each.cause]
+    assert misread == [2, 3]
+    assert checks.without_effect(ha.RULES) == {"away"}
+    await store.write(version_file_path("bravo"), render_version_file(own_advertised("0.3.0")))
+    assert checks.problems("replication.cfg") == checks.problems(ha.RULES) == ()
+
+
+@pytest.mark.parametrize("line", ["afinity negative", "affinity=negative", "affinity Negative", "negative"])
+def test_a_mistyped_negative_rule_never_attracts_its_guests(line: str) -> None:
+    text = f"node-affinity: away\n\tresources vm:100\n\tnodes bravo\n\t{line}\n"
+    found = ha.rules(ha.HaFile.parse(ha.RULES, text))
+    assert not found.entries and [(each.line, each.fatal) for each in found.problems] == [(4, True)]
+
+
+def test_an_edit_keeps_comments_and_every_hash_that_belongs_to_a_value() -> None:
+    text = "vzdump: a # ours\n\tnode n1  # n1 is fast\n\tcomment rack #2\n"
+    (job,) = SectionFile.parse(text).sections
+    assert (job.id, job.options) == ("a", {"node": "n1", "comment": "rack #2"})
+    for changed in (job.changed({"node": "n2"}), job.rewritten(("node",), lambda node: "n2")):
+        assert "".join(changed.body) == text.replace("node n1", "node n2")
+    with pytest.raises(ParameterError, match="would begin a comment"):
+        job.changed({"mailto": "a@example.com #2"})
+    guest = Document.parse("cipassword: a #b\nide2: local:iso/a #2.iso,media=cdrom # CD\nargs: -name a #b\n")
+    assert [each.value for each in guest.settings().values()] == [
+        "a #b", "local:iso/a #2.iso,media=cdrom", "-name a #b",
+    ]  # fmt: skip
