@@ -5,12 +5,10 @@ from __future__ import annotations
 import asyncio
 import os
 import pty
-import socket
 import subprocess
 import sys
 import threading
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -18,7 +16,6 @@ import pytest
 from aiohttp import WSCloseCode, web
 
 from kvorum.cli.main import main
-from kvorum.cli.websocket import WebSocketClient
 
 BIG = bytes(range(256)) * 1200 + b"that is all"
 """A message that is too large for a websocket frame with a short header."""
@@ -77,6 +74,10 @@ class Daemon:
             assert await socket.receive_bytes() == b"root@pam:PVEVNC:1::abc+/=\n"
             await socket.send_bytes(b"OK")
             await socket.send_bytes(b"login: ")
+        if request.match_info["vmid"] == "102" and request.transport is not None:
+            request.transport.write(b"\x82\x03RFB" + b"\x82\x03bye" + b"\x88\x05\x03\xe8off")
+            await socket.receive()
+            return socket
         await socket.ping(b"there?")
         async for message in socket:
             self.received.append(message.data)
@@ -171,31 +172,15 @@ def test_waiting_ends_with_the_process_and_at_the_deadline(
     assert "timeout: 'soon' is not a whole number" in capsys.readouterr().err
 
 
-def test_the_last_output_is_shown_if_it_arrives_together_with_the_close(tmp_path: Path) -> None:
-    with socket.socket(socket.AF_UNIX) as listening, ThreadPoolExecutor(1) as pool:
-        listening.bind(str(tmp_path / "socket"))
-        listening.listen()
-        opening = pool.submit(WebSocketClient, tmp_path / "socket", "/")
-        with listening.accept()[0] as server:
-            server.sendall(b"HTTP/1.1 101 Switching Protocols\r\n\r\n")
-            client = opening.result(30)
-            server.sendall(b"\x82\x03bye" + b"\x88\x05\x03\xe8off")
-            assert (client.receive(), client.receive(), client.reason) == ([b"bye"], None, "off")
-            client.close()
+def test_the_first_and_the_last_output_are_shown_if_all_arrives_at_once(daemon: Daemon) -> None:
+    with qm("vncproxy", "102") as process:
+        assert process.stdout and process.stderr
+        assert process.wait(30) == 255
+        assert (process.stdout.read(), process.stderr.read()) == (b"RFBbye", b"off\n")
 
 
-def test_a_greeting_that_arrives_with_the_handshake_is_received(tmp_path: Path) -> None:
-    def greet(listening: socket.socket) -> None:
-        with listening.accept()[0] as client:
-            client.recv(4096)
-            client.sendall(b"HTTP/1.1 101 Switching Protocols\r\n\r\n\x82\x03RFB")
-
-    with socket.socket(socket.AF_UNIX) as listening, ThreadPoolExecutor(1) as pool:
-        listening.bind(str(tmp_path / "s"))
-        listening.listen()
-        pool.submit(greet, listening)
-        console = WebSocketClient(tmp_path / "s", "/")
-        try:
-            assert console.receive() == [b"RFB"]
-        finally:
-            console.close()
+def test_the_input_may_be_a_file(daemon: Daemon, tmp_path: Path) -> None:
+    (tmp_path / "keys").write_bytes(b"typed")
+    with (tmp_path / "keys").open("rb") as keys, qm("vncproxy", "101", stdin=keys.fileno()) as process:
+        assert process.wait(30) == 0
+    assert daemon.received == [b"typed"]
