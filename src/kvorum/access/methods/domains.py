@@ -28,6 +28,7 @@ from kvorum.access.realms import Realms
 from kvorum.access.sessions import end_sessions
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import Conflict, KvorumError, ParameterError
+from kvorum.core.stored_secrets import require_again
 from kvorum.interface import (
     AllOf,
     Anyone,
@@ -142,6 +143,17 @@ async def create_realm(ctx: Context, p: NewRealm) -> None:
     await change(ctx.store, edit, who=ctx.identity.name, extra_operations=lambda: secret_operations)
 
 
+def _destination(entry: RealmEntry) -> dict[str, object]:
+    """Returns the settings that decide who can read a realm's secret, with their defaults."""
+    options = entry.options
+    mode = options.get("mode") or ("ldaps" if entry.flag("secure") else "ldap")
+    names = ("server1", "server2", "issuer-url")
+    return {name: options.get(name, "") for name in names} | {
+        "mode": mode,
+        "port": options.get("port", "636" if mode == "ldaps" else "389"),
+    }
+
+
 async def _check(p: RealmSettings, entry: RealmEntry, password: str) -> None:
     """Validate a realm's settings. With ``check-connection``, also test the connection to its server."""
     if entry.type == "openid":
@@ -199,7 +211,10 @@ async def update_realm(ctx: Context, p: ChangedRealm) -> None:
     drops_secret = bool(SECRETS.keys() & set(deleted))
     password = p.secret or ("" if drops_secret else secret_of(ctx.store, p.realm))
     remaining = {key: value for key, value in entry.options.items() if key not in deleted}
-    await _check(p, RealmEntry(entry.type, {**remaining, **settings}), password)
+    changed = RealmEntry(entry.type, {**remaining, **settings})
+    kept = [name for name, types in SECRETS.items() if entry.type in types and password and not p.secret]
+    require_again(_destination(entry), _destination(changed), kept)
+    await _check(p, changed, password)
 
     def edit(draft: Draft) -> None:
         draft.realms = draft.realms.update(p.realm, settings, deleted)

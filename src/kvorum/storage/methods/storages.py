@@ -11,6 +11,7 @@ from pydantic import ConfigDict, Field
 
 from kvorum.core import ids
 from kvorum.core.errors import ParameterError
+from kvorum.core.stored_secrets import require_again
 from kvorum.interface import (
     Boolean,
     Command,
@@ -48,11 +49,13 @@ from kvorum.storage.methods.models import (
     Row,
     is_visible,
 )
-from kvorum.storage.passwords import SECRETS, drop_passwords, put_password
+from kvorum.storage.passwords import SECRETS, drop_passwords, password_of, put_password
 from kvorum.storage.storages import Storages, StorageState
 from kvorum.store import Operation
 
 _ALLOCATE = Privilege("/storage", "Datastore.Allocate")
+_REDIRECTING = frozenset({"addr", "ip", "path", "port", "target", "unc"})
+"""The mount options with which mount.cifs(8) connects to something other than the storage's ``server``."""
 _FIXED = frozenset({"path", "type"})
 """The settings that can't be changed once a storage exists.
 
@@ -286,6 +289,12 @@ async def update(ctx: Context, p: UpdateParameters) -> Stored:
         raise _missing_password_error(entry)
     new_secrets = _secret_operations(entry, p.secrets())
     dropped_secrets = [key for key in SECRETS if key in delete]
+    kept = [
+        key
+        for key in SECRETS
+        if key not in (*delete, *p.secrets()) and password_of(ctx.store, p.storage, key)
+    ]
+    require_again(_destination(old.get(p.storage)), _destination(entry), kept)
     await storages.try_secrets(entry, p.secrets(), is_new=False)
     await storages.change(
         change,
@@ -348,6 +357,14 @@ async def status(ctx: Context, p: NodeStoragePath) -> Row:
     """Get a storage's state on a node, and its total, used and free bytes."""
     storages = ctx.service(Storages)
     return _state(await storages.state(storages.config().get(p.storage)))
+
+
+def _destination(entry: StorageEntry) -> dict[str, object]:
+    """Returns the settings that decide which server gets a storage's passwords."""
+    mount_options = entry.options.get("options", "").split(",")
+    return {key: entry.options.get(key) for key in ("server", "port", "repository")} | {
+        "options": sorted(text for text in mount_options if text.partition("=")[0].lower() in _REDIRECTING)
+    }
 
 
 def _secret_operations(entry: StorageEntry, secrets: Mapping[str, str]) -> list[Operation]:
