@@ -69,11 +69,16 @@ async def sendmail(request: web.Request) -> web.Response:
     return data(int(request.app[WORLD].notifications.has_sendmail))
 
 
+async def status(request: web.Request) -> web.Response:
+    return data(request.app[WORLD].notifications.deliveries)
+
+
 def add_routes(app: web.Application, api: str) -> None:
     """Add all paths of notifications."""
     path = f"{api}/cluster/notifications"
     app.router.add_get(f"{api}/kvorum/cluster/backups", last_backups)
     app.router.add_get(f"{api}/kvorum/cluster/notifications/sendmail", sendmail)
+    app.router.add_get(f"{api}/kvorum/cluster/notifications/status", status)
     app.router.add_get(f"{path}/targets", targets)
     app.router.add_get(f"{path}/matchers", matchers)
     app.router.add_get(f"{path}/matchers/{{name}}", read)

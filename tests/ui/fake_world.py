@@ -138,6 +138,8 @@ class Notifications:
     failure: str = ""
     """When set, tests of targets fail with this message."""
     has_sendmail: bool = True
+    deliveries: list[Json] = field(default_factory=list)
+    """Each target's queue, last success and last error on each node."""
     last: list[Json] = field(default_factory=list)
     """Each guest's last good backup."""
 

@@ -90,3 +90,17 @@ def test_an_auditor_can_change_nothing(page: Page, server: Any) -> None:
     page.reload()
     page.evaluate("location.hash = '#/datacenter/notifications'")
     expect(page.get_by_role("button", name="Add target")).to_have_attribute("aria-disabled", "true")
+
+
+def test_a_target_shows_its_queue_and_its_last_error_on_each_node(page: Page, server: Any) -> None:
+    error = {"last-error": "535 wrong password " + "x" * 300, "last-error-time": 1773435604}
+    server.world.notifications.deliveries = [
+        {"target": "mail-to-root", "node": "n1", "state": "ok", "queued": 0, "last-success": 1773435604},
+        {"target": "mail-to-root", "node": "n2", "state": "paused", "queued": 3, **error},
+    ]
+    open_tab(page)
+    row = page.get_by_role("region", name="Targets").get_by_role("row", name="mail-to-root")
+    expect(row).to_contain_text("n1: last delivered Mar")
+    expect(row).to_contain_text("n2: paused until you change or test it, 3 waiting")
+    expect(row).to_contain_text("535 wrong password")
+    expect(row.get_by_role("button", name="Test mail-to-root")).to_be_in_viewport()

@@ -35,7 +35,8 @@ def register(conditions: Conditions, store: Store) -> None:
 
 
 def _fencing_event(nodes: Sequence[str]) -> Event:
-    return Event("fencing", "error", {"hostname": nodes[0]}, {"node": ", ".join(nodes)})
+    names = ", ".join(nodes)
+    return Event("fencing", "error", {"hostname": nodes[0]}, {"node": names, "failed-node": names})
 
 
 def _error_event(sids: Sequence[str], node: str) -> Event:

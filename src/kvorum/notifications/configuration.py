@@ -69,7 +69,7 @@ class Entry:
 
     def secrets(self) -> tuple[str, ...]:
         """Returns the target's secret values: an SMTP password, a Gotify token, or a webhook's secrets."""
-        return self.private.values(SECRETS[self.type]) if self.private is not None else ()
+        return self.private.values(SECRETS.get(self.type, "")) if self.private is not None else ()
 
 
 def _values(section: Section) -> dict[str, tuple[str, ...]]:
@@ -132,7 +132,7 @@ class Configuration:
         if name in self._entries():
             raise ParameterError({"name": f"'{name}' already exists; choose another name"})
         changed = replace(self, file=self.file.with_section(type, name, settings))
-        return changed._with_secrets(type, name, secrets) if secrets else changed
+        return changed._with_secrets(type, name, secrets)  # also drops those of an earlier target of this name
 
     def changed(
         self,

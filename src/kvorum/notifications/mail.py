@@ -9,10 +9,43 @@ from email.headerregistry import Address
 from email.message import EmailMessage
 from email.utils import formatdate, parseaddr
 
+from kvorum.core.plain_text import visible
 from kvorum.core.errors import KvorumError
 from kvorum.notifications.model import Notification
 
 AUTHOR = "Kvorum"
+
+
+def split_addresses(text: str) -> list[str]:
+    """Returns the addresses in a backup's ``mailto``."""
+    return text.replace(";", ",").replace(",", " ").split()
+
+
+def checked_address(text: str) -> str:
+    """Returns ``text`` if it is one e-mail address or a local user's name. Raises ``ValueError`` otherwise."""
+    if (
+        text.count("@") > 1
+        or not text.isprintable()
+        or any(character in text for character in " ,;<>\"'()|\\")
+        or ":" in text.partition("@")[0]
+        or text.startswith(("-", "@", "/"))
+        or text.endswith("@")
+    ):
+        raise ValueError(f"'{visible(text)}' is not an e-mail address")
+    return text
+
+
+def with_ascii_domain(address: str) -> str:
+    """Returns an address with its domain in IDNA, which every mail server accepts. Raises ``KvorumError``."""
+    name, at, domain = address.rpartition("@")
+    if not at or domain.isascii():
+        return address
+    import idna  # Python's own codec follows IDNA 2003, which turns straße.example into strasse.example
+
+    try:
+        return f"{name}@{idna.encode(domain, uts46=True).decode()}"
+    except UnicodeError:
+        raise KvorumError(f"'{visible(address)}' has an invalid domain") from None
 
 
 def recipients(mailto: Iterable[str], users: Iterable[str], addresses: Mapping[str, str]) -> tuple[str, ...]:

@@ -8,10 +8,12 @@ from collections.abc import Callable
 
 from kvorum.notifications.configuration import Configuration, Entry
 from kvorum.notifications.daytime import Daytime
-from kvorum.notifications.model import SEVERITIES, Notification
+from kvorum.notifications.model import FIELDS, SEVERITIES, Notification
+from kvorum.notifications.wording import BUILT_IN
 
 Rule = Callable[[Notification, datetime.datetime], bool]
 _FIELD = re.compile(r"(exact|regex):([^=]+)=(.*)", re.DOTALL)
+_WORDS = re.compile(r"\^?\(?[\w|-]+\)?\$?")
 
 
 def targets_of(
@@ -29,6 +31,34 @@ def targets_of(
         for name in matcher.all("target")
     )
     return tuple(name for name in dict.fromkeys(chosen) if name in targets and not targets[name].disabled)
+
+
+def why_unrouted(configuration: Configuration) -> str:
+    """Returns the likely reason why a notification has no target."""
+    targets = configuration.targets
+    for matcher in configuration.matchers.values():
+        if not matcher.disabled and (unknown := [name for name in matcher.all("target") if name not in targets]):
+            return f"matcher '{matcher.name}' names the target '{unknown[0]}', which does not exist"
+    return "no matcher chooses an enabled target for it"
+
+
+def idle_rule(text: str) -> str:
+    """Returns a warning if a ``match-field`` rule asks for something that no notification has, or else ""."""
+    if (match := _FIELD.fullmatch(text)) is None:
+        return ""
+    kind, name, value = match.groups()
+    if name not in FIELDS:
+        return f"no notification has the field '{name}'; use {', '.join(FIELDS)}"
+    # A regular expression could run for hours, so only one that merely lists words is judged.
+    if name != "type" or (kind == "regex" and not _WORDS.fullmatch(value)):
+        return ""
+    if kind == "exact":
+        unknown = [word.strip() for word in value.split(",") if word.strip() not in BUILT_IN]
+    else:
+        unknown = [word for word in re.findall(r"[\w-]+", value) if not any(word in type for type in BUILT_IN)]
+    if not unknown:
+        return ""
+    return f"Kvorum sends no notifications of the type '{unknown[0]}'; its types are {', '.join(BUILT_IN)}"
 
 
 def matches(matcher: Entry, notification: Notification, moment: datetime.datetime) -> bool:

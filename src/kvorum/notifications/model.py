@@ -10,6 +10,8 @@ import msgspec
 
 Severity = Literal["info", "notice", "warning", "error", "unknown"]
 SEVERITIES: tuple[Severity, ...] = ("info", "notice", "warning", "error", "unknown")
+FIELDS = ("type", "hostname", "job-id")
+"""The fields that a notification can have."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,10 +9,11 @@ from collections.abc import Callable, Sequence
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.plain_text import readable
-from kvorum.notifications import wording
+from kvorum.notifications import matching, wording
 from kvorum.notifications.choosing import Question, choose
 from kvorum.notifications.configuration import FILE, PRIVATE_FILE, Configuration
 from kvorum.notifications.delivery import Deliveries
+from kvorum.notifications.errors import TargetGone
 from kvorum.notifications.model import Event, Notification
 from kvorum.notifications.senders import Senders
 from kvorum.notifications.waiting import Waiting
@@ -45,8 +46,11 @@ class Notifier:
         """Queue a notification about an event for each target that the matchers choose."""
         notification = self._render(event)
         file = self._store.read(FILE)
-        for name in await choose(Question(readable(file.text) if file else "", notification)):
+        names = await choose(Question(readable(file.text) if file else "", notification))
+        for name in names:
             await self._deliveries.put(notification, name)
+        if not names:
+            self._deliveries.skip(notification, matching.why_unrouted(configuration(self._store)))
 
     async def mail(self, event: Event, mailto: Sequence[str]) -> None:
         """Mail an event to these addresses with the node's sendmail, without using the matchers."""
@@ -59,30 +63,24 @@ class Notifier:
             raise KvorumError(f"notification target '{name}' does not exist")
         event = Event("test", "info", {"hostname": self._store.node}, {"target": name})
         try:
-            await self._senders.send(target, self._render(event), uuid.uuid4().hex)
+            await self._deliveries.test(name, self._senders.send(target, self._render(event), uuid.uuid4().hex))
         except KvorumError as error:
             raise KvorumError(f"the test of target '{name}' failed: {error}") from None
 
-    async def send(self, waiting: Waiting) -> None:
-        """Deliver a queued notification with the current settings of its target.
-
-        Raises ``KvorumError`` if the delivery fails.
-        """
+    async def send(self, waiting: Waiting) -> str:
+        """Deliver a queued notification with the current settings of its target. See ``Senders.send``."""
         if not waiting.target:
             await self._senders.mail_to(waiting.mailto, waiting.notification, waiting.id)
-            return
+            return ""
         target = configuration(self._store).targets.get(waiting.target)
         if target is None or target.disabled:
-            log.info(
-                "can't send '%s', because target '%s' is disabled or was removed",
-                waiting.notification.title,
-                waiting.target,
-            )
-            return
-        await self._senders.send(target, waiting.notification, waiting.id, waiting.mailto)
+            raise TargetGone("the target is disabled or was removed")
+        return await self._senders.send(target, waiting.notification, waiting.id, waiting.mailto)
 
     def _render(self, event: Event) -> Notification:
-        common = {"fqdn": self._senders.hostname, "cluster": self._store.membership.cluster or ""}
+        cluster = self._store.membership.cluster or ""
+        common = {"hostname": self._store.node, "fqdn": self._senders.hostname}
+        common |= {"cluster": cluster, "cluster-name": cluster}
         notification, problems = wording.notification(event, int(self._clock()), self._template, common)
         for problem in problems:
             log.warning("%s; using the built-in template", problem)

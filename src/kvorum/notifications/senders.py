@@ -4,30 +4,40 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import os
 from asyncio.subprocess import DEVNULL, PIPE
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from email.message import EmailMessage
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from kvorum.access import read_users
 from kvorum.core import outgoing_tls
-from kvorum.core.connection_errors import describe
+from kvorum.core.connection_errors import describe, excerpt, login_secrets, url_secrets
 from kvorum.core.errors import KvorumError
 from kvorum.interface import ROOT
 from kvorum.notifications import mail, webhook
 from kvorum.notifications.configuration import Entry
-from kvorum.notifications.errors import DeliveryError, Refused
+from kvorum.notifications.errors import DeliveryError, LoginRefused, RecipientsRefused, Refused, Rejected
 from kvorum.notifications.model import Notification
 from kvorum.store import Store
 from kvorum.store.options import cluster_option
 
 if TYPE_CHECKING:
+    import aiohttp
     import aiosmtplib
 
 SENDMAIL = Path("/usr/sbin/sendmail")
 DEADLINE_S = 30.0
 PORTS = {"tls": 465, "starttls": 587, "insecure": 25}
+SHORT_LENGTHS = (3600, 1700, 800)
+"""The lengths to which a refused message is cut, one after the other. They leave room for the title within
+the limits of Telegram (4,096 characters), Discord (2,000) and Pushover (1,024)."""
+_MAY_BE_TOO_LONG = frozenset({400, 413, 414, 422, 431})
+"""The HTTP statuses with which services refuse the content of a request."""
+_USELESS_TO_REPEAT = frozenset({os.EX_USAGE, os.EX_DATAERR, os.EX_NOUSER, os.EX_NOHOST})
+"""The exit codes of sendmail for a wrong mail or address (sysexits.h)."""
+_ANSWER_BYTES = 16 << 10
 
 
 class Senders:
@@ -44,8 +54,10 @@ class Senders:
 
     async def send(
         self, target: Entry, notification: Notification, id: str, mailto: Sequence[str] = ()
-    ) -> None:
-        """Deliver a notification to ``target``. Raises ``KvorumError``.
+    ) -> str:
+        """Deliver a notification to ``target``. Raises ``KvorumError``, whose message has no secrets.
+
+        Returns "", or a sentence if the server took only a shortened message.
 
         ``mailto`` overrides the target's mail recipients. ``id`` becomes part of a mail's Message-ID, and
         must be the same for each attempt.
@@ -53,9 +65,9 @@ class Senders:
         try:
             async with asyncio.timeout(DEADLINE_S):
                 if target.type in ("gotify", "webhook"):
-                    await self._request(webhook.request(target, notification))
-                else:
-                    await self._mail(target, notification, id, mailto)
+                    return await self._post(target, notification)
+                await self._mail(target, notification, id, mailto)
+                return ""
         except TimeoutError:
             raise DeliveryError(f"no answer within {DEADLINE_S:g} s") from None
 
@@ -64,6 +76,7 @@ class Senders:
 
         This uses no configured target. Raises ``KvorumError``.
         """
+        mailto = [mail.with_ascii_domain(address) for address in mailto]
         message = mail.compose(notification, self._sender(""), "", mailto, id)
         try:
             async with asyncio.timeout(DEADLINE_S):
@@ -78,6 +91,7 @@ class Senders:
         if is_local:
             addresses[ROOT] = addresses.get(ROOT) or "root"  # root's local mailbox, or its mail alias
         to = mailto or mail.recipients(target.all("mailto"), target.all("mailto-user"), addresses)
+        to = [mail.with_ascii_domain(address) for address in to]
         sender = self._sender(target.get("from-address"))
         message = mail.compose(notification, sender, target.get("author"), to, id)
         if is_local:
@@ -86,7 +100,8 @@ class Senders:
             await self._by_smtp(target, message, sender, to)
 
     def _sender(self, configured: str) -> str:
-        return configured or cluster_option(self._store, "email_from") or f"root@{self.hostname}"
+        address = configured or cluster_option(self._store, "email_from") or f"root@{self.hostname}"
+        return address if address.endswith(">") else mail.with_ascii_domain(address)
 
     async def _by_sendmail(self, message: EmailMessage, sender: str, to: Sequence[str]) -> None:
         try:
@@ -107,8 +122,8 @@ class Senders:
                     process.kill()
                 await process.wait()
         if process.returncode:
-            reason = stderr.decode(errors="replace").strip()[:500] or f"exit code {process.returncode}"
-            raise Refused(f"'{self._sendmail}' failed: {reason}")
+            reason = excerpt(stderr.decode(errors="replace")) or f"exit code {process.returncode}"
+            raise (Rejected if process.returncode in _USELESS_TO_REPEAT else Refused)(f"'{self._sendmail}' failed: {reason}")
 
     async def _by_smtp(self, target: Entry, message: EmailMessage, sender: str, to: Sequence[str]) -> None:
         import aiosmtplib
@@ -129,29 +144,55 @@ class Senders:
             tls_context=outgoing_tls.context(),
             timeout=DEADLINE_S,
         )
+        username, password = target.get("username"), next(iter(target.secrets()), "")
+        secrets = login_secrets(username, password)
         try:
             await client.connect()
-            if username := target.get("username"):
-                await client.login(username, next(iter(target.secrets()), ""))
+            if username:
+                await client.login(username, password)
             refused, _ = await client.send_message(message, sender=sender, recipients=list(to))
         except aiosmtplib.SMTPRecipientsRefused as error:
-            raise Refused(f"'{server}' refuses all recipients: {error.recipients[0].message}") from None
+            answers = {each.recipient: (each.code, each.message) for each in error.recipients}
+            if all(code >= 500 for code, _ in answers.values()):
+                raise Rejected(f"'{server}' refuses all recipients: {describe(error, secrets)}") from None
+            raise _recipients_refused(server, answers, secrets) from None
+        except aiosmtplib.SMTPAuthenticationError as error:
+            kind: type[DeliveryError] = LoginRefused if error.code >= 500 else DeliveryError
+            raise kind(f"'{server}' refuses the login of '{username}': {describe(error, secrets)}") from None
         except aiosmtplib.SMTPResponseException as error:
-            raise Refused(f"'{server}' refuses the mail: {error.code} {error.message}") from None
+            is_final = isinstance(error, aiosmtplib.SMTPSenderRefused | aiosmtplib.SMTPDataError)
+            kind = Rejected if is_final and error.code >= 500 else Refused
+            raise kind(f"'{server}' refuses the mail: {describe(error, secrets)}") from None
+        except aiosmtplib.SMTPNotSupported as error:
+            raise Rejected(f"'{server}' can't take the mail: {describe(error, secrets)}") from None
         except (aiosmtplib.SMTPException, OSError, ValueError) as error:
-            raise DeliveryError(
-                f"can't use '{server}' port {port}: {describe(error.__cause__ or error)}"
-            ) from None
+            raise DeliveryError(f"can't use '{server}' port {port}: {describe(error, secrets)}") from None
         finally:
             await _close(client)
         if refused:
-            name, response = next(iter(refused.items()))
-            raise Refused(f"'{server}' refuses '{name}': {response.code} {response.message}", tuple(refused))
+            answers = {name: (answer.code, answer.message) for name, answer in refused.items()}
+            raise _recipients_refused(server, answers, secrets)
+
+    async def _post(self, target: Entry, notification: Notification) -> str:
+        """Send a notification by HTTP. If the service refuses a long message, try shorter ones."""
+        request = webhook.request(target, notification)
+        try:
+            await self._request(request)
+        except Rejected as refusal:
+            for length in SHORT_LENGTHS:
+                shorter = webhook.request(target, webhook.shortened(notification, length))
+                if shorter != request:
+                    with contextlib.suppress(Rejected):
+                        await self._request(shorter)
+                        return f"the message was cut to {length} characters, because {refusal}"
+            raise
+        return ""
 
     async def _request(self, request: webhook.Request) -> None:
         import aiohttp
 
         proxy = cluster_option(self._store, "http_proxy")
+        secrets = (*request.secrets, *url_secrets(proxy))
         try:
             async with (
                 aiohttp.ClientSession() as session,
@@ -166,12 +207,42 @@ class Senders:
                 ) as response,
             ):
                 if not 200 <= response.status < 300:
-                    hint = "; enter the address that it redirects to" if 300 <= response.status < 400 else ""
-                    raise Refused(f"the server answered {response.status} {response.reason}{hint}")
+                    raise await _refusal(response, secrets)
         except aiohttp.InvalidURL:
             raise KvorumError("the URL must have the form https://SERVER/PATH") from None
         except (aiohttp.ClientError, OSError, ValueError) as error:
-            raise DeliveryError(f"can't connect to the server: {describe(error)}") from None
+            raise DeliveryError(f"can't connect to the server: {describe(error, secrets)}") from None
+
+
+async def _refusal(response: aiohttp.ClientResponse, secrets: Sequence[str]) -> DeliveryError:
+    """Returns the error for an answer that is no success. It quotes the start of the answer."""
+    import aiohttp
+
+    message = f"the server answered {response.status} {excerpt(response.reason or '', secrets, 60)}".rstrip()
+    if 300 <= response.status < 400:
+        return Refused(f"{message}; enter the address that it redirects to")
+    try:
+        async with asyncio.timeout(DEADLINE_S / 6):
+            answer = await response.content.readexactly(_ANSWER_BYTES)
+    except asyncio.IncompleteReadError as end:
+        answer = end.partial
+    except (aiohttp.ClientError, OSError):
+        answer = b""
+    if start := excerpt(answer.decode(errors="replace"), secrets):
+        message += f": {start}"
+    if response.status == 401:
+        return LoginRefused(message)
+    # Other statuses, even 403 and 404, also come from a reverse proxy whose service is down.
+    return Rejected(message) if response.status in _MAY_BE_TOO_LONG else Refused(message)
+
+
+def _recipients_refused(
+    server: str, answers: Mapping[str, tuple[int, str]], secrets: Sequence[str]
+) -> RecipientsRefused:
+    name, (code, text) = max(answers.items(), key=lambda item: item[1][0])
+    never = tuple(recipient for recipient, answer in answers.items() if answer[0] >= 500)
+    later = tuple(recipient for recipient in answers if recipient not in never)
+    return RecipientsRefused(f"'{server}' refuses '{name}': {code} {excerpt(text, secrets)}", later, never)
 
 
 async def _close(client: aiosmtplib.SMTP) -> None:

@@ -3,6 +3,9 @@
 A failed delivery is retried after ten seconds. The pause then doubles with each failure, up to an hour. After
 two days, the notification is dropped. If a target's server can't be reached, all notifications for that
 target wait. As soon as the server accepts one of them, the others are sent too.
+
+Two failures are not retried in this way. A notification that the server rejects for good is *held*, and a
+target whose login is refused is *paused*. Both end when the target is changed or passes a test.
 """
 
 from __future__ import annotations
@@ -19,6 +22,24 @@ LONGEST_PAUSE_S = 3600.0
 GIVE_UP_S = 48 * 3600.0
 MAX_QUEUED = 1000
 """The number of notifications that may wait on a node."""
+MAX_USERS_MAILS = 100
+"""The number of mails for users' own backups that may wait besides them."""
+LOGIN_PAUSE_S = 12 * 3600.0
+"""The time after which a paused target gets one more attempt, in case its server had a fault."""
+
+
+class Hold(msgspec.Struct, frozen=True):
+    """Marks a failure that another attempt with the same settings would only repeat."""
+
+    settings: str
+    """A fingerprint of the target's settings at that time."""
+    tested: float
+    """The time of the target's last successful test on any node, by that node's clock."""
+    since: float
+
+    def is_ended_by(self, current: Hold) -> bool:
+        """Returns whether the target was changed or has passed a test. ``current`` is a hold made now."""
+        return current.settings != self.settings or current.tested > self.tested
 
 
 class Waiting(msgspec.Struct, frozen=True):
@@ -39,6 +60,32 @@ class Waiting(msgspec.Struct, frozen=True):
     attempts: int = 0
     refused: bool = False
     """Whether the server refused the notification at the last attempt."""
+    held: Hold | None = None
+
+    @property
+    def is_users_mail(self) -> bool:
+        """Whether any user who may back up a guest could have caused the mail. Only root sets ``job-id``."""
+        return not self.target and "job-id" not in self.notification.fields
+
+
+def exceeded_limit(waiting: Iterable[Waiting], new: Waiting) -> int:
+    """Returns the limit that keeps ``new`` out of the queue, or 0 if there is room."""
+    limit = MAX_USERS_MAILS if new.is_users_mail else MAX_QUEUED
+    return limit if sum(queued.is_users_mail == new.is_users_mail for queued in waiting) >= limit else 0
+
+
+def expired(waiting: Iterable[Waiting], paused: Collection[str], now: float) -> list[Waiting]:
+    """Returns the notifications that are too old, and have no further attempt that would drop them."""
+    idle = (queued for queued in waiting if queued.held is not None or queued.target in paused)
+    return [queued for queued in idle if now - queued.since >= GIVE_UP_S]
+
+
+def resumed(waiting: Mapping[str, Waiting], target: str) -> dict[str, Waiting]:
+    """Returns the queue in which all notifications for a target are due."""
+    return {
+        id: replace(queued, due=0.0, held=None) if queued.target == target else queued
+        for id, queued in waiting.items()
+    }
 
 
 def next_due(
@@ -51,7 +98,7 @@ def next_due(
     oldest_due: dict[str, Waiting] = {}
     due_times: list[float] = []
     for queued in sorted(waiting, key=lambda queued: (queued.since, queued.id)):
-        if queued.target in busy:
+        if queued.target in busy or queued.held is not None:
             continue
         # A due time too far in the future means that the clock was set back, so don't wait for it.
         if queued.due <= now or queued.due > now + LONGEST_PAUSE_S:

@@ -12,19 +12,27 @@ import binascii
 import contextlib
 import json
 import re
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
-from urllib.parse import urlsplit
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from urllib.parse import unquote, urlsplit
 
 from kvorum.core import property_string
 from kvorum.core.errors import KvorumError
 from kvorum.notifications.configuration import Entry
-from kvorum.notifications.handlebars import TemplateError, render
-from kvorum.notifications.model import Notification
+from kvorum.notifications.model import FIELDS, Notification
+from kvorum.notifications.templates import TemplateError, check, render
+from kvorum.core.connection_errors import url_secrets
+from msgspec.structs import replace
 
 PRIORITIES: Mapping[str, int] = {"info": 1, "notice": 3, "warning": 5, "error": 9, "unknown": 3}
 """Maps severities to Gotify's priorities. Gotify's app makes a sound at 4 to 7, and a louder one above 7."""
 _TOKEN = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+")
+_SECRET_HEADER = re.compile(r"auth|token|key|secret|pass|cookie", re.IGNORECASE)
+_SECRET_IN_URL = re.compile(r"[^/?&=#]{12,}")
+"""A part of a URL's path or query that is long enough to be a token."""
+VARIABLES = ("title", "message", "severity", "timestamp", "fields", "secrets")
+"""The variables of a webhook's templates."""
+_EXAMPLE = Notification("title", "message", "error", 0, dict.fromkeys(FIELDS, "text"))
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,11 +43,43 @@ class Request:
     url: str
     headers: Mapping[str, str]
     body: bytes | None
+    secrets: tuple[str, ...] = field(compare=False)
+    """The texts to remove from the server's answer, which may repeat parts of the request."""
+
+    def __repr__(self) -> str:
+        return f"Request({self.method})"
 
 
 def request(target: Entry, notification: Notification) -> Request:
     """Returns the request for a target of the type ``webhook`` or ``gotify``. Raises ``KvorumError``."""
     return _gotify(target, notification) if target.type == "gotify" else _webhook(target, notification)
+
+
+def shortened(notification: Notification, length: int) -> Notification:
+    """Returns the notification with a message of at most ``length`` characters, which says if it was cut."""
+    if len(notification.message) <= length:
+        return notification
+    note = "\n… shortened, because the service refused the whole message"
+    return replace(notification, message=notification.message[: length - len(note)] + note)
+
+
+def template_warnings(key: str, value: str, secrets: Collection[str] | None) -> list[str]:
+    """Returns a sentence for each variable that is always empty in a ``url``, a ``header`` or a ``body``.
+
+    ``secrets`` has the names of the target's secrets, or is ``None`` if they are unknown. Raises
+    ``ValueError`` if the template has an error.
+    """
+    name, template = _parse_lenient(value) if key == "header" else ("", value)
+    template = _decoded_or_plain(template) if key == "body" else template
+    if key == "header" and not _TOKEN.fullmatch(name):
+        raise ValueError(f"'{name}' is not a valid header name")
+    known = {**dict.fromkeys(VARIABLES), "fields": FIELDS, "secrets": secrets}
+    try:
+        unknown = check(template, known)
+        render(template, _values(_EXAMPLE, dict.fromkeys(secrets or (), "")))
+    except TemplateError as error:
+        raise ValueError(f"the template has an error in {error}") from None
+    return [f"the variable '{variable}' does not exist, so it is always empty" for _, variable in unknown]
 
 
 def parse_name_value(text: str) -> tuple[str, str | None]:
@@ -66,14 +106,7 @@ def _webhook(target: Entry, notification: Notification) -> Request:
     for text in target.secrets():
         name, value = _parse_lenient(text)
         secrets[name] = value
-    values = {
-        "title": notification.title,
-        "message": notification.message,
-        "severity": notification.severity,
-        "timestamp": notification.timestamp,
-        "fields": notification.fields,
-        "secrets": secrets,
-    }
+    values = _values(notification, secrets)
     try:
         url = render(target.get("url"), values)
         headers = {
@@ -82,13 +115,25 @@ def _webhook(target: Entry, notification: Notification) -> Request:
         }
         body = render(_decoded_or_plain(target.get("body")), values) if target.get("body") else None
     except TemplateError as error:
-        raise KvorumError(f"the template has an error: {error}") from None
+        raise KvorumError(f"the template has an error: {error.cause}") from None
     if invalid := next((name for name in headers if not _TOKEN.fullmatch(name)), None):
         raise KvorumError(f"'{invalid}' is not a valid header name")
     check_url(url)
-    return Request(
-        target.get("method", "post").upper(), url, headers, None if body is None else body.encode()
-    )
+    data = None if body is None else body.encode()
+    hidden = (*secrets.values(), *_plain_secrets(url, headers))
+    return Request(target.get("method", "post").upper(), url, headers, data, hidden)
+
+
+def _values(notification: Notification, secrets: Mapping[str, str]) -> dict[str, object]:
+    return {name: secrets if name == "secrets" else getattr(notification, name) for name in VARIABLES}
+
+
+def _plain_secrets(url: str, headers: Mapping[str, str]) -> Iterator[str]:
+    """Yields the texts that look like secrets, for people who write a token right into a URL or a header."""
+    parts = urlsplit(url)
+    yield from url_secrets(url)
+    yield from map(unquote, _SECRET_IN_URL.findall(f"{parts.path}?{parts.query}"))
+    yield from (value.rpartition(" ")[2] for name, value in headers.items() if _SECRET_HEADER.search(name))
 
 
 def _gotify(target: Entry, notification: Notification) -> Request:
@@ -100,7 +145,8 @@ def _gotify(target: Entry, notification: Notification) -> Request:
         "priority": PRIORITIES.get(notification.severity, 3),
     }
     headers = {"Content-Type": "application/json", "X-Gotify-Key": token}
-    return Request("POST", f"{server}/message", headers, json.dumps(content).encode())
+    data = json.dumps(content).encode()
+    return Request("POST", f"{server}/message", headers, data, (token, *url_secrets(server)))
 
 
 def check_url(url: str) -> None:

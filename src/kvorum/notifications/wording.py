@@ -7,11 +7,11 @@ used instead. There are no built-in templates for HTML.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 
 from kvorum.core.plain_text import readable
-from kvorum.notifications.handlebars import TemplateError, render
-from kvorum.notifications.model import Event, Notification
+from kvorum.notifications.model import FIELDS, Event, Notification
+from kvorum.notifications.templates import TemplateError, check, render
 
 FOLDER = "notification-templates/default"
 """The folder of the users' templates in /etc/pve."""
@@ -29,7 +29,7 @@ BUILT_IN: Mapping[str, tuple[str, str]] = {
 {{/if}}
 Details
 =======
-{{table}}
+{{table guest-table}}
 
 Total running time: {{duration total-time}}
 Total size: {{human-bytes total-size}}
@@ -142,6 +142,42 @@ VMs are paused when no space is left on their storage.
 }
 """The built-in templates for the subject and the body, by type of event."""
 
+PARTS = ("subject.txt", "body.txt", "body.html")
+"""The templates that each type can have."""
+COMMON_VARIABLES = ("hostname", "fqdn", "cluster", "cluster-name", "severity", "timestamp", "fields")
+VARIABLES: Mapping[str, tuple[str, ...]] = {
+    "vzdump": (
+        "status", "status-text", "error", "guest-table", "table", "guests", "total-time", "total-size",
+        "command", "logs", "job-id",
+    ),
+    "backup-overdue": ("guests",),
+    "replication": (
+        "job", "job-id", "vmid", "guest-id", "source", "target", "job-target", "error", "failure-count",
+        "last-sync", "next-sync",
+    ),
+    "replica-outdated": ("jobs",),
+    "replica-boot-test": ("job", "job-id", "vmid", "node", "error"),
+    "fencing": ("node", "failed-node"),
+    "node-lost": ("node", "online", "nodes"),
+    "quorum-lost": ("node", "missing", "reason"),
+    "ha-error": ("vmid", "node"),
+    "storage-full": ("storages",),
+    "test": ("target",),
+}  # fmt: skip
+"""The further variables of each type's templates. Users' templates rely on them, so never remove one."""
+
+
+def template_problems(type: str, template: str) -> Iterator[tuple[int, str]]:
+    """Yields the line and the sentence of each error in a user's template for a type of event."""
+    known = {**dict.fromkeys((*COMMON_VARIABLES, *VARIABLES[type])), "fields": FIELDS}
+    try:
+        unknown = check(template, known)
+    except TemplateError as error:
+        yield error.line, f"{error.cause}; Kvorum may use its built-in text instead"
+        return
+    for line, name in unknown:
+        yield line, f"the variable '{name}' is always empty; use {', '.join(known)}"
+
 
 def notification(
     event: Event, timestamp: int, read_template: Read, common: Mapping[str, str]
@@ -158,7 +194,7 @@ def notification(
         name = f"{event.type}-{part}.{kind}.hbs"
         if (user_template := read_template(name)) is not None:
             try:
-                return render(user_template, values, escape_html=kind == "html")
+                return render(readable(user_template).removeprefix("\ufeff"), values, escape_html=kind == "html")
             except TemplateError as error:
                 problems.append(f"{FOLDER}/{name}: {error}")
         return render(built_in, values)

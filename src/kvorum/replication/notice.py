@@ -32,7 +32,8 @@ def failed(job: Job, state: schedule.Job, node: str, point: float) -> Event | No
         "error",
         {"hostname": node, "job-id": job.id},
         {"job": job.id, "vmid": job.vmid, "source": node, "target": job.target, "error": state.error,
-         "last-sync": last},
+         "last-sync": last, "guest-id": job.vmid, "job-target": job.target, "failure-count": state.failures,
+         "next-sync": state.due},
     )  # fmt: skip
 
 

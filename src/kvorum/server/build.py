@@ -20,6 +20,7 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
+from kvorum.notifications.states import TargetStates
 from kvorum.access import (
     AccessAuthority,
     AuditLog,
@@ -407,13 +408,17 @@ def _guests(base: _Base, machine: Machine, participants: Callable[[], Sequence[P
 
 def _notifications(base: _Base, machine: Machine) -> _Notifications:
     add, store = base.services.add, base.store
+    states = TargetStates(base.paths.state / "notification-targets.json", store)
     deliveries = Deliveries(
-        base.paths.state / "notifications", lambda waiting: notifier.send(waiting), base.warn
+        base.paths.state / "notifications",
+        lambda waiting: notifier.send(waiting),
+        states,
+        lambda text, severity: base.cluster_log.note(ROOT, text, severity),
     )
     senders = Senders(store, machine.full_name, machine.sendmail)
     notifier: Notifier = add(Notifier, Notifier(store, senders, deliveries))
     conditions = add(Conditions, Conditions(store, notifier.notify))
-    base.services.checks.add("notifications", lambda: undelivered(store, deliveries.waiting))
+    base.services.checks.add("notifications", lambda: undelivered(store, deliveries.waiting, states))
     part = notifications_service.running(store, notifier, deliveries, conditions)
     return _Notifications(notifier, conditions, part)
 

@@ -16,6 +16,7 @@ from kvorum.core import sections
 from kvorum.notifications.delivery import Deliveries
 from kvorum.notifications.notifier import Notifier
 from kvorum.notifications.senders import Senders
+from kvorum.notifications.states import TargetStates
 from kvorum.store.memory import MemoryStore
 
 GOOD = Result(
@@ -51,7 +52,7 @@ def make_reporter(root: Path, store: MemoryStore) -> tuple[BackupReporter, Deliv
     async def never(waiting: object) -> None:
         raise AssertionError
 
-    deliveries = Deliveries(root, never, print)
+    deliveries = Deliveries(root, never, TargetStates(root / "states", store), print)
     senders = Senders(store, "n1.example.com", root / "no-sendmail")
     return BackupReporter(store, Notifier(store, senders, deliveries), DefaultsFile(root)), deliveries
 

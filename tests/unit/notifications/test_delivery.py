@@ -12,15 +12,19 @@ from typing import Any
 
 import pytest
 from aiohttp import web
+from aiohttp.test_utils import TestServer
 from stream_server import tcp_server
+from three_nodes import until
 
 from kvorum.core.errors import KvorumError
-from kvorum.notifications import Event
+from kvorum.notifications import Event, delivery
 from kvorum.notifications.delivery import Deliveries
 from kvorum.notifications.notifier import Notifier, configuration
+from kvorum.notifications.problems import undelivered
 from kvorum.notifications.senders import DEADLINE_S, Senders
 from kvorum.notifications.service import full_name
-from kvorum.notifications.waiting import Waiting
+from kvorum.notifications.states import KEY, TargetStates, published
+from kvorum.notifications.waiting import MAX_USERS_MAILS, Waiting
 from kvorum.notifications.wording import notification
 from kvorum.store.memory import MemoryStore
 
@@ -36,10 +40,18 @@ class Mailbox:
     def __init__(self) -> None:
         self.mails: list[tuple[list[str], EmailMessage]] = []
         self.refused: set[str] = set()
+        self.unknown: set[str] = set()
+        self.logins: list[bytes] = []
+
+    def log_in(self, server: Any, session: Any, envelope: Any, mechanism: str, login: Any) -> Any:
+        self.logins.append(login.password)
+        return smtp.AuthResult(success=login.password == b"right", handled=False)
 
     async def handle_RCPT(self, server: Any, session: Any, envelope: Any, address: str, options: Any) -> str:
         if address in self.refused:
             return "451 try again later"
+        if address in self.unknown:
+            return "550 no such user"
         envelope.rcpt_tos.append(address)
         return "250 OK"
 
@@ -53,7 +65,8 @@ class Mailbox:
 @asynccontextmanager
 async def mail_server(box: Mailbox, port: int = 0) -> AsyncIterator[int]:
     loop = asyncio.get_running_loop()
-    server = await loop.create_server(lambda: smtp.SMTP(box, loop=loop), "127.0.0.1", port)
+    login = {"authenticator": box.log_in, "auth_require_tls": False, "auth_exclude_mechanism": ["LOGIN"]}
+    server = await loop.create_server(lambda: smtp.SMTP(box, loop=loop, **login), "127.0.0.1", port)
     try:
         yield server.sockets[0].getsockname()[1]
     finally:
@@ -72,12 +85,19 @@ class Node:
         self.sendmail, self.queue = root / "sendmail", root / "queue"
         self.sendmail.write_text(f'#!/bin/sh\necho "$@" > {root}/arguments\ncat > {root}/mail\n')
         self.sendmail.chmod(0o755)
-        self.deliveries = Deliveries(self.queue, self._send, self.notes.append, lambda: self.now)
+        self.states = TargetStates(root / "states.json", self.store)
+        self.deliveries = Deliveries(self.queue, self._send, self.states, self.note, lambda: self.now)
         senders = Senders(self.store, "n1.example.com", self.sendmail)
         self.notifier = Notifier(self.store, senders, self.deliveries, lambda: self.now)
 
-    async def _send(self, waiting: Waiting) -> None:
-        await self.notifier.send(waiting)
+    async def _send(self, waiting: Waiting) -> str:
+        return await self.notifier.send(waiting)
+
+    def note(self, text: str, severity: int) -> None:
+        self.notes.append(text)
+
+    async def problems(self) -> list[str]:
+        return [each.code for each in await undelivered(self.store, self.deliveries.waiting, self.states)]
 
     @asynccontextmanager
     async def running(self) -> AsyncIterator[Notifier]:
@@ -287,8 +307,9 @@ def test_the_full_name_is_found_without_a_name_server(tmp_path: Path) -> None:
 async def test_a_notification_that_arrives_while_the_queue_is_loaded_is_sent_once(tmp_path: Path) -> None:
     sent: list[Waiting] = []
 
-    async def send(entry: Waiting) -> None:
+    async def send(entry: Waiting) -> str:
         sent.append(entry)
+        return ""
 
     class Slow(Deliveries):
         async def _write_file(self, entry: Waiting) -> None:
@@ -299,7 +320,7 @@ async def test_a_notification_that_arrives_while_the_queue_is_loaded_is_sent_onc
     work: list[asyncio.Task[None]] = []
     node = Node(tmp_path, relay(25))
     await node.store.write("notifications.cfg", node.config)
-    node.deliveries = Slow(node.queue, send, node.notes.append, lambda: node.now)
+    node.deliveries = Slow(node.queue, send, node.states, node.note, lambda: node.now)
     notifier = Notifier(
         node.store, Senders(node.store, "n1", node.sendmail), node.deliveries, lambda: node.now
     )
@@ -342,3 +363,122 @@ async def send_in_mode(root: Path, port: int, mode: str) -> None:
     message, _ = notification(EVENT, 0, lambda name: None, {})
     senders = Senders(store, "n1.example.com", root / "sendmail")
     await senders.send(configuration(store).targets["relay"], message, "1")
+
+
+@pytest.fixture
+def watchful(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(delivery, "LONGEST_WAIT_S", 0.02)
+
+
+@pytest.mark.filterwarnings("ignore:Session.login_data")
+@pytest.mark.usefixtures("watchful")
+async def test_a_refused_login_pauses_the_target_until_it_is_changed(tmp_path: Path) -> None:
+    box = Mailbox()
+    async with mail_server(box) as port:
+        settings = relay(port, "\tusername pve\n"), "smtp: relay\n\tpassword wrong\n"
+        before = Node(tmp_path, *settings)
+        async with before.running() as notifier:
+            await notifier.notify(EVENT)
+            await until(lambda: b"refuses the login" in b"".join(before.store.published(KEY).values()))
+        node = Node(tmp_path, *settings)  # the pause outlasts a restart
+        node.now += 3600
+        async with node.running() as notifier:
+            await notifier.notify(EVENT)
+            await until(lambda: any(each["relay"].queued == 2 for each in published(node.store).values()))
+            assert await node.problems() == ["notification-target-paused"]
+            await node.store.write("priv/notifications.cfg", "smtp: relay\n\tpassword right\n")
+            await node.settled()
+    assert box.logins == [b"wrong", b"right", b"right"]
+    assert len(box.mails) == 2
+    assert [note.partition(":")[0] for note in before.notes] == ["notification target 'relay' is paused"]
+    assert not await node.problems()
+
+
+@pytest.mark.usefixtures("watchful")
+async def test_a_permanent_refusal_is_noted_and_not_repeated(tmp_path: Path) -> None:
+    box = Mailbox()
+    box.unknown = {"eva@example.com"}
+    async with mail_server(box) as port:
+        node = Node(tmp_path, relay(port))
+        async with node.running() as notifier:
+            await notifier.notify(EVENT)
+            await node.settled()
+            assert "does not reach eva@example.com" in node.notes.pop()
+            box.unknown.add("max@example.com")
+            await notifier.notify(EVENT)
+            await node.settled(attempts=1)
+            assert "550 no such user" in node.notes.pop()
+            assert await node.problems() == ["notification-undelivered"]
+            box.unknown.clear()
+            node.now += 48 * 3600
+            await node.settled()
+    assert [recipients for recipients, _ in box.mails] == [["max@example.com"]]
+    assert "is dropped: '127.0.0.1' refuses all recipients: 550" in node.notes.pop()
+
+
+async def test_an_international_domain_needs_no_extension_of_the_server(tmp_path: Path) -> None:
+    box = Mailbox()
+    async with mail_server(box) as port:
+        node = Node(tmp_path, relay(port).replace("example.com", "straße.example"))
+        async with node.running() as notifier:
+            await notifier.test("relay")
+    assert box.mails[0][0] == ["max@xn--strae-oqa.example", "eva@xn--strae-oqa.example"]
+
+
+@asynccontextmanager
+async def chat(texts: list[str], limit: list[int]) -> AsyncIterator[str]:
+    """Yields the configuration for a service that refuses messages of more than ``limit[0]`` characters."""
+
+    async def answer(request: web.Request) -> web.Response:
+        if len(text := await request.text()) > limit[0]:
+            return web.Response(status=400, text=f"Must be {limit[0]} or fewer in length.")
+        texts.append(text)
+        return web.Response()
+
+    app = web.Application()
+    app.router.add_post("/", answer)
+    async with TestServer(app) as server:
+        target = f"webhook: chat\n\tmethod post\n\turl {server.make_url('/')}\n\tbody {{{{message}}}}\n"
+        yield f"{target}\nmatcher: default-matcher\n\ttarget chat\n"
+
+
+@pytest.mark.usefixtures("watchful")
+async def test_a_message_that_is_too_long_is_shortened_or_else_kept(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    texts: list[str] = []
+    limit, long = [2000], Event("quorum-lost", "error", {}, {"reason": "x" * 5000})
+    async with chat(texts, limit) as config:
+        node = Node(tmp_path, config)
+        async with node.running() as notifier:
+            await notifier.notify(long)
+            await node.settled()
+            assert texts.pop().endswith("shortened, because the service refused the whole message")
+            assert "cut to 1700 characters, because the server answered 400" in node.notes.pop()
+            limit[0] = 100
+            await notifier.notify(long)
+            await node.settled(attempts=1)
+            assert node.states["chat"].error.endswith("400 Bad Request: Must be 100 or fewer in length.")
+            limit[0] = 9000
+            passed_elsewhere = b'{"chat": {"test_time": 1}}'
+            monkeypatch.setattr(node.store, "published", lambda key: {"n2": passed_elsewhere})
+            await node.settled()
+    assert ["x" * 5000 in text for text in texts] == [True]
+
+
+async def test_a_notification_without_a_target_leaves_a_line(tmp_path: Path) -> None:
+    node = Node(tmp_path, "matcher: default-matcher\n\ttarget opps\n")
+    async with node.running() as notifier:
+        await notifier.notify(EVENT)
+    [note] = node.notes
+    assert "reaches no target: matcher 'default-matcher' names the target 'opps'" in note
+
+
+async def test_the_mails_of_users_leave_room_for_other_notifications(tmp_path: Path) -> None:
+    node = Node(tmp_path)
+    for _ in range(MAX_USERS_MAILS + 1):
+        await node.notifier.mail(EVENT, ["tenant@example.com"])
+    await node.notifier.mail(Event("fencing", "error", {"job-id": "nightly"}), ["admin@example.com"])
+    await node.notifier.notify(EVENT)
+    assert len(node.deliveries.waiting) == MAX_USERS_MAILS + 2
+    assert ["to 'tenant@example.com' was dropped" in note for note in node.notes] == [True]

@@ -8,6 +8,8 @@ from typing import Any
 import pytest
 from stand_ins import Everything
 
+from kvorum.backup.methods.vzdump import VzdumpParameters
+from kvorum.backup.vzdump.notice import Recipients
 from kvorum.core.errors import Conflict, KvorumError, ParameterError
 from kvorum.interface import Context, Identity, Services
 from kvorum.interface.decode import Decoder
@@ -68,6 +70,7 @@ async def test_a_mail_server_is_added_changed_and_removed() -> None:
         "relay",
         mailto="max@example.com",
         delete="username,port",
+        password="invented",
         digest=row["digest"],
     )
     assert api.text() == (
@@ -172,3 +175,36 @@ async def test_every_accepted_spelling_of_a_secret_or_header_works_and_hides_the
     target = configuration(api.store).targets["ntfy"]
     request = webhook.request(target, Notification("title", "message", "info", 0, {}))
     assert (request.url, request.headers) == ("https://example.com/invented", {"X": "text"})
+
+
+@pytest.mark.parametrize(
+    "wrong",
+    [{"body": b64("{{#if title}}")}, {"body": b64("{{ title }")}, {"body": b64("{{duration title}}")},
+     {"url": "https://example.com/{{shout title}}"}, {"header": f"name=X,value={b64('{{/if}}')}"}],
+)  # fmt: skip
+async def test_a_template_with_an_error_is_refused_when_it_is_saved(wrong: dict[str, str]) -> None:
+    api, good = Api(), {"method": "post", "url": "https://example.com"}
+    with pytest.raises(ParameterError, match=f"{next(iter(wrong))}: the template has an error in line 1"):
+        await api("POST", "endpoints/webhook", "chat", **good | wrong)
+    await api("POST", "endpoints/webhook", "chat", **good)
+    with pytest.raises(ParameterError, match="the template has an error"):
+        await api("PUT", "endpoints/webhook/{name}", "chat", **wrong)
+
+
+async def test_names_that_no_notification_has_give_warnings() -> None:
+    api = Api()
+    body = b64("{{mesage}} {{secrets.a}} {{secrets.b}}")
+    await api("POST", "endpoints/webhook", "chat", method="post", url="https://example.com", body=body,
+              secret=f"name=a,value={b64('one')}")  # fmt: skip
+    rules = ["exact:type=vzdump,system-mail", "regex:type=^(fenc|package-updates)", "exact:host=n1"]
+    await api("POST", "matchers", "mails", match_field=[*rules, "regex:type=^repl.*", "exact:job-id=a"])
+    named = [warning.split("'")[1] for warning in api.context.warnings]
+    assert named == ["mesage", "secrets.b", "system-mail", "package-updates", "host"]
+
+
+@pytest.mark.parametrize("word", ["Bcc:x@example.org", "-X/tmp/x", "/tmp/x", "|cat", "a@b@c"])
+def test_a_backup_mails_only_to_addresses(word: str) -> None:
+    mailto = f"root, a@example.org {word}"
+    with pytest.raises(ValueError, match="is not an e-mail address"):
+        VzdumpParameters.model_validate({"node": "n1", "mailto": mailto})
+    assert Recipients.of({"mailto": mailto}).mailto == ("root", "a@example.org")

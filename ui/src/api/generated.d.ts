@@ -962,6 +962,17 @@ export interface Answers {
   "POST /kvorum/cluster/nodes/{}/withdraw": { data: null };
   "GET /kvorum/cluster/notifications": { data: Array<{ name: string; subdir: string }> };
   "GET /kvorum/cluster/notifications/sendmail": { data: 0 | 1 };
+  "GET /kvorum/cluster/notifications/status": {
+    data: Array<{
+      target: string;
+      node?: string;
+      state: "unused" | "ok" | "failing" | "paused";
+      queued: number;
+      "last-success"?: number;
+      "last-error-time"?: number;
+      "last-error"?: string;
+    }>;
+  };
   "DELETE /kvorum/cluster/qdevice": { data: string };
   "GET /kvorum/cluster/qdevice": { data: Array<{ name: string; subdir: string }> };
   "POST /kvorum/cluster/qdevice": { data: string };

@@ -2,9 +2,10 @@
 
 import type { Answer, Merged, Row } from "./answers";
 import { call, type Parameters } from "./client";
-import { callAndRefresh, useLive } from "./live";
+import { callAndRefresh, refreshAll, useLive } from "./live";
 
 const PATH = "/cluster/notifications";
+const NO_DELIVERIES: DeliveryRow[] = [];
 
 export type TargetType = TargetRow["type"];
 
@@ -17,6 +18,12 @@ export type MatcherRow = Row<"/cluster/notifications/matchers">;
 
 export const useTargets = () => useLive(["notifications", "targets"], `${PATH}/targets`);
 export const useMatchers = () => useLive(["notifications", "matchers"], `${PATH}/matchers`);
+
+export type DeliveryRow = Row<"/kvorum/cluster/notifications/status">;
+
+/** Returns each target's queue, last success and last error on each node. */
+export const useDeliveries = () =>
+  useLive(["notifications", "status"], `/kvorum${PATH}/status`, { missing: NO_DELIVERIES, polled: true });
 
 /** Returns whether the node that serves this page has a sendmail program. */
 export const useSendmail = () =>
@@ -36,7 +43,7 @@ export const changeTarget = (type: TargetType, name: string, settings: Parameter
 export const removeTarget = (type: TargetType, name: string) =>
   callAndRefresh("DELETE", targetPath(type, name));
 export const testTarget = (name: string) =>
-  callAndRefresh("POST", `${PATH}/targets/${encodeURIComponent(name)}/test`);
+  call("POST", `${PATH}/targets/${encodeURIComponent(name)}/test`).finally(() => void refreshAll());
 
 export const addMatcher = (settings: Parameters) => callAndRefresh("POST", `${PATH}/matchers`, settings);
 export const changeMatcher = (name: string, settings: Parameters) =>

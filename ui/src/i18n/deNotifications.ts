@@ -21,6 +21,14 @@ export const deNotifications: Shape<typeof enNotifications> = {
     test: "Testen",
     unused: "bekommt nichts: Keine Regel sendet hierher",
     noSendmail: "kann nicht senden: Dieser Knoten hat keinen Mailserver (sendmail)",
+    delivery: {
+      title: "Zustellung",
+      nothing: "noch nichts gesendet",
+      paused: "pausiert, bis Sie es ändern oder testen",
+      queued: (count) => `${count} in der Warteschlange`,
+      success: (time) => `zuletzt zugestellt am ${time}`,
+      error: (time, cause) => `Letzter Fehler am ${time}: ${cause}`,
+    },
     sendAll: "Alles hierher senden",
     addTarget: "Ziel hinzufügen",
     addMatcher: "Regel hinzufügen",
@@ -53,7 +61,7 @@ export const deNotifications: Shape<typeof enNotifications> = {
     fieldHint: "Etwa exact:type=vzdump,fencing oder regex:hostname=^n[12]$",
     times: "Zeiten",
     timesHint: "Etwa mon-fri 9-17",
-    keeps: "Leer lassen, um den aktuellen Wert zu behalten.",
+    keeps: "Leer lassen, um den aktuellen Wert zu behalten. Für einen neuen Server geben Sie ihn erneut ein.",
     types: {
       smtp: "Mailserver (SMTP)",
       sendmail: "sendmail des Knotens",

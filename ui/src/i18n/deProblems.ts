@@ -129,7 +129,11 @@ export const deProblems: Shape<typeof enProblems> = {
     "replica-unannounced":
       "HA kann das Replikat von VM {vmid} nicht verwenden, weil {target} mehr Replikate hat, als er melden kann.|Replizieren Sie einige VMs stattdessen auf einen anderen Knoten.",
     "notification-undelivered":
-      "Benachrichtigungen an das Ziel {target} kommen nicht an.|Ein Test des Ziels zeigt die Ursache. Korrigieren oder deaktivieren Sie es.",
+      "Benachrichtigungen an das Ziel {target} kommen nicht an: {reason}.|Korrigieren oder deaktivieren Sie das Ziel. Ein Test versucht es sofort.",
+    "notification-target-paused":
+      "Das Benachrichtigungsziel {target} pausiert: {reason}.|Korrigieren Sie die Anmeldedaten. Stimmen sie, testen Sie das Ziel.",
+    "backup-mail-undelivered":
+      "Die Mails von Backups an „mailto“ kommen nicht an: {reason}.|„pvecm notifications status“ nennt den Knoten. Reparieren Sie dessen Mailserver.",
     "mail-package-missing":
       "Benachrichtigungen per Mail scheitern, weil /usr/sbin/sendmail fehlt.|Führen Sie „apt install postfix“ aus, oder verwenden Sie ein SMTP-Ziel.",
     "qdevice-package-missing":

@@ -18,6 +18,14 @@ export const enNotifications = {
     test: "Test",
     unused: "gets nothing: no matcher sends here",
     noSendmail: "can't send: this node has no mail server (sendmail)",
+    delivery: {
+      title: "Delivery",
+      nothing: "nothing sent yet",
+      paused: "paused until you change or test it",
+      queued: (count: number) => `${count} waiting`,
+      success: (time: string) => `last delivered ${time}`,
+      error: (time: string, cause: string) => `Last error ${time}: ${cause}`,
+    },
     sendAll: "Send all here",
     addTarget: "Add target",
     addMatcher: "Add matcher",
@@ -50,7 +58,7 @@ export const enNotifications = {
     fieldHint: "Such as exact:type=vzdump,fencing or regex:hostname=^n[12]$",
     times: "Times",
     timesHint: "Such as mon-fri 9-17",
-    keeps: "Leave it empty to keep the current value.",
+    keeps: "Leave it empty to keep the current value. A new server needs it again.",
     types: {
       smtp: "Mail server (SMTP)",
       sendmail: "The node's sendmail",

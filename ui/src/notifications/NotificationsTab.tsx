@@ -11,6 +11,7 @@ import {
   removeMatcher,
   removeTarget,
   testTarget,
+  useDeliveries,
   useMatchers,
   useSendmail,
   useTargets,
@@ -26,6 +27,7 @@ import { Act, Panel } from "../shell/parts";
 import { Table, wide } from "../shell/Table";
 import { Trouble } from "../shell/Trouble";
 import { StateText } from "../tree/icons";
+import { Deliveries } from "./Deliveries";
 import { MatcherDialog } from "./MatcherDialog";
 import { catchAllName, isUsed, rulesOf } from "./model";
 import { TargetDialog } from "./TargetDialog";
@@ -39,6 +41,7 @@ export function NotificationsTab() {
   const { notifications: t, rights } = useText();
   const targets = useTargets();
   const matchers = useMatchers();
+  const deliveries = useDeliveries().data;
   const [dialog, setDialog] = useState<DialogState>();
   const [testedTarget, setTestedTarget] = useState<string>();
   const { failure, working, attempt } = useAttempt();
@@ -76,7 +79,7 @@ export function NotificationsTab() {
         {failure && <Alert isInline variant="danger" title={failure} />}
         {testedTarget && <Alert isInline variant="success" title={t.sent(testedTarget)} />}
         {targets.error && <Alert isInline variant="warning" title={targets.error.message} />}
-        <Table columns={[t.fields.name, t.type, t.state, wide(t.fields.comment)]}>
+        <Table columns={[t.fields.name, t.type, t.state, t.delivery.title, wide(t.fields.comment)]}>
           {rows.map((row) => (
             <tr key={row.name}>
               <th scope="row">
@@ -90,6 +93,9 @@ export function NotificationsTab() {
                 ) : (
                   <State off={row.disable} />
                 )}
+              </td>
+              <td className="kv-delivery">
+                {deliveries && <Deliveries rows={deliveries.filter(({ target }) => target === row.name)} />}
               </td>
               <td className="kv-wide">{row.comment}</td>
               <td className="kv-acts">

@@ -6,6 +6,7 @@ from typing import Annotated, Literal
 
 from pydantic import AfterValidator, Field
 
+from kvorum.notifications.mail import checked_address, split_addresses
 from kvorum.backup.vzdump.options import check_template
 from kvorum.core import ids
 from kvorum.core.ids import vmid
@@ -16,6 +17,12 @@ from kvorum.storage import prune
 
 def _check_vmids(texts: tuple[str, ...]) -> tuple[str, ...]:
     return tuple(str(vmid(text)) for text in texts)
+
+
+def _check_addresses(text: str) -> str:
+    for word in split_addresses(text):
+        checked_address(word)
+    return text
 
 
 def _check_template(text: str) -> str:
@@ -154,7 +161,7 @@ class BackupParameters(Parameters):
     performance: str | None = Field(
         None, description="Has no effect: Kvorum accepts the value and ignores it."
     )
-    mailto: str | None = Field(
+    mailto: Annotated[str, AfterValidator(_check_addresses)] | None = Field(
         None,
         description="E-mail addresses that get the report, instead of the notification targets.",
     )

@@ -142,6 +142,8 @@ async def start_job(services: Services, store: Store, job: Section) -> None:
     """
     field_names = {field.alias or name for name, field in VzdumpParameters.model_fields.items()} - {"stop"}
     options = {key: value for key, value in job.options.items() if key in field_names}
+    if "mailto" in options:
+        options["mailto"] = ",".join(Recipients.of(options).mailto)
     ctx = Context(store, services, Identity("root@pam"), services.get(Authority))
     parameters = VzdumpParameters.model_validate({**options, "node": store.node, "job-id": job.id})
     work = await vzdump(ctx, parameters)

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Literal
 
 from kvorum.core.error_codes import Cause
 from kvorum.notifications import Event
-from kvorum.notifications.handlebars import HELPERS
+from kvorum.notifications.mail import checked_address, split_addresses
+from kvorum.notifications.templates.helpers import table
 
 MAX_LINES = 4000
 """The budget of log lines for the notification about a backup job. The job's guests share it equally.
@@ -16,6 +18,14 @@ MAX_LINES = 4000
 Each guest may use at least 20 lines, so a very large job can exceed the budget.
 """
 DeliveryMethod = Literal["mail", "matchers", "nowhere"]
+_COLUMNS = (
+    {"label": "VMID", "id": "vmid"},
+    {"label": "Name", "id": "name"},
+    {"label": "Status", "id": "status"},
+    {"label": "Time", "id": "time", "renderer": "duration"},
+    {"label": "Size", "id": "size", "renderer": "human-bytes"},
+    {"label": "Filename", "id": "filename"},
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,8 +56,14 @@ class Recipients:
 
     @classmethod
     def of(cls, merged: Mapping[str, object]) -> Recipients:
-        """Build the recipients from a job's options. The keys of ``merged`` are the names in vzdump.conf."""
-        mailto = str(merged.get("mailto") or "").replace(";", ",").replace(",", " ").split()
+        """Build the recipients from a job's options. The keys of ``merged`` are the names in vzdump.conf.
+
+        An invalid address from a file is left out, so that it can't stop a backup or the other mails.
+        """
+        mailto = []
+        for word in split_addresses(str(merged.get("mailto") or "")):
+            with contextlib.suppress(ValueError):
+                mailto.append(checked_address(word))
         only_failures = merged.get("mailnotification") == "failure"
         mode = str(merged.get("notification-mode") or "auto")
         return cls(tuple(mailto), only_failures, mode, str(merged.get("job-id") or ""))
@@ -77,37 +93,29 @@ def event(results: Sequence[Result], command: str, hostname: str, job_id: str, e
         {
             "vmid": result.vmid, "name": result.name, "status": "ok" if result.file else "err",
             "seconds": result.seconds, "size": result.size, "file": result.file or "null",
+            "time": result.seconds, "filename": result.file or "null",
         }
         for result in results
     ]  # fmt: skip
     status = "backup failed" if failed else "backup successful"
+    status = f"{status}: {error}" if error else status
+    guest_table = {"schema": {"columns": _COLUMNS}, "data": guests}
     return Event(
         "vzdump",
         "error" if failed else "info",
         {"hostname": hostname} | ({"job-id": job_id} if job_id else {}),
         {
-            "status": f"{status}: {error}" if error else status,
+            "status": status,
+            "status-text": status,
             "error": error,
-            "table": _table(results),
+            "guest-table": guest_table,
+            "table": str(table(guest_table)),
             "guests": guests,
             "total-time": sum(result.seconds for result in results),
             "total-size": sum(result.size for result in results),
             "command": command,
             "logs": logs,
         },
-    )
-
-
-def _table(results: Sequence[Result]) -> str:
-    rows = [("VMID", "Name", "Status", "Time", "Size", "Filename")]
-    for result in results:
-        time, size = str(HELPERS["duration"](result.seconds)), str(HELPERS["human-bytes"](result.size))
-        rows.append(
-            (str(result.vmid), result.name, "ok" if result.file else "err", time, size, result.file or "null")
-        )
-    widths = [max(len(row[column]) for row in rows) + 4 for column in range(len(rows[0]))]
-    return "\n".join(
-        "".join(cell.ljust(width) for cell, width in zip(row, widths, strict=True)).rstrip() for row in rows
     )
 
 

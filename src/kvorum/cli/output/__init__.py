@@ -37,6 +37,7 @@ _PRINTERS = {
     "join token": "join_token:made",
     "pvesr copies": "jobs:copies",
     "pvesr list": "jobs:replications",
+    "pvecm notifications status": "jobs:notification_status",
     "pvesr points": "jobs:restore_points",
     "pvesr read": "jobs:pretty",
     "pvesr status": "jobs:replication_status",

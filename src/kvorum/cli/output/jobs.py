@@ -1,4 +1,4 @@
-"""The output formats of ``pvesr`` commands. Scripts parse this output."""
+"""The output formats of ``pvesr`` commands and of the notifications' status. Scripts parse this output."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ from kvorum.cli.output.formats import encode
 _LIST = "%-20s %-20s %10s %5s %8s\n"
 _POINT = "%-16s %20s %18s %14s %s\n"
 _COPY = "%-26s %-13s %-10s %18s  %s\n"
+_TARGET = "%-20s %-12s %-8s %6s %20s  %s\n"
 _STATUS = "%-10s %-10s %-20s %20s %20s %10s %10s %s\n"
 
 
@@ -73,6 +74,16 @@ def copies(value: object, presentation: Presentation) -> str:
         remarks = [f"{key} {row[key]}" for key in ("job", "lacks") if row.get(key)] + [row.get("note")]
         line = _COPY % (row.get("copy", "-"), row["kind"], row["node"], age, "; ".join(filter(None, remarks)))
         text += line.rstrip() + "\n"
+    return text
+
+
+def notification_status(value: object, presentation: Presentation) -> str:
+    """``pvecm notifications status``: one line per target and node."""
+    text = _TARGET % ("Target", "Node", "State", "Queued", "LastSuccess", "LastError") * presentation.header
+    for row in value if isinstance(value, list) else []:
+        error = f"{_timestamp(row.get('last-error-time'))} {row.get('last-error', '')}".rstrip()
+        success = _timestamp(row.get("last-success"))
+        text += _TARGET % (row["target"], row.get("node", "-"), row["state"], row["queued"], success, error)
     return text
 
 

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Annotated, Any, Literal
 
 from pydantic import AfterValidator, Field
 
+from kvorum.notifications.mail import checked_address
+from kvorum.notifications.senders import PORTS
+from kvorum.core.stored_secrets import require_again
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.interface import Context, Fields, NoParameters, Parameters, Requirement, SchemaPattern, method
 from kvorum.interface.result_schema import Marked
@@ -35,16 +38,6 @@ from kvorum.notifications.methods.models import (
 from kvorum.notifications.notifier import configuration
 
 
-def _address(text: str) -> str:
-    if (
-        text.count("@") > 1
-        or any(character in text for character in " ,;<>\"'")
-        or text.startswith(("-", "@"))
-    ):
-        raise ValueError(f"'{text}' is not an e-mail address")
-    return text
-
-
 def _server(text: str) -> str:
     if any(character in text for character in " /@"):
         raise ValueError(f"'{text}' is not a server; write its name or address, such as 'mail.example.com'")
@@ -57,7 +50,7 @@ def _url(text: str) -> str:
     return text
 
 
-Address = Annotated[Line, AfterValidator(_address)]
+Address = Annotated[Line, AfterValidator(checked_address)]
 Server = Annotated[Line, AfterValidator(_server), SchemaPattern(r"[^\s/@]+")]
 Url = Annotated[Line, AfterValidator(_url), SchemaPattern(r"https?://\S*")]
 Pairs = Annotated[Lines, each(webhook.parse_name_value)]
@@ -74,7 +67,7 @@ class Mail(Common):
     author: Line | None = Field(
         None, description="The name that mails show as their sender, next to the address."
     )
-    mailto: Annotated[Lines, each(_address)] | None = Field(
+    mailto: Annotated[Lines, each(checked_address)] | None = Field(
         None, description="The e-mail addresses to which notifications are sent."
     )
     mailto_user: Lines | None = Field(
@@ -211,21 +204,30 @@ def _declare(kind: _Kind) -> None:
         values, _ = settings(p)
         secrets = _pop_secrets(kind.name, values, None)
         _require_recipient(kind.name, values)
+        warnings = _check_templates(values, secrets or ())
         await write(ctx, lambda config: config.created(kind.name, p.name, values, secrets or ()))
+        ctx.warnings.extend(warnings)
 
     async def change(ctx: Context, p: Any) -> None:
+        warnings: list[str] = []
+
         def edit(config: Configuration) -> Configuration:
             values, deleted = settings(p)
             check_required(kind.required, deleted)
             target = find(config.targets, p.name, kind.name)
             if deleted & {"mailto", "mailto-user"}:
                 _require_recipient(kind.name, dict(target.section.changed(values, deleted).options))
+            kept = _kept_secrets(target, values, deleted)
             secrets = _pop_secrets(kind.name, values, target)
             if SECRETS.get(kind.name) in deleted:
                 secrets = ()
-            return config.changed(target, values, deleted, secrets)
+            warnings[:] = _check_templates(values, target.secrets() if secrets is None else secrets)
+            changed = config.changed(target, values, deleted, secrets)
+            require_again(_destination(target), _destination(changed.targets[p.name]), kept)
+            return changed
 
         await write(ctx, edit, p.digest)
+        ctx.warnings.extend(warnings)
 
     async def delete(ctx: Context, p: Named) -> None:
         await write(ctx, lambda config: _without_target(config, p.name, kind.name))
@@ -279,6 +281,39 @@ def _without_target(config: Configuration, name: str, type: str) -> Configuratio
     if matchers and target.origin == "user-created":
         raise KvorumError(f"matcher '{matchers[0]}' uses target '{name}'; remove the target there first")
     return config.without(target)
+
+
+def _check_templates(values: Mapping[str, Any], secrets: Sequence[str]) -> list[str]:
+    """Returns the warnings about a webhook's new templates. Raises ``ParameterError`` for an error in one."""
+    warnings = []
+    for key in ("url", "header", "body"):
+        given = values.get(key, ())
+        for value in (given,) if isinstance(given, str) else given:
+            try:
+                found = webhook.template_warnings(key, value, [webhook.name_of(text) for text in secrets])
+            except ValueError as error:
+                raise ParameterError({key: str(error)}) from None
+            warnings += [f"{key}: {warning}" for warning in found]
+    return warnings
+
+
+def _destination(target: Entry) -> dict[str, str]:
+    """Returns the settings that decide who can read a target's secrets."""
+    if target.type == "smtp":
+        mode = target.get("mode", "tls").lower()
+        return {"server": target.get("server"), "mode": mode, "port": target.get("port", str(PORTS.get(mode)))}
+    # The whole URL counts, because on a public service another path belongs to somebody else.
+    hosts = [text for text in target.all("header") if webhook.name_of(text).lower() == "host"]
+    return {"server": target.get("server").rstrip("/"), "url": target.get("url"), "header": " ".join(hosts)}
+
+
+def _kept_secrets(target: Entry, values: Mapping[str, Any], deleted: Collection[str]) -> list[str]:
+    """Returns the parameter for a target's secrets if a change keeps one of the stored ones."""
+    if not target.secrets() or (key := SECRETS[target.type]) in deleted:
+        return []
+    given = values.get(key)
+    names_one = isinstance(given, tuple) and any(webhook.parse_name_value(text)[1] is None for text in given)
+    return [key] if given is None or names_one else []
 
 
 def _pop_secrets(type: str, values: dict[str, Any], target: Entry | None) -> tuple[str, ...] | None:

@@ -6,6 +6,7 @@ from typing import Annotated, Literal
 
 from pydantic import Field
 
+from kvorum.notifications.model import FIELDS
 from kvorum.core import sections
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.interface import Boolean, Command, Context, Fields, NoParameters, method
@@ -102,6 +103,7 @@ async def create(ctx: Context, p: Matcher) -> None:
         return config.created(MATCHER, p.name, values)
 
     await write(ctx, edit)
+    ctx.warnings.extend(filter(None, map(matching.idle_rule, p.match_field or ())))
 
 
 @method("PUT", f"{_PATH}/{{name}}", permission=MODIFY, protected=True)
@@ -114,6 +116,7 @@ async def change(ctx: Context, p: MatcherChange) -> None:
         return config.changed(find(config.matchers, p.name, MATCHER), values, deleted)
 
     await write(ctx, edit, p.digest)
+    ctx.warnings.extend(filter(None, map(matching.idle_rule, p.match_field or ())))
 
 
 @method("DELETE", f"{_PATH}/{{name}}", permission=MODIFY, protected=True)
@@ -134,7 +137,7 @@ async def delete(ctx: Context, p: Named) -> None:
 @method("GET", "/cluster/notifications/matcher-fields", permission=READ)
 async def fields(ctx: Context, p: NoParameters) -> list[Row]:
     """List the fields of a notification that a 'match-field' rule can test."""
-    return [{"name": name} for name in ("type", "hostname", "job-id")]
+    return [{"name": name} for name in FIELDS]
 
 
 @method("GET", "/cluster/notifications/matcher-field-values", permission=READ, protected=True)
