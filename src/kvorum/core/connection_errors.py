@@ -24,9 +24,9 @@ import re
 import socket
 import ssl
 import subprocess
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from http import HTTPStatus
-from urllib.parse import quote, quote_plus, unquote, urlsplit
+from urllib.parse import unquote, urlsplit
 
 HIDDEN = "***"
 EXCERPT_CHARS = 300
@@ -82,9 +82,9 @@ def describe_unexpected(error: BaseException) -> str:
 
 def without_secrets(text: str, secrets: Iterable[str] = ()) -> str:
     """Returns a foreign text without the logins in its URLs, and without ``secrets`` in any encoding."""
-    spellings = {spelling for secret in secrets if secret for spelling in _spellings(secret) if spelling}
-    if spellings:
-        text = re.sub("|".join(map(re.escape, sorted(spellings, key=len, reverse=True))), HIDDEN, text)
+    longest_first = sorted({secret for secret in secrets if secret.strip()}, key=len, reverse=True)
+    if longest_first:
+        text = re.sub("|".join(map(_pattern, longest_first)), HIDDEN, text)
     return _LOGIN_IN_URL.sub(f"{HIDDEN}@", text)
 
 
@@ -109,12 +109,30 @@ def url_secrets(url: str) -> tuple[str, ...]:
     return login_secrets(unquote(parts.username or ""), unquote(parts.password or ""))
 
 
-def _spellings(secret: str) -> Iterator[str]:
-    data = secret.encode(errors="replace")
-    yield from (secret, " ".join(secret.split()), html.escape(secret), repr(secret)[1:-1])
-    yield from (quote(data), quote(data, safe=""), quote_plus(data), base64.b64encode(data).decode())
-    for escaped in (json.dumps(secret)[1:-1], json.dumps(secret, ensure_ascii=False)[1:-1]):
-        yield from (escaped, escaped.replace("/", "\\/"))
+def _pattern(secret: str) -> str:
+    """Returns a regular expression for a secret as it is, in base64, or with any of its characters escaped.
+
+    Each library escapes other characters of a URL, so each character has its own alternatives.
+    """
+    # aiohttp encodes a login in Latin-1.
+    encoded = (base64.b64encode(secret.encode(name, "replace")).decode() for name in ("utf-8", "latin-1"))
+    whole = (*encoded, secret, " ".join(secret.split()))
+    return "|".join([*map(re.escape, whole), "".join(map(_character_pattern, secret))])
+
+
+def _character_pattern(character: str) -> str:
+    if character.isascii() and character.isalnum():
+        return character
+    percent = "".join(f"%{byte:02X}" for byte in character.encode(errors="replace"))
+    escapes = {percent, json.dumps(character)[1:-1], f"\\u{ord(character):04x}", f"\\{character}"}
+    escapes |= {
+        html.escape(character),
+        f"&#{ord(character)};",
+        character,
+        "+" if character == " " else character,
+    }
+    # The group is atomic, so that no secret can make the search slow.
+    return f"(?>(?i:{'|'.join(map(re.escape, sorted(escapes, key=len, reverse=True)))}))"
 
 
 def _without_values(error: BaseException, secrets: Iterable[str] = ()) -> str:
@@ -123,7 +141,7 @@ def _without_values(error: BaseException, secrets: Iterable[str] = ()) -> str:
     return excerpt(_QUOTED.sub("'…'", text) if isinstance(error, ValueError | KeyError) else text)
 
 
-def _status(code: int) -> str:
+def http_status(code: int) -> str:
     """Returns an HTTP status with its standard phrase. The server's own phrase could repeat a secret."""
     try:
         return f"{code} {HTTPStatus(code).phrase}"
@@ -152,7 +170,7 @@ def _of_aiohttp(error: BaseException) -> str:
         ):
             return "the connection ended before the answer was complete"
         case aiohttp.ClientHttpProxyError():
-            return f"the proxy answered {_status(error.status)}"
+            return f"the proxy answered {http_status(error.status)}"
         case aiohttp.ContentTypeError():
             return "the answer is not JSON"
         case aiohttp.WSServerHandshakeError():

@@ -42,6 +42,9 @@ class Named(enum.StrEnum):
 class Known(Protocol):
     """Answers a check's questions about the rest of the cluster."""
 
+    path: str
+    """The file that is being checked."""
+
     def names(self, kind: Named) -> Collection[str]:
         """Returns the names of all objects of one kind."""
 

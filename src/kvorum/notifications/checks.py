@@ -1,4 +1,4 @@
-"""Finds the errors in notifications.cfg and in the file with its secrets. Does no I/O."""
+"""Finds the errors in notifications.cfg, in the file with its secrets, and in templates. Does no I/O."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from kvorum.core.entry_checks import EntryType, Key, Known, Named, check_section
 from kvorum.core.sections import Problem, Section, SectionFile
 from kvorum.interface import Parameters
 from kvorum.interface.file_entries import keys_of
-from kvorum.notifications import configuration
+from kvorum.notifications import configuration, matching, webhook, wording
 from kvorum.notifications.configuration import LISTS, MATCHER, SECRETS, Configuration
 from kvorum.notifications.methods.endpoints import Gotify, Sendmail, Smtp, Webhook
 from kvorum.notifications.methods.matchers import Matcher
@@ -27,6 +27,25 @@ def _needs_target(matcher: Section, known: Known) -> Iterator[Problem]:
     for line, key, name in matcher.entries():
         if key == "target" and name:
             yield from (replace(p, fatal=is_useless) for p in missing(line, key, Named.TARGET, [name], known))
+
+
+def _matcher(matcher: Section, known: Known) -> Iterator[Problem]:
+    yield from _needs_target(matcher, known)
+    for line, key, rule in matcher.entries():
+        if key == "match-field" and (warning := matching.idle_rule(rule)):
+            yield Problem(line, f"{key}: {warning}")
+
+
+def _webhook(target: Section, known: Known) -> Iterator[Problem]:
+    """The names of the secrets are not checked, because pveproxy runs this too, and can't read them."""
+    for line, key, value in target.entries():
+        try:
+            warnings = (
+                webhook.template_warnings(key, value, None) if key in webhook.TEMPLATES and value else ()
+            )
+            yield from (Problem(line, f"{key}: {warning}") for warning in warnings)
+        except ValueError as error:
+            yield Problem(line, f"{key}: {error}")
 
 
 def _keys(model: type[Parameters], secret: str = "") -> dict[str, Key]:
@@ -50,11 +69,11 @@ def _ignoring_case(parse: Callable[[str], object]) -> Callable[[str], object]:
 
 
 _TYPES = {
-    MATCHER: EntryType(_keys(Matcher), _needs_target),
+    MATCHER: EntryType(_keys(Matcher), _matcher),
     "sendmail": EntryType(_keys(Sendmail), _needs_recipient),
     "smtp": EntryType(_keys(Smtp, SECRETS["smtp"]), _needs_recipient),
     "gotify": EntryType(_keys(Gotify, SECRETS["gotify"])),
-    "webhook": EntryType(_keys(Webhook, SECRETS["webhook"])),
+    "webhook": EntryType(_keys(Webhook, SECRETS["webhook"]), _webhook),
 }
 _PRIVATE_TYPES = {type: EntryType({key: Key(repeated=key in LISTS)}) for type, key in SECRETS.items()}
 
@@ -74,6 +93,18 @@ def private_problems(text: str, known: Known) -> Iterator[Problem]:
             section.id not in targets or targets[section.id].type != section.type
         ):
             yield Problem(section.line, f"{configuration.FILE} has no target of this type and name")
+
+
+def template_problems(text: str, known: Known) -> Iterator[Problem]:
+    """Yields the errors in a user's template, or in its file's name."""
+    type, _, part = known.path.rpartition("/")[2].removesuffix(".hbs").rpartition("-")
+    if part not in wording.PARTS:
+        names = ", ".join(f"TYPE-{each}.hbs" for each in wording.PARTS)
+        yield Problem(1, f"Kvorum does not read this file; the names of templates are {names}")
+    elif type not in wording.BUILT_IN:
+        yield Problem(1, wording.never_sent(type))
+    else:
+        yield from (Problem(line, cause) for line, cause in wording.template_problems(type, text))
 
 
 def target_names(text: str | None) -> list[str]:

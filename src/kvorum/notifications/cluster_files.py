@@ -3,7 +3,7 @@
 import re
 
 from kvorum.core.entry_checks import Named
-from kvorum.notifications import checks, conditions, configuration
+from kvorum.notifications import checks, conditions, configuration, wording
 from kvorum.store.cluster_files import ClusterFile, Listed, change_sections
 
 _LISTS = ("matchers", "targets", *(f"endpoints/{type}" for type in configuration.TARGETS))
@@ -31,5 +31,6 @@ FILES = (
         rename_node=_rename_node,
     ),
     ClusterFile(configuration.PRIVATE_FILE, check=checks.private_problems),
+    ClusterFile(f"{wording.FOLDER}/{{name}}.hbs", check=checks.template_problems),
     ClusterFile(conditions.FILE),  # each check of a condition drops the nodes and guests that are gone
 )

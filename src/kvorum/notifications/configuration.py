@@ -132,7 +132,7 @@ class Configuration:
         if name in self._entries():
             raise ParameterError({"name": f"'{name}' already exists; choose another name"})
         changed = replace(self, file=self.file.with_section(type, name, settings))
-        return changed._with_secrets(type, name, secrets)  # also drops those of an earlier target of this name
+        return changed._with_secrets(type, name, secrets)  # drops those of an earlier target, too
 
     def changed(
         self,

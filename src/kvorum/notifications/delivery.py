@@ -22,12 +22,26 @@ from kvorum.core import durable
 from kvorum.core.connection_errors import describe_unexpected
 from kvorum.core.errors import KvorumError
 from kvorum.notifications.errors import (
-    DeliveryError, LoginRefused, RecipientsRefused, Refused, Rejected, TargetGone,
+    DeliveryError,
+    LoginRefused,
+    RecipientsRefused,
+    Refused,
+    Rejected,
+    TargetGone,
 )
 from kvorum.notifications.model import Notification
 from kvorum.notifications.states import TargetStates
 from kvorum.notifications.waiting import (
-    GIVE_UP_S, LOGIN_PAUSE_S, Hold, Waiting, delivered, exceeded_limit, expired, failed, next_due, resumed,
+    GIVE_UP_S,
+    LOGIN_PAUSE_S,
+    Hold,
+    Waiting,
+    delivered,
+    exceeded_limit,
+    expired,
+    failed,
+    next_due,
+    resumed,
 )
 from kvorum.store.cluster_log import Severity
 
@@ -59,7 +73,7 @@ class Deliveries:
         self._folder = folder
         self._send = send
         self._states = states
-        self._cluster_log = cluster_log
+        self.cluster_log = cluster_log
         self._clock = clock
         self._waiting: dict[str, Waiting] = {}
         self._busy: dict[str, asyncio.Task[None]] = {}
@@ -91,7 +105,7 @@ class Deliveries:
     def skip(self, notification: Notification, cause: str) -> None:
         """Write to the cluster log that a notification reaches no target."""
         severity = Severity.INFO if notification.severity == "info" else Severity.WARNING
-        self._cluster_log(f"notification '{notification.title}' reaches no target: {cause}", severity)
+        self.cluster_log(f"notification '{notification.title}' reaches no target: {cause}", severity)
 
     async def test(self, target: str, send: Awaitable[str]) -> None:
         """Wait for a delivery that bypasses the queue, and record its result. Raises its error.
@@ -180,13 +194,16 @@ class Deliveries:
         if isinstance(error, RecipientsRefused) and error.never:
             self._warn(queued, f"does not reach {', '.join(error.never)}: {error}")
             if not later:
-                return await self._drop(queued)
+                await self._drop(queued)
+                return
         if isinstance(error, Rejected) and not queued.target:  # such a mail has no settings to correct
-            return await self._drop(queued, f"is dropped: {error}")
+            await self._drop(queued, f"is dropped: {error}")
+            return
         refused = isinstance(error, Refused) or not isinstance(error, DeliveryError)
         self._waiting = failed(self._waiting, queued, self._clock(), refused=refused, mailto=later)
         if (retry := self._waiting.get(queued.id)) is None:
-            return await self._give_up(queued)
+            await self._give_up(queued)
+            return
         if isinstance(error, Rejected):
             retry = self._waiting[queued.id] = replace(retry, held=hold)
             self._warn(queued, f"waits until the target is changed or passes a test: {error}")
@@ -205,7 +222,7 @@ class Deliveries:
         self._states.change(target, error=str(error), error_time=self._clock(), is_failing=True)
         if isinstance(error, LoginRefused):
             if self._states[target].paused is None:
-                self._cluster_log(f"notification target '{target}' is paused: {error}", Severity.WARNING)
+                self.cluster_log(f"notification target '{target}' is paused: {error}", Severity.WARNING)
             self._states.change(target, paused=hold)
 
     async def _give_up(self, queued: Waiting) -> None:
@@ -219,7 +236,7 @@ class Deliveries:
         await self._remove_file(queued)
 
     def _warn(self, queued: Waiting, text: str) -> None:
-        self._cluster_log(f"{_label(queued)} {text}", Severity.WARNING)
+        self.cluster_log(f"{_label(queued)} {text}", Severity.WARNING)
 
     async def _write_file(self, queued: Waiting) -> None:
         try:

@@ -9,8 +9,8 @@ from email.headerregistry import Address
 from email.message import EmailMessage
 from email.utils import formatdate, parseaddr
 
-from kvorum.core.plain_text import visible
 from kvorum.core.errors import KvorumError
+from kvorum.core.plain_text import visible
 from kvorum.notifications.model import Notification
 
 AUTHOR = "Kvorum"
@@ -22,7 +22,7 @@ def split_addresses(text: str) -> list[str]:
 
 
 def checked_address(text: str) -> str:
-    """Returns ``text`` if it is one e-mail address or a local user's name. Raises ``ValueError`` otherwise."""
+    """Returns ``text`` if it is one e-mail address or a local user. Raises ``ValueError`` otherwise."""
     if (
         text.count("@") > 1
         or not text.isprintable()

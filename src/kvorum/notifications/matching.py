@@ -9,7 +9,7 @@ from collections.abc import Callable
 from kvorum.notifications.configuration import Configuration, Entry
 from kvorum.notifications.daytime import Daytime
 from kvorum.notifications.model import FIELDS, SEVERITIES, Notification
-from kvorum.notifications.wording import BUILT_IN
+from kvorum.notifications.wording import BUILT_IN, never_sent
 
 Rule = Callable[[Notification, datetime.datetime], bool]
 _FIELD = re.compile(r"(exact|regex):([^=]+)=(.*)", re.DOTALL)
@@ -37,7 +37,9 @@ def why_unrouted(configuration: Configuration) -> str:
     """Returns the likely reason why a notification has no target."""
     targets = configuration.targets
     for matcher in configuration.matchers.values():
-        if not matcher.disabled and (unknown := [name for name in matcher.all("target") if name not in targets]):
+        if not matcher.disabled and (
+            unknown := [name for name in matcher.all("target") if name not in targets]
+        ):
             return f"matcher '{matcher.name}' names the target '{unknown[0]}', which does not exist"
     return "no matcher chooses an enabled target for it"
 
@@ -55,10 +57,10 @@ def idle_rule(text: str) -> str:
     if kind == "exact":
         unknown = [word.strip() for word in value.split(",") if word.strip() not in BUILT_IN]
     else:
-        unknown = [word for word in re.findall(r"[\w-]+", value) if not any(word in type for type in BUILT_IN)]
-    if not unknown:
-        return ""
-    return f"Kvorum sends no notifications of the type '{unknown[0]}'; its types are {', '.join(BUILT_IN)}"
+        unknown = [
+            word for word in re.findall(r"[\w-]+", value) if not any(word in type for type in BUILT_IN)
+        ]
+    return never_sent(unknown[0]) if unknown else ""
 
 
 def matches(matcher: Entry, notification: Notification, moment: datetime.datetime) -> bool:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 import time
 import uuid
 from collections.abc import Callable, Sequence
@@ -18,8 +17,7 @@ from kvorum.notifications.model import Event, Notification
 from kvorum.notifications.senders import Senders
 from kvorum.notifications.waiting import Waiting
 from kvorum.store import Store
-
-log = logging.getLogger(__name__)
+from kvorum.store.cluster_log import Severity
 
 
 def configuration(store: Store) -> Configuration:
@@ -63,7 +61,9 @@ class Notifier:
             raise KvorumError(f"notification target '{name}' does not exist")
         event = Event("test", "info", {"hostname": self._store.node}, {"target": name})
         try:
-            await self._deliveries.test(name, self._senders.send(target, self._render(event), uuid.uuid4().hex))
+            await self._deliveries.test(
+                name, self._senders.send(target, self._render(event), uuid.uuid4().hex)
+            )
         except KvorumError as error:
             raise KvorumError(f"the test of target '{name}' failed: {error}") from None
 
@@ -83,7 +83,7 @@ class Notifier:
         common |= {"cluster": cluster, "cluster-name": cluster}
         notification, problems = wording.notification(event, int(self._clock()), self._template, common)
         for problem in problems:
-            log.warning("%s; using the built-in template", problem)
+            self._deliveries.cluster_log(f"{problem}; using the built-in template", Severity.WARNING)
         return notification
 
     def _template(self, name: str) -> str | None:

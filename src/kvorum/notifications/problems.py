@@ -12,7 +12,7 @@ from kvorum.store import Store
 
 
 async def undelivered(store: Store, queue: Iterable[Waiting], states: TargetStates) -> list[Problem]:
-    """Returns a problem for each enabled target that is paused, or whose notifications wait after a failure."""
+    """Returns a problem for each enabled target that is paused, or whose notifications have failed."""
     names = {queued.target for queued in queue if queued.attempts} | states.paused().keys()
     targets = configuration(store).targets if names else {}
     enabled = {"", *(name for name, target in targets.items() if not target.disabled)}

@@ -123,7 +123,9 @@ class Senders:
                 await process.wait()
         if process.returncode:
             reason = excerpt(stderr.decode(errors="replace")) or f"exit code {process.returncode}"
-            raise (Rejected if process.returncode in _USELESS_TO_REPEAT else Refused)(f"'{self._sendmail}' failed: {reason}")
+            raise (Rejected if process.returncode in _USELESS_TO_REPEAT else Refused)(
+                f"'{self._sendmail}' failed: {reason}"
+            )
 
     async def _by_smtp(self, target: Entry, message: EmailMessage, sender: str, to: Sequence[str]) -> None:
         import aiosmtplib

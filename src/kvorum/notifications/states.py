@@ -26,7 +26,7 @@ TTL_S = 45.0
 
 
 class TargetState(msgspec.Struct, frozen=True):
-    """The state of one target on one node. It is stored and published as JSON, so fields may only be added."""
+    """The state of one target on one node. It is stored and published, so fields may only be added."""
 
     error: str = ""
     """The last error, without secrets. It stays after a success."""

@@ -16,13 +16,14 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from urllib.parse import unquote, urlsplit
 
+from msgspec.structs import replace
+
 from kvorum.core import property_string
+from kvorum.core.connection_errors import url_secrets
 from kvorum.core.errors import KvorumError
 from kvorum.notifications.configuration import Entry
 from kvorum.notifications.model import FIELDS, Notification
 from kvorum.notifications.templates import TemplateError, check, render
-from kvorum.core.connection_errors import url_secrets
-from msgspec.structs import replace
 
 PRIORITIES: Mapping[str, int] = {"info": 1, "notice": 3, "warning": 5, "error": 9, "unknown": 3}
 """Maps severities to Gotify's priorities. Gotify's app makes a sound at 4 to 7, and a louder one above 7."""
@@ -30,6 +31,8 @@ _TOKEN = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+")
 _SECRET_HEADER = re.compile(r"auth|token|key|secret|pass|cookie", re.IGNORECASE)
 _SECRET_IN_URL = re.compile(r"[^/?&=#]{12,}")
 """A part of a URL's path or query that is long enough to be a token."""
+TEMPLATES = ("url", "header", "body")
+"""The options of a webhook that are templates."""
 VARIABLES = ("title", "message", "severity", "timestamp", "fields", "secrets")
 """The variables of a webhook's templates."""
 _EXAMPLE = Notification("title", "message", "error", 0, dict.fromkeys(FIELDS, "text"))
@@ -72,7 +75,7 @@ def template_warnings(key: str, value: str, secrets: Collection[str] | None) -> 
     name, template = _parse_lenient(value) if key == "header" else ("", value)
     template = _decoded_or_plain(template) if key == "body" else template
     if key == "header" and not _TOKEN.fullmatch(name):
-        raise ValueError(f"'{name}' is not a valid header name")
+        raise ValueError("the name is not valid; write name=NAME,value=BASE64")
     known = {**dict.fromkeys(VARIABLES), "fields": FIELDS, "secrets": secrets}
     try:
         unknown = check(template, known)

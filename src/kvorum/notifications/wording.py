@@ -167,6 +167,11 @@ VARIABLES: Mapping[str, tuple[str, ...]] = {
 """The further variables of each type's templates. Users' templates rely on them, so never remove one."""
 
 
+def never_sent(type: str) -> str:
+    """Returns the warning about an unknown type of event."""
+    return f"Kvorum sends no notifications of the type '{type}'; its types are {', '.join(BUILT_IN)}"
+
+
 def template_problems(type: str, template: str) -> Iterator[tuple[int, str]]:
     """Yields the line and the sentence of each error in a user's template for a type of event."""
     known = {**dict.fromkeys((*COMMON_VARIABLES, *VARIABLES[type])), "fields": FIELDS}
@@ -194,7 +199,9 @@ def notification(
         name = f"{event.type}-{part}.{kind}.hbs"
         if (user_template := read_template(name)) is not None:
             try:
-                return render(readable(user_template).removeprefix("\ufeff"), values, escape_html=kind == "html")
+                return render(
+                    readable(user_template).removeprefix("\ufeff"), values, escape_html=kind == "html"
+                )
             except TemplateError as error:
                 problems.append(f"{FOLDER}/{name}: {error}")
         return render(built_in, values)

@@ -20,7 +20,6 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
-from kvorum.notifications.states import TargetStates
 from kvorum.access import (
     AccessAuthority,
     AuditLog,
@@ -126,6 +125,7 @@ from kvorum.notifications.delivery import Deliveries
 from kvorum.notifications.notifier import Notifier
 from kvorum.notifications.problems import undelivered
 from kvorum.notifications.senders import Senders
+from kvorum.notifications.states import TargetStates
 from kvorum.problems import service as problems_service
 from kvorum.problems.runner import Runner as CheckRunner
 from kvorum.replication import service as replication_service

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import unquote, urlsplit, urlunsplit
 
 from kvorum.core import outgoing_tls
-from kvorum.core.connection_errors import describe
+from kvorum.core.connection_errors import describe, http_status
 from kvorum.storage.errors import StorageError
 
 if TYPE_CHECKING:
@@ -131,7 +131,7 @@ async def _request(
             ) as response,
         ):
             if response.status != 200:
-                raise StorageError(f"'{redact_url(url)}' answered {response.status} {response.reason}")
+                raise StorageError(f"'{redact_url(url)}' answered {http_status(response.status)}")
             yield response
     except aiohttp.ServerTimeoutError as error:
         timeout_s = CONNECT_TIMEOUT_S if isinstance(error, aiohttp.ConnectionTimeoutError) else READ_TIMEOUT_S

@@ -38,8 +38,8 @@ def shown(problems: Sequence[Problem]) -> list[Problem]:
 class _Questions:
     """Implements ``Known``, and records each question with its answer."""
 
-    def __init__(self, store: Store, names: Callable[[Named], Collection[str]]) -> None:
-        self._store, self._names = store, names
+    def __init__(self, path: str, store: Store, names: Callable[[Named], Collection[str]]) -> None:
+        self.path, self._store, self._names = path, store, names
         self._asked: dict[Hashable, tuple[Callable[[], object], object]] = {}
 
     def names(self, kind: Named) -> Collection[str]:
@@ -91,7 +91,7 @@ class FileChecks:
         if file is None or (declared := self.files.find(path)) is None or declared.check is None:
             self._results.pop(path, None)
             return ()
-        questions, text = _Questions(self._store, self._names), file.text
+        questions, text = _Questions(path, self._store, self._names), file.text
         found = [
             Problem(number, "a carriage return does not end a line; save the file with newlines")
             for number, line in enumerate(lines(text), 1)

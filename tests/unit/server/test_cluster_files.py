@@ -62,6 +62,7 @@ pve-www.key sessions.json priv/authkey.key priv/corosync-authkey.next priv/ha.ke
 priv/notifications.cfg priv/pve-root-ca.key priv/qdevice/hostkey priv/qdevice/qdevice-net-node.p12
 priv/qdevice/qnetd-cacert.crt priv/realm/{name}.pw priv/shadow.cfg priv/storage/{name}.login
 priv/storage/{name}.pw priv/tfa.cfg priv/token.cfg priv/{name}.cred firewall/cluster.fw
+notification-templates/default/{name}.hbs
 """
 """The files that contain no names of nodes or guests."""
 RECORDS = ("renamed-nodes.json", "removed-nodes.json", "notification-state.json", "vzdump.cron")

@@ -76,6 +76,8 @@ SAMPLES = {
     "priv/notifications.cfg": "smtp: relay\n\tpassword hunter2 #3\n",
 }
 ALWAYS_REPORTED = ("vzdump.cron", "firewall/cluster.fw", "firewall/{vmid}.fw", "nodes/{node}/host.fw")
+TEMPLATES = "notification-templates/default/{name}.hbs"
+"""These files are free text with tags. They have tests of their own."""
 NOT_CHECKED = """
 corosync.conf priv/known_hosts priv/authorized_keys
 authkey.pub authkey.pub.old backup-state.json disk-ids/{vmid} ha/crm_commands ha/failover/{vmid}
@@ -238,7 +240,7 @@ def meaning(template: str, store: Store, text: str) -> object:
 
 def test_every_declared_file_has_a_sample_or_is_not_edited_by_hand() -> None:
     unchecked = {file.path for file in CLUSTER_FILES.declared if file.check is None}
-    assert {file.path for file in CLUSTER_FILES.declared} - unchecked == set(SAMPLES)
+    assert {file.path for file in CLUSTER_FILES.declared} - unchecked == {*SAMPLES, TEMPLATES}
     assert set(SAMPLES) == {*MEANINGS, *ALWAYS_REPORTED}
     # Below these folders, files without a check are keys, secrets and the nodes' own records.
     unchecked = {path for path in unchecked if not path.startswith(("priv/", "nodes/{node}/"))}
@@ -282,6 +284,45 @@ async def test_a_file_that_kvorum_does_not_follow_is_reported_however_it_is_spel
     )
     assert checks.problems(path) == ()
     assert bool(firewall.start_warning(store, 100)) == ("{vmid}" not in template)
+
+
+@pytest.mark.parametrize(
+    ("name", "text", "expected"),
+    [
+        ("vzdump-body.txt", "{{#if error}}{{error}}{{/if}}\r\n{{ table guest-table }}", ""),
+        ("replica-boot-test-body.html", "\ufeff<b>{{job}}</b>", ""),
+        ("vzdump-body.txt", "a\n{{#if error}}\n", "line 2: '{{#if}}' has no end"),
+        ("vzdump-body.txt", "{{ tabel guest-table }}", "line 1: 'tabel' is not a helper"),
+        ("vzdump-subject.txt", "{{ status }", "line 1: a '{{' has no end"),
+        ("fencing-body.txt", "\n\n{{logs}}", "line 3: the variable 'logs' is always empty"),
+        ("vzdump-body", "", "line 1: Kvorum does not read this file"),
+        ("system-mail-body.txt", "", "line 1: Kvorum sends no notifications of the type 'system-mail'"),
+    ],
+)
+async def test_a_mistyped_template_is_reported(
+    name: str, text: str, expected: str, store: MemoryStore
+) -> None:
+    await store.write(path := TEMPLATES.format(name=name), text)
+    problems = FileChecks(store, CLUSTER_FILES).of_this_node().get(path, ())
+    assert [str(problem)[: len(expected)] for problem in problems] == [expected] * bool(expected)
+
+
+async def test_a_webhooks_template_and_a_type_that_never_comes_are_reported(store: MemoryStore) -> None:
+    hook = (
+        "webhook: hook\n\tmethod post\n\turl https://a/{{secrets.a}}\n\theader X: {{titel}}\n\tbody {{/if}}\n"
+    )
+    await store.write("notifications.cfg", f"{hook}\nmatcher: all\n\tmatch-field exact:type=system-mail\n")
+    problems = FileChecks(store, CLUSTER_FILES).problems("notifications.cfg")
+    assert [(each.line, each.entry) for each in problems] == [(4, "hook"), (5, "hook"), (8, "all")]
+
+
+async def test_the_work_grows_linearly_with_a_template(store: MemoryStore) -> None:
+    path, checks = TEMPLATES.format(name="test-body.txt"), FileChecks(store, CLUSTER_FILES)
+    work = []
+    for count in (30, 120):
+        await store.write(path, "".join(f"{{{{#if a{n}}}}}\n{{{{json b}}}}{{{{/if}}}}" for n in range(count)))
+        work.append(calls(lambda: checks.problems(path)))
+    assert work[1] < 4.4 * work[0]
 
 
 def test_each_list_of_a_file_declares_the_mark_and_the_entrys_name() -> None:

@@ -56,7 +56,7 @@ def check_password(directory: Directory, connection: Any, user: str, password: s
     # An LDAP bind with an empty password succeeds, but does not authenticate the user (RFC 4513).
     if not password or "\0" in password:
         raise AuthenticationError("authentication failure")
-    with _translate_errors():
+    with _translate_errors(directory.password, password):
         if directory.domain:
             dn = f"{user}@{directory.domain}"
         else:
@@ -70,13 +70,13 @@ def check_password(directory: Directory, connection: Any, user: str, password: s
 
 def check_connection(directory: Directory, connection: Any) -> None:
     """Bind as the realm's ``bind_dn``. Raises ``KvorumError`` with the reason if that fails."""
-    with _translate_errors():
+    with _translate_errors(directory.password):
         _bind(directory, connection)
 
 
 def read(directory: Directory, connection: Any) -> tuple[list[FoundUser], list[FoundGroup]]:
     """Returns all users and groups. Raises ``KvorumError`` if they can't be read completely."""
-    with _translate_errors():
+    with _translate_errors(directory.password):
         _bind(directory, connection)
         base = directory.base or _default_base(connection)
         attribute_names = [directory.user_attribute, "uid", *directory.properties.values()]
@@ -113,16 +113,16 @@ def normalized(dn: str) -> str:
 
 
 @contextmanager
-def _translate_errors() -> Iterator[None]:
+def _translate_errors(*secrets: str) -> Iterator[None]:
     """Convert python-ldap's exceptions to ``Unreachable`` or ``KvorumError``."""
     import ldap
 
     try:
         yield
     except (ldap.SERVER_DOWN, ldap.TIMEOUT, ldap.CONNECT_ERROR, ldap.UNAVAILABLE, ldap.BUSY) as error:
-        raise Unreachable(f"the directory does not answer: {describe(error)}") from None
+        raise Unreachable(f"the directory does not answer: {describe(error, secrets)}") from None
     except ldap.LDAPError as error:
-        raise KvorumError(f"the directory refuses the request: {describe(error)}") from None
+        raise KvorumError(f"the directory refuses the request: {describe(error, secrets)}") from None
 
 
 def _bind(directory: Directory, connection: Any) -> None:

@@ -8,14 +8,13 @@ from typing import Annotated, Any, Literal
 
 from pydantic import AfterValidator, Field
 
-from kvorum.notifications.mail import checked_address
-from kvorum.notifications.senders import PORTS
-from kvorum.core.stored_secrets import require_again
 from kvorum.core.errors import KvorumError, ParameterError
+from kvorum.core.stored_secrets import require_again
 from kvorum.interface import Context, Fields, NoParameters, Parameters, Requirement, SchemaPattern, method
 from kvorum.interface.result_schema import Marked
 from kvorum.notifications import webhook
 from kvorum.notifications.configuration import SECRETS, Configuration, Entry, Origin
+from kvorum.notifications.mail import checked_address
 from kvorum.notifications.methods.models import (
     AUDIT,
     CONNECT,
@@ -36,6 +35,7 @@ from kvorum.notifications.methods.models import (
     write,
 )
 from kvorum.notifications.notifier import configuration
+from kvorum.notifications.senders import PORTS
 
 
 def _server(text: str) -> str:
@@ -286,7 +286,7 @@ def _without_target(config: Configuration, name: str, type: str) -> Configuratio
 def _check_templates(values: Mapping[str, Any], secrets: Sequence[str]) -> list[str]:
     """Returns the warnings about a webhook's new templates. Raises ``ParameterError`` for an error in one."""
     warnings = []
-    for key in ("url", "header", "body"):
+    for key in webhook.TEMPLATES:
         given = values.get(key, ())
         for value in (given,) if isinstance(given, str) else given:
             try:
@@ -301,7 +301,11 @@ def _destination(target: Entry) -> dict[str, str]:
     """Returns the settings that decide who can read a target's secrets."""
     if target.type == "smtp":
         mode = target.get("mode", "tls").lower()
-        return {"server": target.get("server"), "mode": mode, "port": target.get("port", str(PORTS.get(mode)))}
+        return {
+            "server": target.get("server"),
+            "mode": mode,
+            "port": target.get("port", str(PORTS.get(mode))),
+        }
     # The whole URL counts, because on a public service another path belongs to somebody else.
     hosts = [text for text in target.all("header") if webhook.name_of(text).lower() == "host"]
     return {"server": target.get("server").rstrip("/"), "url": target.get("url"), "header": " ".join(hosts)}

@@ -6,7 +6,6 @@ from typing import Annotated, Literal
 
 from pydantic import Field
 
-from kvorum.notifications.model import FIELDS
 from kvorum.core import sections
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.interface import Boolean, Command, Context, Fields, NoParameters, method
@@ -29,6 +28,7 @@ from kvorum.notifications.methods.models import (
     with_digest,
     write,
 )
+from kvorum.notifications.model import FIELDS
 from kvorum.notifications.notifier import configuration
 from kvorum.notifications.wording import BUILT_IN
 
