@@ -55,7 +55,7 @@ class Tenants:
         node = self.node
         method = next(m for m in packages.methods() if f"{m.verb} {m.path}" == name)
         ctx = Context(node.store, node.services, Identity("owner@pve"), Rights(privileges))
-        vmid = {} if "vmid" in parameters else {"vmid": MINE}
+        vmid = {"vmid": MINE} if "vmid" in method.parameters.model_fields else {}
         return await method.handler(
             ctx, method.parameters.model_validate({"node": "n1", **vmid, **parameters})
         )

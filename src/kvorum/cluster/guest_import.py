@@ -8,13 +8,13 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 
 from kvorum.access import read_users
 from kvorum.backup.jobs import JOB_TYPE
 from kvorum.core import sections
-from kvorum.storage import StorageConfig, StorageEntry
+from kvorum.storage import StorageConfig, StorageEntry, identities
 from kvorum.store import Store
 from kvorum.tasks.scheduler import FILE as JOBS
 
@@ -33,10 +33,14 @@ class GuestImport:
 
     guests: Mapping[str, str] = field(default_factory=dict)
     storages: str = ""
+    identities: Mapping[str, str] = field(default_factory=dict)
+    """The text of each guest's file in ``identities/``, if the guest has one."""
 
     def text(self) -> str:
         """Returns this data as JSON for the join request."""
-        return json.dumps({"guests": dict(self.guests), "storages": self.storages})
+        return json.dumps(
+            {"guests": dict(self.guests), "storages": self.storages, "identities": dict(self.identities)}
+        )
 
 
 def read_import(text: str | None) -> GuestImport:
@@ -46,6 +50,7 @@ def read_import(text: str | None) -> GuestImport:
     try:
         raw = json.loads(text)
         guests, storages = dict(raw["guests"]), str(raw["storages"])
+        known = {vmid: str(text) for vmid, text in dict(raw.get("identities", {})).items() if vmid in guests}
     except (ValueError, KeyError, TypeError):
         raise ValueError(
             "is not a valid list of a node's guests; install the same version of Kvorum on both nodes"
@@ -53,7 +58,14 @@ def read_import(text: str | None) -> GuestImport:
     for vmid, configuration in guests.items():
         if not _VMID.fullmatch(vmid) or not isinstance(configuration, str):
             raise ValueError(f"the entry '{vmid}' is not a VM id with a configuration")
-    return GuestImport(guests, storages)
+    return GuestImport(guests, storages, known)
+
+
+def brought_identities(store: Store, vmids: Iterable[str], renumbered: Mapping[str, str]) -> dict[str, str]:
+    """Returns ``GuestImport.identities``. A renumbered guest takes a free id, so it gets a new identity."""
+    files = {vmid: store.read(identities.path(int(vmid))) for vmid in vmids if vmid not in renumbered}
+    kept = {vmid: file.text for vmid, file in files.items() if file is not None}
+    return kept | {new: f"{identities.new_token()}\n" for new in renumbered.values()}
 
 
 def clashes(imported: GuestImport, taken: Mapping[str, str], node: str) -> list[str]:

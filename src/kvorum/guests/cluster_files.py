@@ -20,4 +20,5 @@ FILES = (
     ClusterFile(firewall.GUEST_FILE, check=firewall.problems),
     ClusterFile(firewall.HOST_FILE, check=partial(firewall.problems, default=True)),
     ClusterFile("disk-ids/{vmid}"),
+    ClusterFile("identities/{vmid}"),
 )

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import GuestConfig
@@ -57,6 +59,7 @@ class Removal:
         origin: Origin = Origin.USER,
         purge: bool = False,
         unreferenced: bool = False,
+        may_remove: Callable[[VolumeId], bool] = lambda volume: True,
         skiplock: bool = False,
         who: str,
         log: TaskLog,
@@ -64,12 +67,14 @@ class Removal:
         """Destroy the guest and its volumes. ``purge`` also takes the guest out of the backup jobs.
 
         If ``unreferenced`` is set, also removes volumes that have the guest's id but appear in no
-        configuration. A volume stays if anything else claims it, such as a replica or a last state.
+        configuration, as far as ``may_remove`` allows it. A volume stays if anything else claims it, such as
+        a replica or a last state.
         """
         operation = Operation(Kind.DESTROY, vmid, origin, purge=purge, skiplock=skiplock)
         async with self._manager.gate.hold(operation):
             config = await self.check(operation)
-            unreferenced_volumes = await self._unreferenced(config, log) if unreferenced else []
+            found = await self._unreferenced(config, log) if unreferenced else []
+            unreferenced_volumes = list(filter(may_remove, found))
             # Remove the configuration before the volumes, so that a crash can't leave a guest without disks.
             async with self._unfinished.operation(vmid, "destroy", volumes=own_volumes(config), log=log):
                 await self._manager.registry.destroy(vmid, self._manager.cluster_files, purge=purge, who=who)

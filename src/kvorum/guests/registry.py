@@ -16,6 +16,7 @@ from kvorum.core.memo import MemoEach
 from kvorum.guests import disk_ids
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.errors import GuestError
+from kvorum.storage import identities
 from kvorum.store import Delete, Edit, Expect, File, MakeDirectory, Store, Write, edit_files, expect_digest
 from kvorum.store.cluster_files import ClusterFiles, RemovedGuest
 
@@ -137,13 +138,17 @@ class Registry:
             with contextlib.suppress(KvorumError):  # the next read of this configuration raises again
                 self.config(vmid)
 
-    async def create(self, config: GuestConfig, who: str) -> None:
-        """Write a new guest's configuration. Raises ``Conflict`` if any node uses the id."""
+    async def create(self, config: GuestConfig, who: str, identity: str = "") -> None:
+        """Write a new guest's configuration and identity. Raises ``Conflict`` if any node uses the id.
+
+        A guest that returns from its backup passes its former ``identity``.
+        """
         if owner := self.owner(config.vmid):
             raise Conflict(f"VM {config.vmid} already exists on node '{owner}'").because(
                 ErrorCode.GUEST_ID_TAKEN, vmid=config.vmid, node=owner
             )
         ids = disk_ids.following(self.store, None, config)
+        ids.append(Write.of(identities.path(config.vmid), f"{identity or identities.new_token()}\n"))
         await self._write(config, Expect(self.path(config.vmid), None), who, ids)
 
     async def edit(
@@ -192,9 +197,10 @@ class Registry:
         await self._write(after, expect, who, ids)
 
     async def remove(self, vmid: int, who: str) -> None:
-        """Remove a guest's configuration."""
+        """Remove a guest's configuration and identity."""
         file = self.file(vmid)
-        await self.store.transact([Delete(file.path)], [Expect(file.path, file.version)], who=who)
+        paths = [path for path in (file.path, identities.path(vmid)) if self.store.read(path) is not None]
+        await self.store.transact([*map(Delete, paths)], [Expect(file.path, file.version)], who=who)
         self._written.pop(vmid, None)
 
     async def destroy(self, vmid: int, files: ClusterFiles, *, purge: bool, who: str) -> None:

@@ -155,7 +155,7 @@ async def clean_up_arrived(
     if job.target != manager.store.node:
         return
     vmid, replicas, membership = job.vmid, receiver.replicas, manager.store.membership
-    if await replicas.current(job.id) is None:
+    if await receiver.own_replica(job.id) is None:
         return
     async with manager.gate.hold(Operation(Kind.CLEAN_UP, vmid, Origin.REPLICATION, "remove restore points")):
         if (replica := await replicas.current(job.id)) is None:

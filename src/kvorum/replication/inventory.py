@@ -26,7 +26,7 @@ from kvorum.replication.replica import Point, Replica, same_guest
 from kvorum.replication.replicas import DisksElsewhere
 from kvorum.replication.survey import DISKS, Holding, KeptCopy, Survey
 from kvorum.replication.target import Receiver
-from kvorum.storage import StorageError, Storages
+from kvorum.storage import StorageError, Storages, identities
 
 ANSWER_S = 10.0
 RETRY_S = 5.0
@@ -137,9 +137,10 @@ class Inventory:
         copies = [
             KeptCopy(
                 id=point.id, kind="replica" if point is replica.newest else "restore-point", node=node,
-                at=point.at, job=replica.job, source=replica.source,
+                at=point.at, job=replica.job, source=replica.source, identity=replica.identity,
                 volumes={key: (volume, point.snapshot) for key, volume in point.disks.items()},
-                is_foreign=needs is not None and not same_guest(replica, needs),
+                is_foreign=needs is not None
+                and (not same_guest(replica, needs) or self._receiver.is_earlier(replica)),
                 is_outdated=needs is not None and _is_outdated(replica, point, needs),
             )
             for replica in await asyncio.to_thread(self._replicas.all)
@@ -148,6 +149,8 @@ class Inventory:
         ]  # fmt: skip
         for state in states:
             copy = _last_state_copy(state, node, needs, await self._last_states.vanished(state))
+            if identities.is_earlier(self._store, vmid, state.identity, state.at):
+                copy = msgspec.structs.replace(copy, is_foreign=True)
             copies += [copy] if copy.volumes else []
         present = {}
         for key, volume in disks.items():
@@ -231,5 +234,5 @@ def _last_state_copy(state: LastState, node: str, needs: failover.Needs | None, 
     is_foreign = needs is not None and bool(state.uuid) and state.uuid != needs.uuid
     return KeptCopy(
         id=state.snapshot, kind="last-state", node=node, at=state.at, job=state.job, source=node,
-        volumes=volumes, is_foreign=is_foreign,
+        volumes=volumes, is_foreign=is_foreign, identity=state.identity,
     )  # fmt: skip

@@ -76,7 +76,8 @@ class JoblessReplicas(Keeper):
         if node is None or (file := self._store.read(config_path(node, vmid))) is None:
             return "this VM no longer exists"
         config = GuestConfig.parse(vmid, file.text, file.path)
-        if not same_guest(replica, failover.Needs(failover.identity(config), {}, failover.uuid_of(config))):
+        needs = failover.Needs(failover.identity(config), {}, failover.uuid_of(config))
+        if not same_guest(replica, needs) or self._receiver.is_earlier(replica):
             return "another VM has this id now"
         if not self._store.membership.is_online(node):
             return f"its node '{node}' is offline"

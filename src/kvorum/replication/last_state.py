@@ -73,6 +73,8 @@ class LastState(msgspec.Struct, frozen=True, kw_only=True):
     """The VM's configuration when the last state was recorded. It may name other volumes."""
     lost_snapshots: tuple[str, ...] = ()
     """The VM's snapshots from before the failover. The volumes keep them as long as the last state."""
+    identity: str = ""
+    """The VM's identity (``storage.identities``)."""
 
     @property
     def at(self) -> float:
@@ -476,8 +478,9 @@ class LastStates(Keeper):
     ) -> None:
         file = self._manager.registry.find_file(record.vmid)
         state = msgspec.structs.replace(
-            _last_state(record, volumes, unchanged), uuid=record.uuid, config=file.text if file else ""
-        )
+            _last_state(record, volumes, unchanged), uuid=record.uuid, config=file.text if file else "",
+            identity=self._receiver.identity(record.vmid),
+        )  # fmt: skip
         self._intent(state).write(state)
 
     def _intent(self, state: LastState) -> Intent[LastState]:

@@ -36,8 +36,9 @@ async def keep_as_replica(receiver: Receiver, storages: Storages, copy: Copy, le
         key: (str(volume), sizes[key]) for key, volume in old.items() if _has_snapshots(storages, volume)
     }
     blank = Replica(
-        job=job, vmid=config.vmid, guest=identity(config), uuid=uuid_of(config), source=left.target
-    )
+        job=job, vmid=config.vmid, guest=identity(config), uuid=uuid_of(config), source=left.target,
+        identity=receiver.identity(config.vmid),
+    )  # fmt: skip
     disks = {
         key: Disk(key=key, size=sizes[key], storage=volume.storage, id=copy.ids.get(key, ""))
         for key, volume in old.items()

@@ -98,6 +98,13 @@ class Replica(msgspec.Struct, frozen=True, kw_only=True):
     """Whether volumes may have the names of the guest's disks (see ``disk_names``)."""
     abandoned: bool = False
     """Whether the replica has outlived its guest and job, or was set aside. No run may overwrite it."""
+    identity: str = ""
+    """The guest's identity (``storage.identities``). Unlike ``guest`` and ``uuid``, no user can choose it."""
+
+    @property
+    def at(self) -> float:
+        """The time of the newest restore point, in Unix seconds; 0 if there is none."""
+        return self.points[-1].at if self.points else 0.0
 
     @property
     def newest(self) -> Point | None:

@@ -226,8 +226,9 @@ class Replicas:
             await self._volumes.grow(volumes[key][0], sizes[key])
             volumes[key] = (volumes[key][0], sizes[key])
         replica = msgspec.structs.replace(
-            replica, guest=blank.guest, uuid=blank.uuid, source=blank.source, volumes=volumes
-        )
+            replica, guest=blank.guest, uuid=blank.uuid, source=blank.source, volumes=volumes,
+            identity=blank.identity,
+        )  # fmt: skip
         if fresh:
             self._tidied.discard(job)  # if this is interrupted, the next run removes the new volumes
         for key in sorted(fresh):

@@ -44,6 +44,13 @@ class KeptCopy(msgspec.Struct, frozen=True, kw_only=True):
     """Whether the copy belongs to another guest that had this id."""
     is_outdated: bool = False
     """Whether the guest has replaced one of the disks since, for example by a restore or a failover."""
+    identity: str = ""
+    """The identity of the copy's guest (``storage.identities``), if the copy carries one."""
+
+    @property
+    def storages(self) -> frozenset[str]:
+        """The storages that have the copy's volumes."""
+        return frozenset(volume.partition(":")[0] for volume, _ in self.volumes.values())
 
     def describe(self, now: float) -> str:
         """Returns a phrase such as ``the replica on node 'n2', which is 80 s old``."""

@@ -284,7 +284,7 @@ class Takeovers(Participant):
         def change(edit: Edit) -> None:
             for row in sections.parse(edit.text(FILE)):
                 if row.id in inherited:
-                    why = f"keeps the replica of a removed VM {vmid}; 'pvesr enable {row.id}' overwrites it"
+                    why = f"keeps the replica of a removed VM {vmid}; 'pvesr enable {row.id}' sets it aside"
                     settings = {"disable": "1", "comment": row.options.get("comment") or why}
                     edit.write(FILE, changed(edit.text(FILE), row.id, settings))
 

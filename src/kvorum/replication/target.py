@@ -28,7 +28,7 @@ from kvorum.replication.jobs import jobs
 from kvorum.replication.replica import Point, Replica
 from kvorum.replication.replicas import Disk, Replicas, ReplicationError
 from kvorum.replication.serving import Endpoint, Served, serve, serve_for_writing, serve_locally
-from kvorum.storage import Source, Storages
+from kvorum.storage import Source, Storages, identities
 from kvorum.storage.renames import Renames
 from kvorum.store import Store
 
@@ -144,17 +144,33 @@ class Receiver:
             if replica is not None and replica.lent:
                 await self._stop_serving(request.job)
                 await self.names.take_back(request.job)
+            if replica is not None and self.is_earlier(replica):
+                await self._stop_serving(request.job)
+                await self.replicas.set_aside(request.job)
             await self._before_run(request)
             disks = {disk.key: disk for disk in request.disks}
             blank = Replica(
                 job=request.job, vmid=request.vmid, guest=request.guest, uuid=request.uuid,
-                source=request.source,
+                source=request.source, identity=self.identity(request.vmid),
             )  # fmt: skip
             if not await self.replicas.is_ready(blank, disks):
                 await self._stop_serving(request.job)
             self._opened.discard(request.job)
             replica, fresh = await self.replicas.begin(blank, disks)
             return Ready(replica=replica, fresh=tuple(sorted(fresh)))
+
+    def identity(self, vmid: int) -> str:
+        """Returns the identity that a guest's replica carries."""
+        return identities.token_of(self._store, vmid)
+
+    def is_earlier(self, replica: Replica) -> bool:
+        """Returns whether a replica is of an earlier guest, and another guest has that id now."""
+        return identities.is_earlier(self._store, replica.vmid, replica.identity, replica.at)
+
+    async def own_replica(self, job: str) -> Replica | None:
+        """Returns a job's replica, unless an earlier guest has left it. Raises ``KvorumError``."""
+        replica = await self.replicas.current(job)
+        return None if replica is None or self.is_earlier(replica) else replica
 
     async def digests(self, job: str, key: str, offset: int, length: int) -> str:
         """Returns the digests of the blocks in a range of the disk ``key``, concatenated and in base64.
@@ -209,6 +225,10 @@ class Receiver:
         async with self.exclusive(job):
             await self._check_replica(job)
             replica, restore_point = await asyncio.to_thread(self.replicas.point, job, point)
+            if self.is_earlier(replica):
+                raise ReplicationError(
+                    f"restore point '{point}' is of an earlier VM with the id {replica.vmid}"
+                )
             stack = self._server_stacks[job] = contextlib.AsyncExitStack()
             stack.enter_context(self.replicas.holding(job, restore_point.id))
             nodes = {}
@@ -302,7 +322,8 @@ class Receiver:
     async def remove(self, job: str) -> None:
         """Remove a job's replica. One of an earlier job with this id stays. Raises ``KvorumError``."""
         async with self.exclusive(job):
-            if (replica := await self.replicas.current(job)) is not None and replica.abandoned:
+            replica = await self.replicas.current(job)
+            if replica is not None and (replica.abandoned or self.is_earlier(replica)):
                 await self.replicas.set_aside(job)
             await self.replicas.remove(job)
 

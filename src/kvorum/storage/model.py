@@ -151,6 +151,10 @@ class Volume(msgspec.Struct, frozen=True, kw_only=True):
     protected: bool | None = None
     """Whether a backup is protected against removal."""
     verification: Verification | None = None
+    identity: str | None = None
+    """The identity of the VM that a backup is of. VMs that had the same VMID have different identities."""
+    earlier: bool | None = None
+    """Whether a backup is of an earlier VM, and another VM has that VMID now."""
 
 
 @dataclass(frozen=True, slots=True)

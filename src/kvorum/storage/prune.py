@@ -8,7 +8,8 @@ The rules apply in the order of ``RULES``, and each rule skips the periods that 
 For example, if ``keep-last`` has kept a backup from today, ``keep-daily=7`` keeps backups from seven earlier
 days.
 
-Protected and renamed backups are always kept, and don't count towards any rule.
+Protected and renamed backups are always kept, and don't count towards any rule. Guests that had the same
+id are different guests, so the backups of one never displace those of another.
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
 from kvorum.core import property_string
+from kvorum.storage.identities import ORIGINAL
 from kvorum.storage.model import Volume
 
 _PERIODS: Mapping[str, Callable[[datetime.datetime], tuple[int, ...]]] = {
@@ -79,7 +81,7 @@ def mark_backups(volumes: Iterable[Volume], rules: Mapping[str, int]) -> list[Ba
 
     Returns every backup with the decision in its ``mark``, grouped by guest and newest first.
     """
-    groups: dict[tuple[str, int], list[tuple[datetime.datetime, Volume]]] = {}
+    groups: dict[tuple[str, int, str], list[tuple[datetime.datetime, Volume]]] = {}
     result: list[Backup] = []
     for volume in volumes:
         parsed = parse_backup_name(volume.volid)
@@ -90,8 +92,8 @@ def mark_backups(volumes: Iterable[Volume], rules: Mapping[str, int]) -> list[Ba
         if volume.protected:
             result.append(Backup(volume.volid, type, vmid, _unix_time(backup_time), "protected"))
         else:
-            groups.setdefault((type, vmid), []).append((backup_time, volume))
-    for (type, vmid), backups in groups.items():
+            groups.setdefault((type, vmid, volume.identity or ORIGINAL), []).append((backup_time, volume))
+    for (type, vmid, _), backups in groups.items():
         backups.sort(key=lambda backup: (backup[0], backup[1].volid), reverse=True)
         keep_indexes = _indexes_to_keep([backup_time for backup_time, _ in backups], rules)
         result += [

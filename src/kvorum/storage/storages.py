@@ -14,7 +14,7 @@ from kvorum.core.error_codes import ErrorCode
 from kvorum.core.ids import VolumeId
 from kvorum.core.memo import Memo
 from kvorum.core.paths import Paths
-from kvorum.storage import opened
+from kvorum.storage import identities, opened
 from kvorum.storage.claims import Claimant
 from kvorum.storage.config import FILE, StorageConfig
 from kvorum.storage.entry import StorageEntry
@@ -213,7 +213,7 @@ class Storages:
                 self._hung_listings[key] = probe
         if result.value is None:
             raise StorageError(result.error).because(ErrorCode.STORAGE_UNAVAILABLE, storage=storage)
-        return result.value
+        return identities.labelled(self._store, result.value)
 
     async def release_mounts(self) -> None:
         """Unmount network storages that were removed, disabled, or restricted to other nodes.

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import logging
 import os
+import re
 from collections import deque
 from collections.abc import Callable
 from pathlib import Path
@@ -28,6 +29,13 @@ MAX_UNSAVED = 2000
 
 If more lines arrive, the oldest are dropped from memory and remain only in the system journal.
 """
+CONTINUATION = "  "
+_CONTROL = re.compile(r"[\x00-\x08\x0a-\x1f\x7f-\x9f\u2028\u2029]")
+
+
+def one_line(text: str) -> str:
+    r"""Returns a text with its line breaks and other control characters escaped, such as ``\n``."""
+    return _CONTROL.sub(lambda match: match[0].encode("unicode_escape").decode(), text)
 
 
 class TaskLogFile:
@@ -65,10 +73,14 @@ class TaskLogFile:
         return tuple(self._unsaved)
 
     def line(self, text: str) -> None:
-        """Append a line. Text with line breaks becomes several lines."""
+        """Append a line. Text with line breaks continues in indented lines.
+
+        The text may quote a user or a guest, whose words must not pass for a line of the task.
+        """
         if self._bytes > MAX_BYTES:
             return
-        parts = text.splitlines() or [""]
+        first, *rest = text.splitlines() or [""]
+        parts = [one_line(first), *(f"{CONTINUATION}{one_line(part)}" for part in rest)]
         self._bytes += sum(len(part.encode(errors="replace")) + 1 for part in parts)
         if self._bytes > MAX_BYTES:
             parts.append(f"the log ends here, because it has more than {MAX_BYTES >> 20} MiB")

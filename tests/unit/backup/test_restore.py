@@ -256,6 +256,7 @@ async def test_a_restore_needs_the_rights_of_its_settings_and_of_the_backup(
     name = "vzdump-qemu-104-2026_03_13-21_00_04.vma.zst"
     text = (world.store.read("storage.cfg") or pytest.fail("gone")).text
     await world.store.write("storage.cfg", text.replace("images", "images,backup"))
+    await world.store.write(config_path(104), "name: web01\n")
     (world.root / "vz/dump").mkdir()
     (world.root / "web.vma.zst").rename(world.root / "vz/dump" / name)
     services = world.node.services
@@ -296,7 +297,7 @@ async def overwrite(
     world: World, rights: set[tuple[str, str]], ha: Participant | None = None, **options: Any
 ) -> Work:
     """Request a restore that overwrites VM 100. The user may read the backup, and also has ``rights``."""
-    name = "vzdump-qemu-104-2026_03_13-21_00_04.vma.zst"
+    name = "vzdump-qemu-100-2026_03_13-21_00_04.vma.zst"
     text = (world.store.read("storage.cfg") or pytest.fail("gone")).text
     if "backup" not in text:
         await world.store.write("storage.cfg", text.replace("images", "images,backup"))
@@ -305,7 +306,7 @@ async def overwrite(
     services = world.node.services
     if ha is not None:
         add_participant(services, ha)
-    granted = NEEDED - {("/vms/100", "VM.Allocate")} | rights
+    granted = NEEDED - {("/vms/100", "VM.Allocate")} | {("/storage/local", "Datastore.Allocate")} | rights
     ctx = Context(world.node.store, services, Identity("owner@pve"), Rights(granted))
     restore_options = RestoreOptions(100, f"local:backup/{name}", storage="other", force=True, **options)
     return await RestoreWork(world.restores).work(ctx, restore_options)

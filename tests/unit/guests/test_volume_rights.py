@@ -59,9 +59,10 @@ async def test_another_guests_volume_needs_a_right_on_it_or_on_the_whole_storage
     with pytest.raises(PermissionDenied, match=needs[0]):
         await tenants.call(name, OWNER, **more, **setting)
     assert tenants.settings(MINE) == before
+    on_all_vms = {("/vms", needs[1])} if needs[0] == "/vms/9" else set()  # no VM has this id
     for right in (needs, ("/storage/local", "Datastore.Allocate")):
         try:
-            await tenants.call(name, {*OWNER, right}, **more, **setting)
+            await tenants.call(name, {*OWNER, *on_all_vms, right}, **more, **setting)
         except PermissionDenied as error:
             pytest.fail(f"{right} does not suffice: {error}")
         except KvorumError:

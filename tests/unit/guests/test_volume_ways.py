@@ -141,7 +141,8 @@ async def test_each_operation_needs_a_right_on_the_volumes_owner(tenants: Tenant
             cases = {"with all rights": (all_rights, False)}
         elif required != FREE:
             cases["with Datastore.Allocate"] = {*OWNER, STORAGE_RIGHT}, True
-            cases["with its VM's right"] = {*OWNER, (f"/vms/{required}", privilege)}, True
+            cases["with its VM's right"] = {*OWNER, (f"/vms/{required}", privilege)}, required != "9"
+            cases["with the right on all VMs"] = {*cases["with its VM's right"][0], ("/vms", privilege)}, True
         for case, (rights, allowed) in cases.items():
             refusal = await outcome(tenants, operation, kind.volume, rights)
             if allowed is (refusal is not None):

@@ -225,3 +225,18 @@ def test_pictures_are_no_databases_and_old_ones_go(
     databases.save()
     assert not list((tmp_path / "kept").rglob("*.png"))
     assert databases.names(GUEST) == ["100", "101", "102"]
+
+
+async def test_a_new_guest_does_not_get_the_history_of_an_earlier_guest(databases: Databases) -> None:
+    store, (start, *_, end) = MemoryStore("n1"), minutes(10)
+    recorder = Recorder(store, Sampler(lambda: ""), databases)
+    fill(databases)
+    databases.save()
+    await store.write("nodes/n1/qemu-server/100.conf", "memory: 16\n")
+    await store.write("identities/100", f"{start}-{'a' * 16}\n")
+    assert any("cpu" in row for row in await recorder.rows(GUEST, "100", "hour", None))
+    await store.write("identities/100", f"{end + 1}-{'b' * 16}\n")
+    assert await recorder.rows(GUEST, "100", "hour", None) == []
+    await recorder.close()
+    databases.load()
+    assert databases.names(GUEST) == []

@@ -57,9 +57,10 @@ EXAMPLES = {
 FIXED_TEXT = "priv/ha-fence/pdu"
 """This file of secrets belongs to the node's fence device. Its text names the node only for the test."""
 NAME_NOBODY = """
-authkey.pub authkey.pub.old datacenter.cfg disk-ids/{vmid} domains.cfg job-runs.json pve-root-ca.pem
-pve-www.key sessions.json priv/authkey.key priv/corosync-authkey.next priv/ha.key priv/ha.key.next
-priv/notifications.cfg priv/pve-root-ca.key priv/qdevice/hostkey priv/qdevice/qdevice-net-node.p12
+authkey.pub authkey.pub.old datacenter.cfg disk-ids/{vmid} domains.cfg identities/{vmid} job-runs.json
+pve-root-ca.pem pve-www.key sessions.json priv/authkey.key priv/corosync-authkey.next priv/ha.key
+priv/ha.key.next priv/notifications.cfg priv/pve-root-ca.key priv/qdevice/hostkey
+priv/qdevice/qdevice-net-node.p12
 priv/qdevice/qnetd-cacert.crt priv/realm/{name}.pw priv/shadow.cfg priv/storage/{name}.login
 priv/storage/{name}.pw priv/tfa.cfg priv/token.cfg priv/{name}.cred firewall/cluster.fw
 notification-templates/default/{name}.hbs

@@ -41,6 +41,8 @@ class World:
 
     async def configure(self, more: str = "") -> None:
         path = self.dump.parent
+        for vmid in (100, 101):
+            await self.store.write(f"nodes/n1/qemu-server/{vmid}.conf", "memory: 16\n")
         await self.store.write("storage.cfg", f"dir: local\n\tpath {path}\n\tcontent backup\n{more}")
 
     def context(self, authority: Authority) -> Context:

@@ -20,6 +20,7 @@ from kvorum.interface import Caller, Identity, NoAudit, Pairs, Router, Services,
 from kvorum.server import packages
 from kvorum.storage import IncompleteVolumes, StorageError, Storages
 from kvorum.storage.kinds.directory.storage import DirectoryStorage
+from kvorum.storage.model import Volume
 from kvorum.store.memory import MemoryStore
 
 ROUTER = Router(packages.methods())
@@ -266,7 +267,7 @@ async def test_listings_of_a_hung_storage_use_one_thread_and_return_nothing_outd
     def listing(self: DirectoryStorage, vmid: int, content: object) -> list[object]:
         calls.append(vmid)
         recovered.wait(10)
-        return [vmid]
+        return [Volume(volid="local:disk", content="images", format="raw", size=0, vmid=vmid)]
 
     monkeypatch.setattr(DirectoryStorage, "list_blocking", listing)
     with monkeypatch.context() as patch:
@@ -275,5 +276,6 @@ async def test_listings_of_a_hung_storage_use_one_thread_and_return_nothing_outd
             with pytest.raises(StorageError, match="did not answer"):
                 await storages.content("local", vmid)
     recovered.set()
-    results: list[object] = [*await asyncio.gather(*(storages.content("local", vmid) for vmid in (102, 103)))]
+    listings = await asyncio.gather(*(storages.content("local", vmid) for vmid in (102, 103)))
+    results = [[volume.vmid for volume in listing] for listing in listings]
     assert results == [[102], [103]] and sorted(calls) == [100, 102, 103]

@@ -36,7 +36,7 @@ async def test_a_task_leaves_its_log_and_its_end(runner: TaskRunner, archive: Ar
     assert [record.upid for record in archive.active()] == [parsed]
     record = await runner.wait(upid, 5)
     assert (record.status, record.endtime is not None) == ("OK", True)
-    assert archive.log_lines(parsed) == ["one", "two", "TASK OK"]
+    assert archive.log_lines(parsed) == ["one", "  two", "TASK OK"]
     assert archive.log_file(parsed).parent.name == f"{parsed.starttime:08X}"[-1]
     assert archive.active() == []
     assert [ended_task.upid for ended_task in archive.ended()] == [parsed]

@@ -1592,6 +1592,8 @@ export interface Answers {
       notes?: string;
       protected?: 0 | 1;
       verification?: { state: "ok" | "failed"; time: number; text: string };
+      identity?: string;
+      earlier?: 0 | 1;
     }>;
   };
   "POST /nodes/{}/storage/{}/content": { data: string };

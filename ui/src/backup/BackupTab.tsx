@@ -88,7 +88,10 @@ export default function BackupTab({ guest, nodes, refusal }: Props) {
               const created = dateAndTime(row.ctime ?? 0, language);
               return (
                 <tr key={row.volid}>
-                  <th scope="row">{created}</th>
+                  <th scope="row">
+                    {created}
+                    {row.earlier ? <div className="kv-quiet">{t.backup.earlier}</div> : null}
+                  </th>
                   <td>{nameOf({ node: row.node, storage: row.volid.split(":")[0] ?? "" })}</td>
                   <td className="kv-wide">{row.size !== undefined && bytes(row.size, language)}</td>
                   <td className="kv-wide kv-notes">{row.notes}</td>

@@ -271,6 +271,7 @@ function Volumes({ rows, now, guests, onRestore, onImport, onDelete }: VolumesPr
 function BackupDetails({ row, now }: { row: BackupVolume; now: number }) {
   const t = useText();
   const details = [
+    row.earlier ? t.backup.earlier : "",
     row.notes,
     row.protected ? t.backup.kept : "",
     `${t.backup.tested}: ${lastTestText(t, row, now)}`,

@@ -22,7 +22,6 @@ from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
 from kvorum.core.sections import Section, SectionFile
 from kvorum.guests import GuestConfig, config_path, owners, read_records
 from kvorum.guests.config.drives import is_cloudinit
-from kvorum.guests.rights.settings import is_root
 from kvorum.interface import Boolean, Context, Fields, NoParameters, Parameters, Privilege, Schedule, method
 from kvorum.interface.formats import TextList
 from kvorum.interface.result_schema import Marked
@@ -193,7 +192,7 @@ def _updated(
     """Returns jobs.cfg with a job's new settings. Raises ``KvorumError`` if the change is not allowed."""
     job, deleted = _job(ctx, p.id), set(p.delete)
     if forbidden := [
-        name for name in _ROOT_ONLY if name in deleted and name in job.options and not is_root(ctx)
+        name for name in _ROOT_ONLY if name in deleted and name in job.options and not ctx.identity.is_root
     ]:
         raise PermissionDenied(f"only root can delete '{forbidden[0]}' of a backup job")
     if coverage.selections(settings):
@@ -301,7 +300,7 @@ def _job(ctx: Context, id: str) -> Section:
 
 
 def _check_settings(ctx: Context, settings: Mapping[str, str]) -> None:
-    if forbidden := [name for name in _ROOT_ONLY if name in settings and not is_root(ctx)]:
+    if forbidden := [name for name in _ROOT_ONLY if name in settings and not ctx.identity.is_root]:
         raise PermissionDenied(f"only root can set '{forbidden[0]}' of a backup job")
     if (pool := settings.get("pool")) and pool not in read_users(ctx.store).pools:
         raise ParameterError({"pool": f"pool '{pool}' does not exist"})

@@ -7,12 +7,15 @@ from collections.abc import Collection
 
 from pydantic import Field
 
-from kvorum.backup.restore.requests import check_content, find_archive
+from kvorum.backup.restore.requests import find_archive
 from kvorum.backup.restore_test.isolation import next_backup
 from kvorum.backup.restore_test.runner import RestoreTests
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.ids import VolumeId
+from kvorum.guests import GuestManager
+from kvorum.guests.gate import Kind
 from kvorum.guests.rate import rate_kib_s
+from kvorum.guests.rights import Request, check_rights
 from kvorum.interface import (
     Command,
     Context,
@@ -51,7 +54,12 @@ async def restore_test(ctx: Context, p: RestoreTestParameters) -> Work:
     prepared = await tests.prepare(archive, p.storage or "")
     parsed = parse_backup_name(str(volume))
     vmid = parsed[1] if parsed is not None else prepared.options.vmid
-    check_content(ctx, prepared, vmid)
+    registry = ctx.service(GuestManager).registry
+    config = registry.config(vmid) if registry.exists(vmid) else None  # the test may use that VM's snippets
+    request = Request(
+        Kind.RESTORE, vmid, config, inherited=prepared.plan.settings, storages=prepared.storages, is_test=True
+    )
+    check_rights(ctx, request)
     rate = rate_kib_s(ctx, "restore", None, prepared.storages)
 
     async def run(task_log: TaskLog) -> None:

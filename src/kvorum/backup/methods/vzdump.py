@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import re
 from collections.abc import Mapping
 from typing import cast
 
@@ -25,7 +26,7 @@ from kvorum.backup.worker import client
 from kvorum.core.errors import ParameterError, PermissionDenied
 from kvorum.core.sections import Section
 from kvorum.guests import owners
-from kvorum.guests.rights.settings import is_root
+from kvorum.guests.cloudinit.settings import MASK
 from kvorum.interface import (
     Authority,
     Boolean,
@@ -45,9 +46,11 @@ from kvorum.interface import (
 from kvorum.storage import Storages
 from kvorum.store import Store
 from kvorum.tasks import TaskRunner
+from kvorum.tasks.log_file import one_line
 
 _UNLOGGED_OPTIONS = frozenset({"vmid", "node", "stop"})
 """The options to leave out when a job's options are written to the task log as ``--name value``."""
+_PASSWORD = re.compile(r"^([ \t]*cipassword[ \t]*:[ \t]*).*", re.MULTILINE)
 _ROOT_ONLY = ("dumpdir", "script", "tmpdir", "job-id")
 _ADMIN_ONLY = ("bwlimit", "ionice", "performance")
 _SENSITIVE_DEFAULTS = frozenset({"dumpdir", "exclude-path", "mailto", "script", "tmpdir"})
@@ -111,7 +114,7 @@ async def vzdump(ctx: Context, p: VzdumpParameters) -> Work | str:
     if not vmids:
         return "OK"
     arguments = " ".join(
-        f"--{name} {format_value(value)}"
+        f"--{name} {one_line(format_value(value))}"
         for name, value in requested.items()
         if name not in _UNLOGGED_OPTIONS
     )
@@ -167,9 +170,12 @@ async def defaults(ctx: Context, p: DefaultsParameters) -> BackupDefaults:
 @method("GET", "/nodes/{node}/vzdump/extractconfig", permission=LoggedIn(), where=Where.NODE, protected=True,
         commands=(Command("pvesm extractconfig", "volume", output="text"),))  # fmt: skip
 async def extract_config(ctx: Context, p: ExtractParameters) -> str:
-    """Get the guest's configuration that is saved in a backup, as text."""
+    """Get the guest's configuration that is saved in a backup, as text.
+    ``cipassword`` is masked, except for root.
+    """
     content = await client.inspect_backup(await find_archive(ctx, p.volume))
-    return content.configs.get(CONFIG, "")
+    text = content.configs.get(CONFIG, "")
+    return text if ctx.identity.is_root else _PASSWORD.sub(rf"\g<1>{MASK}", text)
 
 
 async def merged_options(ctx: Context, requested: Mapping[str, object]) -> dict[str, object]:
@@ -219,7 +225,7 @@ def _selected_vmids(ctx: Context, p: VzdumpParameters) -> list[int]:
 
 def _check_options(ctx: Context, requested: Mapping[str, object]) -> None:
     """Raise ``PermissionDenied`` for options that the caller may not use."""
-    if forbidden := [name for name in _ROOT_ONLY if name in requested and not is_root(ctx)]:
+    if forbidden := [name for name in _ROOT_ONLY if name in requested and not ctx.identity.is_root]:
         raise PermissionDenied(f"only root can use '{forbidden[0]}'")
     if any(name in requested for name in _ADMIN_ONLY):
         ctx.require("/", "Sys.Modify")

@@ -2,23 +2,29 @@
 
 from __future__ import annotations
 
+import asyncio
 from dataclasses import replace
+from pathlib import Path
 
 from kvorum.backup.restore.restore import Prepared, Restores
+from kvorum.backup.vzdump.targets import IDENTITY_DEADLINE_S
 from kvorum.backup.worker.jobs import Archive
 from kvorum.core.errors import ParameterError, PermissionDenied
 from kvorum.core.ids import VolumeId
-from kvorum.guests import GuestManager
+from kvorum.guests import GuestConfig, GuestManager
 from kvorum.guests.cluster_options import mac_prefix
+from kvorum.guests.gate import Kind
 from kvorum.guests.rate import rate_kib_s
 from kvorum.guests.restoring import RestoreOptions, Restoring
-from kvorum.guests.rights.settings import check_change, check_host_resources, check_may_create, is_root
-from kvorum.guests.rights.volumes import check_drive_rights
+from kvorum.guests.rights import Request, check_rights, check_target, kept_for_root
 from kvorum.interface import Context, TaskLog, Work
-from kvorum.storage import Storages
+from kvorum.storage import Storages, identities
+from kvorum.storage.host import programs
+from kvorum.storage.kinds.directory.attributes import identity_path
 from kvorum.storage.kinds.restic.storage import ResticStorage
 from kvorum.storage.names import content
 from kvorum.storage.prune import parse_backup_name
+from kvorum.storage.rights import find_backup, require_backup
 
 
 class RestoreWork(Restoring):
@@ -28,12 +34,28 @@ class RestoreWork(Restoring):
         self._restores = restores
 
     async def work(self, ctx: Context, options: RestoreOptions) -> Work:
-        _check_vm(ctx, options)
-        if ctx.service(GuestManager).registry.owner(options.vmid) is None:
-            options = replace(options, force=False)  # the rights were checked for a new VM only
+        registry, vmid = ctx.service(GuestManager).registry, options.vmid
+        config = registry.config(vmid) if registry.exists(vmid) else None
+        request = Request(
+            Kind.RESTORE, vmid, config, chosen=options.changes or {}, source=vmid, pool=options.pool,
+            start=options.start,
+        )  # fmt: skip
+        check_target(ctx, request)
+        if config is None:
+            if options.force and registry.owner(vmid) is not None:
+                registry.file(vmid)  # the error names the VM's node
+            options = replace(options, force=False)  # the rights are checked for a new VM only
         archive = await find_archive(ctx, options.archive)
         prepared = await self._restores.prepare(options, archive, mac_prefix(ctx))
-        check_content(ctx, prepared, options.vmid)
+        identity = await _identity_of_backup(ctx, options)
+        if config is None:
+            prepared = replace(prepared, identity=identity)
+        else:
+            prepared = _with_roots_settings(ctx, prepared, config)
+        source = vmid if identity and identity == identities.token_of(ctx.store, vmid) else None
+        check_rights(
+            ctx, replace(request, source=source, inherited=prepared.plan.settings, storages=prepared.storages)
+        )
         rate = rate_kib_s(ctx, "restore", options.rate_kib_s, prepared.storages)
 
         async def run(log: TaskLog) -> None:
@@ -52,7 +74,7 @@ async def find_archive(ctx: Context, archive: str) -> Archive:
         message = "a backup can't be read from standard input; save it as a file, and enter its path"
         raise ParameterError({"archive": message})
     if archive.startswith("/"):
-        if not is_root(ctx):
+        if not ctx.identity.is_root:
             raise PermissionDenied(f"only root can use the path '{archive}'")
         return archive
     try:
@@ -61,12 +83,7 @@ async def find_archive(ctx: Context, archive: str) -> Archive:
         raise ParameterError({"archive": str(error)}) from None
     if content(volume) != "backup":
         raise ParameterError({"archive": f"'{volume}' is not a backup; write STORAGE:backup/FILE"})
-    acl_path, parsed = f"/storage/{volume.storage}", parse_backup_name(str(volume))
-    if not ctx.allowed(acl_path, "Datastore.Allocate"):
-        ctx.require(acl_path, "Datastore.AllocateSpace")
-        if parsed is None or not ctx.allowed(f"/vms/{parsed[1]}", "VM.Backup"):
-            required = f"/vms/{parsed[1]}, VM.Backup" if parsed else f"{acl_path}, Datastore.Allocate"
-            raise PermissionDenied(f"Permission check failed ({required}): '{volume}'")
+    await require_backup(ctx, volume)
     kind = ctx.service(Storages).of(volume)
     if isinstance(kind, ResticStorage):
         return await kind.snapshot_of(volume)
@@ -75,34 +92,27 @@ async def find_archive(ctx: Context, archive: str) -> Archive:
     return str(path)
 
 
-def _check_vm(ctx: Context, options: RestoreOptions) -> None:
-    """Check that the caller may create or overwrite the VM.
-
-    VM.Backup is enough to overwrite a VM. Choosing a pool, changing settings or starting the VM needs further
-    privileges.
-    """
-    registry, path = ctx.service(GuestManager).registry, f"/vms/{options.vmid}"
-    exists = registry.exists(options.vmid)
-    if exists and not options.pool and ctx.allowed(path, "VM.Backup"):
-        if options.changes and not ctx.allowed(path, "VM.Allocate"):
-            check_change(ctx, options.changes, (), registry.config(options.vmid))
-        if options.start and not (ctx.allowed(path, "VM.Allocate") or ctx.allowed(path, "VM.PowerMgmt")):
-            raise PermissionDenied(f"Permission check failed ({path}, VM.PowerMgmt)")
-    else:
-        check_may_create(ctx, options.vmid, options.pool or None)
-        if exists and options.force:
-            check_may_create(ctx, options.vmid, None)  # a privilege on the pool allows only new VMs
+async def _identity_of_backup(ctx: Context, options: RestoreOptions) -> str:
+    """Returns the identity of a backup's VM, or "" if that VM had another id than the restored one."""
+    archive = options.archive
+    parsed = parse_backup_name(f":backup/{archive.rpartition('/')[2]}")
+    if parsed is None or parsed[1] != options.vmid:
+        return ""
+    if not archive.startswith("/"):
+        backup = await find_backup(ctx, VolumeId.parse(archive))
+        return (backup.identity if backup is not None else None) or identities.ORIGINAL
+    try:
+        command = ("head", "--bytes=64", "--", str(identity_path(Path(archive))))
+        text = await asyncio.to_thread(programs.run, command, IDENTITY_DEADLINE_S)
+    except programs.ProgramFailed:
+        return identities.ORIGINAL
+    return identities.token_in(text) or identities.ORIGINAL
 
 
-def check_content(ctx: Context, prepared: Prepared, vmid: int) -> None:
-    """Check that the caller may use the target storages and the backup's settings.
-
-    The settings need a check because somebody else may have written the backup. When overwriting a guest, the
-    caller may reuse that guest's bridges and cloud-init snippets. Raises ``PermissionDenied``.
-    """
-    registry = ctx.service(GuestManager).registry
-    existing = registry.config(vmid) if registry.exists(vmid) else None
-    check_host_resources(ctx, prepared.plan.settings, existing)
-    check_drive_rights(ctx, vmid, prepared.plan.settings, existing)
-    for storage in sorted(prepared.storages):
-        ctx.require(f"/storage/{storage}", "Datastore.AllocateSpace")
+def _with_roots_settings(ctx: Context, prepared: Prepared, config: GuestConfig) -> Prepared:
+    """Returns a restore that keeps those settings of the overwritten VM that the caller may not remove."""
+    plan = prepared.plan
+    kept = kept_for_root(ctx, plan.settings, config)
+    warnings = [f"{key}: the VM keeps this setting, because only root can remove it" for key in sorted(kept)]
+    plan = replace(plan, settings={**plan.settings, **kept}, warnings=(*plan.warnings, *warnings))
+    return replace(prepared, plan=plan)

@@ -56,6 +56,8 @@ class Prepared:
     plan: Plan
     targets: Mapping[str, tuple[StorageKind, str]]
     """Maps each drive's key to the storage and the image format of its new volume."""
+    identity: str = ""
+    """The identity of the backup's guest, if that guest gets its id back; otherwise empty."""
 
     @property
     def storages(self) -> frozenset[str]:
@@ -123,7 +125,7 @@ class Restores:
                 if before is None:
                     empty = GuestConfig.parse(vmid, "", self._registry.path(vmid))
                     before = empty.edit({"lock": CREATE_LOCK})
-                    await self._registry.create(before, who)
+                    await self._registry.create(before, who, prepared.identity)
                 new_disks = await self._allocate(prepared, operation, log)
                 after = _restored_config(prepared.plan, new_disks, before)
                 if options.live:

@@ -107,7 +107,7 @@ def next_backup(volumes: Iterable[Volume], vmids: Collection[int]) -> Volume | N
     tested: dict[int, int] = {}
     for volume in volumes:
         parsed = prune.parse_backup_name(volume.volid)
-        if parsed is None or parsed[0] != "qemu" or parsed[1] not in vmids:
+        if parsed is None or parsed[0] != "qemu" or parsed[1] not in vmids or volume.earlier:
             continue
         vmid = parsed[1]
         if vmid not in newest or _age_key(newest[vmid]) < _age_key(volume):

@@ -26,7 +26,7 @@ from kvorum.guests.config.drives import is_cloudinit
 from kvorum.guests.firewall import GUEST_FILE as FIREWALL_FILE
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.point_in_time import PointInTime, PointsInTime
-from kvorum.storage import Storages, prune
+from kvorum.storage import Storages, identities, prune
 from kvorum.store.node_versions import node_versions
 
 log = logging.getLogger(__name__)
@@ -112,18 +112,19 @@ class GuestBackups:
             progress.end(packed)
             if options.notes_template:
                 log.line("adding notes to backup")
-            await target.complete(point.id, packed, self._notes(config, options))
+            identity = identities.token_of(self._manager.store, vmid)
+            await target.complete(point.id, packed, self._notes(config, options), identity)
         return packed.file_bytes
 
     async def prune(self, vmid: int, options: BackupOptions, log: InfoLog) -> None:
-        """Remove the guest's backups that the retention rules don't keep."""
+        """Remove the guest's backups that the retention rules don't keep. Those of an earlier guest stay."""
         if not options.rules:
             return
         rules = ", ".join(f"{name}={count}" for name, count in options.rules.items())
         log.line(f"prune older backups with retention: {rules}")
         removed = 0
         volumes = await self._storages.content(options.storage, vmid, ("backup",))
-        for backup in prune.mark_backups(volumes, options.rules):
+        for backup in prune.mark_backups((each for each in volumes if not each.earlier), options.rules):
             if (backup.type, backup.vmid, backup.mark) == ("qemu", vmid, "remove"):
                 log.line(f"removing backup '{backup.volid}'")
                 await self._storages.volumes.remove(VolumeId.parse(backup.volid))

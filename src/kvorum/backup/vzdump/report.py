@@ -8,6 +8,7 @@ from dataclasses import dataclass
 
 from kvorum.backup.worker.jobs import Notice, Packed, Progress
 from kvorum.interface import TaskLog
+from kvorum.tasks.log_file import one_line
 
 _GIB, _MIB = 1 << 30, 1 << 20
 LOG_EVERY_S = 10.0
@@ -33,7 +34,7 @@ class InfoLog:
 
     def warn(self, text: str) -> None:
         """Append a line and count a warning."""
-        self.lines.append(f"{_now()} WARN: {text}")
+        self.lines.append(f"{_now()} WARN: {one_line(text)}")
         self._log.warn(text)
 
     def progress(self, fraction: float, text: str = "") -> None:
@@ -41,7 +42,7 @@ class InfoLog:
         self._log.progress(fraction, text)
 
     def _append(self, text: str) -> None:
-        self.lines.append(f"{_now()} {text}")
+        self.lines.append(f"{_now()} {one_line(text)}")
         self._log.line(text)
 
 

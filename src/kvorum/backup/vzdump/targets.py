@@ -18,8 +18,12 @@ from kvorum.core.features import EXACT_VMA_HEADER, NodeVersions
 from kvorum.core.ids import VolumeId
 from kvorum.interface import TaskLog
 from kvorum.storage import StorageError, StorageKind, Storages
+from kvorum.storage.host import programs
+from kvorum.storage.kinds.directory.attributes import identity_path
 from kvorum.storage.kinds.restic.catalog import Record, data_tags
 from kvorum.storage.kinds.restic.storage import FORMAT, ResticStorage
+
+IDENTITY_DEADLINE_S = 60.0
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -52,8 +56,8 @@ class Target(ABC):
         """
 
     @abstractmethod
-    async def complete(self, point: str, packed: Packed, notes: str) -> None:
-        """Finish a backup after its data is written, and set its notes and protection.
+    async def complete(self, point: str, packed: Packed, notes: str, identity: str) -> None:
+        """Finish a backup after its data is written, and set its notes, its protection and its VM's identity.
 
         ``point`` is the id of the ``PointInTime`` that was backed up. ``packed`` is the result of the job
         that wrote the data (see ``job``). Raises ``KvorumError``.
@@ -77,7 +81,10 @@ class _File(Target):
             padded_blobs=self.padded_blobs,
         )  # fmt: skip
 
-    async def complete(self, point: str, packed: Packed, notes: str) -> None:
+    async def complete(self, point: str, packed: Packed, notes: str, identity: str) -> None:
+        # A separate process can be killed if the storage no longer answers.
+        command = ("tee", "--", str(identity_path(Path(self.name))))
+        await asyncio.to_thread(programs.run, command, IDENTITY_DEADLINE_S, f"{identity}\n")
         if self.stored is not None and (notes or self.options.protected):
             kind, volume = self.stored
             await kind.annotate(volume, notes or None, self.options.protected or None)
@@ -97,9 +104,9 @@ class _Repository(Target):
             threads=options.threads, rate_bytes_s=options.rate_kib_s * 1024, ionice=options.ionice,
         )  # fmt: skip
 
-    async def complete(self, point: str, packed: Packed, notes: str) -> None:
+    async def complete(self, point: str, packed: Packed, notes: str, identity: str) -> None:
         record = Record(
-            key=point, size=packed.total, added=packed.file_bytes,
+            key=point, size=packed.total, added=packed.file_bytes, identity=identity or None,
             notes=notes or None, protected=self.options.protected or None,
         )  # fmt: skip
         await self.kind.complete(self.volume, record)

@@ -23,6 +23,7 @@ from kvorum.cluster.methods.withdrawing import remove_failed_join
 from kvorum.cluster.qdevice.device import mismatch_warning
 from kvorum.core.errors import Conflict, NoQuorum, OutcomeUnknown, ParameterError
 from kvorum.interface import Context, RootOnly, method
+from kvorum.storage import identities
 from kvorum.store import Expect, MakeDirectory, Operation, Store, Write
 
 JOIN_QUEUE_TIMEOUT_S = 75.0
@@ -134,6 +135,7 @@ def _import_operations(store: Store, request: Admission) -> tuple[list[Operation
         Write.of(f"nodes/{request.node}/qemu-server/{vmid}.conf", configuration)
         for vmid, configuration in imported.guests.items()
     ]
+    operations += [Write.of(identities.path(int(vmid)), each) for vmid, each in imported.identities.items()]
     if file is None or text != file.text:
         operations.append(Write.of("storage.cfg", text))
     return operations, [Expect.as_read("storage.cfg", file)]

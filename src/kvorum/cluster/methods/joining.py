@@ -16,7 +16,13 @@ from kvorum.cluster.admission import (
     join_refusals,
 )
 from kvorum.cluster.create_join import Cluster, check_no_cluster_change, create, join
-from kvorum.cluster.guest_import import GuestImport, clashes, lost_settings_warnings, lost_storage_warnings
+from kvorum.cluster.guest_import import (
+    GuestImport,
+    brought_identities,
+    clashes,
+    lost_settings_warnings,
+    lost_storage_warnings,
+)
 from kvorum.cluster.join_token import new_secret, parse_token
 from kvorum.cluster.link_options import Link, addresses, priorities
 from kvorum.cluster.methods.models import (
@@ -125,7 +131,8 @@ async def join_cluster(ctx: Context, p: Join) -> Work:
         renumbered = {
             renumbering.vmids.get(vmid, vmid): renumbering.apply_to(text) for vmid, text in guests.items()
         }
-        form["brought"] = GuestImport(renumbered, storages).text()
+        identities = brought_identities(ctx.store, guests, renumbering.vmids)
+        form["brought"] = GuestImport(renumbered, storages, identities).text()
     if secret is None:
         form["withdrawal"] = new_secret()
 

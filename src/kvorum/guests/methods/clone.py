@@ -7,7 +7,6 @@ from typing import Literal
 
 from pydantic import Field
 
-from kvorum.access import read_users
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.guests.clone import plan
 from kvorum.guests.clone.clone import Clones
@@ -16,12 +15,12 @@ from kvorum.guests.clone.template import Templates
 from kvorum.guests.cluster_options import mac_prefix
 from kvorum.guests.config import GuestConfig, options
 from kvorum.guests.config.references import own_volumes
+from kvorum.guests.gate import Kind
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.parameters import GuestPath
 from kvorum.guests.preconditions import check_volumes
 from kvorum.guests.rate import rate_kib_s
-from kvorum.guests.rights.settings import check_cloned
-from kvorum.guests.rights.volumes import check_copied
+from kvorum.guests.rights import Request, check_rights, check_target
 from kvorum.guests.snapshots import tree
 from kvorum.guests.snapshots.disks import Disks
 from kvorum.interface import (
@@ -126,8 +125,8 @@ async def clone(ctx: Context, p: CloneParameters) -> Work:
             options.check("name", p.name)
         except ValueError as error:
             raise ParameterError({"name": str(error)}) from None
-    if p.pool and p.pool not in read_users(ctx.store).pools:
-        raise ParameterError({"pool": f"pool '{p.pool}' does not exist"})
+    request = Request(Kind.CLONE, p.newid, source=p.vmid, pool=p.pool or "")
+    check_target(ctx, request)
     clone_options = CloneOptions(
         vmid=p.vmid,
         newid=p.newid,
@@ -144,16 +143,12 @@ async def clone(ctx: Context, p: CloneParameters) -> Work:
     clones, who = ctx.service(Clones), ctx.identity.name
     config, copies = clones.check(clone_options)
     original = plan.original(config, clone_options.snapshot)
-    check_cloned(ctx, p.vmid, original)
-    check_copied(ctx, config, original)
     storage_ids = [kind.id for copy in copies for kind in (copy.source, copy.target)]
     clone_options = replace(clone_options, rate_kib_s=rate_kib_s(ctx, "clone", p.bwlimit, storage_ids))
     cloudinit = plan.cloudinit_drives(config, clone_options.snapshot).values()
     targets = {copy.target.id for copy in copies}
     targets |= {p.storage or disk.volume.storage for disk in cloudinit if disk.volume is not None}
-    for storage in sorted(targets):
-        path = f"/storage/{storage}"
-        ctx.require(path, "Datastore.AllocateSpace")
+    check_rights(ctx, replace(request, inherited=original, storages=targets))
     volumes = [copy.disk.volume for copy in copies if copy.disk.volume is not None]
     await check_volumes(ctx.service(Storages), volumes)
 

@@ -10,6 +10,7 @@ from pydantic import Field
 from kvorum.access import put_in_pool, read_users, rights_on_guest
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import ParameterError
+from kvorum.core.ids import VolumeId
 from kvorum.guests.change import Changes, ConfigChange, LogLine
 from kvorum.guests.cloudinit.settings import MASK
 from kvorum.guests.cluster_options import mac_prefix
@@ -36,8 +37,7 @@ from kvorum.guests.qemu.nic.arguments import Link
 from kvorum.guests.rate import import_rates_kib_s
 from kvorum.guests.registry import SUSPENDED, Registry
 from kvorum.guests.restoring import RestoreOptions, Restoring
-from kvorum.guests.rights.settings import check_change, check_host_resources, check_may_create
-from kvorum.guests.rights.volumes import check_drive_rights
+from kvorum.guests.rights import Request, check_rights
 from kvorum.guests.snapshots import tree
 from kvorum.guests.volumes.creation import VolumeCreator, new_identity, with_generated_values
 from kvorum.guests.volumes.unfinished import CREATE_LOCK, Unfinished
@@ -55,6 +55,7 @@ from kvorum.interface import (
     method,
 )
 from kvorum.storage import Storages
+from kvorum.storage.rights import covers_earlier_vms, is_own_disk
 
 _BASE = "/nodes/{node}/qemu/{vmid}"
 _CONFIG = Privilege(
@@ -121,15 +122,13 @@ async def create(ctx: Context, p: CreateParameters) -> Work:
     restore_flags = {"force": p.force, "live-restore": p.live_restore}
     if misused := [name for name, value in restore_flags.items() if value]:
         raise ParameterError(dict.fromkeys(misused, "can only be used with 'archive'"))
-    check_may_create(ctx, p.vmid, p.pool)
+    settings = with_generated_values(p.vmid, settings_of(p, CREATE_OWN), mac_prefix(ctx))
+    check_rights(ctx, Request(Kind.CREATE, p.vmid, chosen=settings, pool=p.pool or ""))
     manager, storages, who = ctx.service(GuestManager), ctx.service(Storages), ctx.identity.name
     unfinished = ctx.service(Unfinished)
     creation = Operation(Kind.CREATE, p.vmid, Origin.USER)
     manager.gate.check(creation)
-    settings = with_generated_values(p.vmid, settings_of(p, CREATE_OWN), mac_prefix(ctx))
     settings = {**new_identity(manager.starter.facts.version), **settings}
-    check_host_resources(ctx, settings)
-    check_drive_rights(ctx, p.vmid, settings, None)
     rates = import_rates_kib_s(ctx, settings, p.bwlimit)
     if owner := manager.registry.owner(p.vmid):
         raise GuestError(
@@ -160,11 +159,12 @@ async def create(ctx: Context, p: CreateParameters) -> Work:
 
 
 async def _restore_work(ctx: Context, p: CreateParameters, archive: str) -> Work:
-    changes = settings_of(p, CREATE_OWN)
-    if drives := [key for key in changes if is_disk_key(key)]:
+    given = settings_of(p, CREATE_OWN)
+    if drives := [key for key in given if is_disk_key(key) or key == "cdrom"]:
         raise ParameterError(
             dict.fromkeys(drives, "the disks come from the backup; add others after the restore")
         )
+    changes = with_generated_values(p.vmid, given, mac_prefix(ctx))
     options = RestoreOptions(
         p.vmid, archive, p.storage or "", unique=p.unique, force=p.force, start=p.start, live=p.live_restore,
         pool=p.pool or "", rate_kib_s=p.bwlimit, changes=changes,
@@ -242,10 +242,13 @@ async def destroy(ctx: Context, p: DestroyParameters) -> Work:
     who = ctx.identity.name
     await removal.check(Operation(Kind.DESTROY, p.vmid, Origin.USER, purge=p.purge, skiplock=p.skiplock))
 
+    def may_remove(volume: VolumeId) -> bool:
+        return covers_earlier_vms(ctx, p.vmid, "VM.Allocate", volume.storage) or is_own_disk(ctx, volume)
+
     async def run(log: TaskLog) -> None:
         await removal.destroy(
-            p.vmid, purge=p.purge, unreferenced=p.destroy_unreferenced_disks, skiplock=p.skiplock, who=who,
-            log=log,
+            p.vmid, purge=p.purge, unreferenced=p.destroy_unreferenced_disks, may_remove=may_remove,
+            skiplock=p.skiplock, who=who, log=log,
         )  # fmt: skip
 
     return Work("qmdestroy", str(p.vmid), run)
@@ -324,8 +327,7 @@ def _options(ctx: Context, p: ConfigBase) -> ConfigChange:
     delete, revert = frozenset(words(p.delete)) | emptied(p, CONFIG_OWN), frozenset(words(p.revert))
     manager = ctx.service(GuestManager)
     config = manager.registry.config(p.vmid)
-    check_change(ctx, settings, delete | revert, config)
-    check_drive_rights(ctx, p.vmid, settings, config)
+    check_rights(ctx, Request(Kind.CONFIGURE, p.vmid, config, chosen=settings, removed=delete | revert))
     if settings.get("template") == "1":
         manager.gate.ask_participants(Operation(Kind.TEMPLATE, p.vmid, Origin.USER))
     files = {disk.file for disk in config.disks.values() if disk.flag("replicate", True)}

@@ -19,8 +19,7 @@ from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.methods.configuration import changes_of
 from kvorum.guests.parameters import GuestPath, SkipLock, words
 from kvorum.guests.rate import rate_kib_s
-from kvorum.guests.rights.settings import check_change
-from kvorum.guests.rights.volumes import check_resized
+from kvorum.guests.rights import Request, check_rights
 from kvorum.guests.volumes.unfinished import Unfinished
 from kvorum.interface import (
     Boolean,
@@ -163,8 +162,7 @@ def _move(ctx: Context, p: MoveParameters) -> Work:
     from kvorum.guests.disk_move.move import DiskMoveOptions, Mover  # lazy: pveproxy does not need it
 
     assert p.storage is not None
-    path = f"/storage/{p.storage}"
-    ctx.require(path, "Datastore.AllocateSpace")
+    check_rights(ctx, Request(Kind.MOVE_DISK, p.vmid, storages=[p.storage]))
     options = DiskMoveOptions(
         vmid=p.vmid,
         key=p.disk,
@@ -197,7 +195,7 @@ def _reassign(ctx: Context, p: MoveParameters) -> Work:
     from kvorum.guests.disk_move.reassign import Reassigner, Reassignment
 
     assert p.target_vmid is not None
-    ctx.require(f"/vms/{p.target_vmid}", "VM.Config.Disk")
+    check_rights(ctx, Request(Kind.REASSIGN_DISK, p.target_vmid))
     if p.delete or p.format or p.bwlimit:
         raise ParameterError(
             {"target-vmid": "a reassigned disk is not copied; leave out delete, format and bwlimit"}
@@ -215,8 +213,7 @@ def _reassign(ctx: Context, p: MoveParameters) -> Work:
     )
     reassigner = Reassigner(ctx.service(GuestManager), ctx.service(Storages), ctx.service(Unfinished))
     volume = reassigner.check(request)
-    path = f"/storage/{volume.storage}"
-    ctx.require(path, "Datastore.AllocateSpace")
+    check_rights(ctx, Request(Kind.REASSIGN_DISK, p.target_vmid, storages=[volume.storage]))
     if is_disk_key(request.target_key):
         config = ctx.service(GuestManager).registry.config(p.vmid)
         drive = {request.target_key: config.settings[p.disk]}
@@ -238,7 +235,8 @@ async def unlink(ctx: Context, p: UnlinkParameters) -> None:
     keys = frozenset(words(p.idlist))
     if invalid := sorted(key for key in keys if not is_disk_key(key) and not key.startswith("unused")):
         raise ParameterError({"idlist": f"'{invalid[0]}' is not a disk; write keys such as scsi1, unused0"})
-    check_change(ctx, {}, keys, ctx.service(GuestManager).registry.config(p.vmid))
+    config = ctx.service(GuestManager).registry.config(p.vmid)
+    check_rights(ctx, Request(Kind.CONFIGURE, p.vmid, config, removed=keys))
     await changes_of(ctx).make(p.vmid, ConfigChange({}, keys, destroy=p.force), who=ctx.identity.name)
 
 
@@ -248,7 +246,8 @@ async def unlink(ctx: Context, p: UnlinkParameters) -> None:
 async def resize(ctx: Context, p: ResizeParameters) -> Work:
     """Grow a disk to the given size, or by an amount such as +10G. Shrinking is not supported."""
     changes, who = changes_of(ctx), ctx.identity.name
-    check_resized(ctx, ctx.service(GuestManager).registry.config(p.vmid), p.disk)
+    config = ctx.service(GuestManager).registry.config(p.vmid)
+    check_rights(ctx, Request(Kind.RESIZE, p.vmid, config, drive=p.disk))
     await changes.check_growth(p.vmid, p.disk, p.size, digest=p.digest or "", skiplock=p.skiplock)
 
     async def run(log: TaskLog) -> None:
@@ -272,6 +271,7 @@ async def import_disk(ctx: Context, p: ImportParameters) -> Work:
     target_key = p.target_disk or p.target_disk_too
     manager, storages, who = ctx.service(GuestManager), ctx.service(Storages), ctx.identity.name
     unfinished = ctx.service(Unfinished)
+    check_rights(ctx, Request(Kind.IMPORT_DISK, p.vmid, storages=[p.storage]))
     importing = Operation(Kind.IMPORT_DISK, p.vmid, Origin.USER)
     manager.gate.check(importing)
     manager.registry.config(p.vmid)

@@ -5,18 +5,19 @@ The module ``migration.migrations`` does the work. The module ``incoming`` has t
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from typing import Literal, NotRequired, TypedDict
 
 from pydantic import Field
 
 from kvorum.guests.config.references import volume_references
 from kvorum.guests.fit import Code, Finding
-from kvorum.guests.gate import Origin
+from kvorum.guests.gate import Kind, Origin
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.migration.fit import verdicts
 from kvorum.guests.migration.migrations import MigrationRequest, Migrations
 from kvorum.guests.parameters import GuestPath, storage_map
+from kvorum.guests.rights import Request, check_rights
 from kvorum.interface import (
     Boolean,
     Command,
@@ -186,15 +187,9 @@ async def migrate(ctx: Context, p: MigrateParameters) -> Work:
         allowed=ctx.allowed,
     )
     work = ctx.service(Migrations).submit(request)
-    _check_target_storages(ctx, targets)
+    others = [target for source, target in targets.items() if target != source]
+    check_rights(ctx, Request(Kind.MIGRATE, p.vmid, storages=others))
     return work
-
-
-def _check_target_storages(ctx: Context, storages: Mapping[str, str]) -> None:
-    """Require ``Datastore.AllocateSpace`` on each target storage that differs from its source storage."""
-    for source, target in storages.items():
-        if target != source:
-            ctx.require(f"/storage/{target}", "Datastore.AllocateSpace")
 
 
 def _refusal(obstacles: tuple[Finding, ...]) -> Refusal:

@@ -11,6 +11,7 @@ from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.methods.configuration import shown_settings
 from kvorum.guests.parameters import GuestPath
 from kvorum.guests.registry import Registry
+from kvorum.guests.rights import Request, check_rights
 from kvorum.guests.snapshots import tree
 from kvorum.guests.snapshots.snapshots import Snapshots
 from kvorum.interface import (
@@ -122,7 +123,8 @@ async def rollback(ctx: Context, p: RollbackParameters) -> Work:
     """
     snapshots, who = ctx.service(Snapshots), ctx.identity.name
     manager = ctx.service(GuestManager)
-    _, snapshot = await snapshots.check_rollback(p.vmid, p.snapname)
+    config, snapshot = await snapshots.check_rollback(p.vmid, p.snapname)
+    check_rights(ctx, Request(Kind.ROLLBACK, p.vmid, config, inherited=snapshot.settings))
     starts = snapshot.resumes_guest and manager.running(p.vmid) is None
     manager.gate.ask_participants(
         Operation(Kind.ROLLBACK, p.vmid, Origin.USER, starts_from=p.snapname if starts else "")

@@ -1,1 +1,13 @@
-"""Checks what the caller of an API method may do to a guest's settings and volumes."""
+"""Checks the caller's rights on everything that an operation brings into a guest.
+
+An API method describes its request, and never checks a setting or a volume itself::
+
+    check_rights(ctx, Request(Kind.CREATE, vmid, chosen=settings, pool=pool))
+
+Only this package imports its modules ``settings`` and ``volumes``.
+"""
+
+from kvorum.guests.rights.requests import CHECKS, Request, check_rights, check_target
+from kvorum.guests.rights.settings import kept_for_root
+
+__all__ = ["CHECKS", "Request", "check_rights", "check_target", "kept_for_root"]

@@ -1,4 +1,4 @@
-"""Checks whether the caller may create a guest, and set, delete or revert its settings.
+"""Checks whether the caller may set, delete or revert the settings of a guest.
 
 For example, changing ``cores`` needs the privilege ``VM.Config.CPU``. Some settings run programs on the node
 or expose the node's devices. Only root may change those settings.
@@ -8,8 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from kvorum.access import read_users
-from kvorum.core.errors import ParameterError, PermissionDenied
+from kvorum.core.errors import PermissionDenied
 from kvorum.guests.config import Disk, GuestConfig, Nic, cloud
 from kvorum.guests.config.drives import is_cloudinit, is_disk_key, parse_drives
 from kvorum.guests.config.hardware import Usb
@@ -42,23 +41,6 @@ The function ``privileges`` handles drives separately. All other settings need `
 _BY_FAMILY = {family: privilege for privilege, families in _PRIVILEGES.items() for family in families}
 _ROOT_ONLY = frozenset({"args", "hookscript", "hostpci", "parallel", "virtiofs"})
 BRIDGES = "/sdn/zones/localnetwork"
-
-
-def is_root(ctx: Context) -> bool:
-    """Returns whether the caller is ``root@pam`` itself, rather than another user or an API token."""
-    return ctx.identity.is_root
-
-
-def check_may_create(ctx: Context, vmid: int, pool: str | None) -> None:
-    """Check that the caller may create this guest, and that ``pool`` exists if one is given.
-
-    The caller needs ``VM.Allocate`` on the guest or on the pool.
-    """
-    in_pool = pool is not None and ctx.allowed(f"/pool/{pool}", "VM.Allocate")
-    if not in_pool:
-        ctx.require(f"/vms/{vmid}", "VM.Allocate")
-    if pool is not None and pool not in read_users(ctx.store).pools:
-        raise ParameterError({"pool": f"pool '{pool}' does not exist"})
 
 
 def privileges(key: str, value: str) -> frozenset[str]:
@@ -111,12 +93,38 @@ def check_cloned(ctx: Context, vmid: int, settings: Mapping[str, str]) -> None:
     """
     paths = {key for key, disk in parse_drives(settings).items() if disk.file.startswith("/")}
     for key, value in sorted(settings.items()):
-        if key != "hookscript" and not is_root(ctx) and (key in paths or _root_only(key, value)):
+        if key != "hookscript" and not ctx.identity.is_root and (key in paths or _root_only(key, value)):
             raise PermissionDenied(
                 f"only root can clone VM {vmid}, because it has '{key}'; ask root to clone it or to remove "
                 "that setting"
             )
     check_cards(ctx, settings, {})
+
+
+def check_rolled_back(ctx: Context, settings: Mapping[str, str], config: GuestConfig) -> None:
+    """Check that the caller may replace a guest's settings with a snapshot's. Raises ``PermissionDenied``."""
+    present = config.settings
+    differing = sorted(key for key in {*settings, *present} if settings.get(key) != present.get(key))
+    for key in differing if not ctx.identity.is_root else ():
+        if any(_root_only(key, each[key]) for each in (settings, present) if key in each):
+            raise PermissionDenied(
+                f"only root can roll VM {config.vmid} back to this snapshot, because that would change "
+                f"'{key}'; ask root to do it"
+            )
+    check_host_resources(ctx, {key: settings[key] for key in differing if key in settings}, config)
+
+
+def kept_for_root(ctx: Context, settings: Mapping[str, str], config: GuestConfig) -> dict[str, str]:
+    """Returns the settings that a guest keeps when a restore replaces its settings with ``settings``.
+
+    The caller may not remove them, because only root may.
+    """
+    if ctx.identity.is_root:
+        return {}
+    kept = {key: value for key, value in config.settings.items() if _root_only(key, value)}
+    return {
+        key: value for key, value in kept.items() if not (key in settings and _root_only(key, settings[key]))
+    }
 
 
 def check_cards(ctx: Context, settings: Mapping[str, str], previous: Mapping[str, str]) -> None:
@@ -151,7 +159,7 @@ def _counts_as_cdrom(value: str) -> bool:
 
 def _check_root_only(ctx: Context, key: str, value: str) -> None:
     """Raise ``PermissionDenied`` if only root may set or remove this value, and the caller is not root."""
-    if is_root(ctx) or not _root_only(key, value):
+    if ctx.identity.is_root or not _root_only(key, value):
         return
     action = f"set or remove '{key}: {value}'" if value else f"change '{key}'"
     raise PermissionDenied(f"only root can {action}; ask root to make this change")
@@ -191,7 +199,7 @@ def _check_bridge(ctx: Context, key: str, nic: Nic) -> None:
     If the card has a VLAN tag and no trunks, the privilege is required on that VLAN instead. Only root may
     add a card without a bridge.
     """
-    if nic.bridge is None and is_root(ctx):
+    if nic.bridge is None and ctx.identity.is_root:
         return
     if nic.bridge is None:
         raise PermissionDenied(

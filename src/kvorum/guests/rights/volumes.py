@@ -5,7 +5,7 @@ caller needs ``VM.Config.Disk`` on that guest. To copy the volume, the caller ne
 ``Datastore.Allocate`` on the storage permits both.
 
 Some programs, such as the Kubernetes CSI plugin, name their volumes after an unused VM id. These programs
-need ``Datastore.Allocate``.
+need ``Datastore.Allocate``, or the privilege on ``/vms``. ``storage/rights.py`` says whose a volume is.
 """
 
 from __future__ import annotations
@@ -19,9 +19,9 @@ from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import content_type_error, is_cloudinit, is_disk_key, parse_drives
 from kvorum.guests.config.references import volume_references
 from kvorum.guests.errors import GuestError
-from kvorum.guests.rights.settings import is_root
 from kvorum.interface import Context
-from kvorum.storage.names import base_owner, content, owner
+from kvorum.storage.names import base_of, content, is_cloudinit_volume, owner
+from kvorum.storage.rights import covers_earlier_vms, require_disk
 
 ATTACH, COPY = "VM.Config.Disk", "VM.Clone"
 """The privileges needed on another guest to attach its volume (``ATTACH``) or to copy it (``COPY``)."""
@@ -45,8 +45,7 @@ def check_drive_rights(
 def _check_drive(ctx: Context, vmid: int, key: str, disk: Disk, config: GuestConfig | None) -> None:
     source = disk.options.get("import-from", "")
     for file in (disk.file, source):
-        if file.startswith("/") and not is_root(ctx):
-            raise PermissionDenied(f"{key}: only root can use the path '{file}'")
+        _check_path(ctx, key, file)
         if ":" in file and not file.startswith("/"):
             ctx.require(f"/storage/{VolumeId.parse(file).storage}", "Datastore.AllocateSpace")
     if ":" in source and not source.startswith("/"):
@@ -57,14 +56,33 @@ def _check_drive(ctx: Context, vmid: int, key: str, disk: Disk, config: GuestCon
         return
     if problem := content_type_error(disk):
         raise ParameterError({key: problem})
+    _check_attached(ctx, vmid, disk, volume, config)
+
+
+def _check_path(ctx: Context, key: str, file: str) -> None:
+    if file.startswith("/") and not ctx.identity.is_root:
+        raise PermissionDenied(f"{key}: only root can use the path '{file}'")
+
+
+def _check_attached(
+    ctx: Context, vmid: int, disk: Disk, volume: VolumeId, config: GuestConfig | None
+) -> None:
+    """Check that the caller may attach an existing volume. The guest may keep what it has."""
     refs = volume_references(config) if config is not None else []
     refs = [ref for ref in refs if ref.volume == volume and not ref.snapshot]
     writable = any(not ref.key.startswith("unused") and not _is_read_only(ref.disk) for ref in refs)
     if not writable and not (_is_read_only(disk) and any(_is_read_only(ref.disk) for ref in refs)):
         check_volume(ctx, vmid, volume, ATTACH)
-    base = base_owner(volume)
-    if base not in (None, vmid) and not refs:
-        _require_on_owner(ctx, base, volume, COPY)
+    if (base := base_of(volume)) is not None and owner(base) != vmid and not refs:
+        require_disk(ctx, base, COPY)
+
+
+def check_rolled_back(ctx: Context, settings: Mapping[str, str], config: GuestConfig) -> None:
+    """Check that the caller may bring back these drives of a snapshot. Raises ``PermissionDenied``."""
+    for key, disk in parse_drives(settings).items():
+        _check_path(ctx, key, disk.file)
+        if disk.volume is not None and owner(disk.volume) != config.vmid:
+            _check_attached(ctx, config.vmid, disk, disk.volume, config)
 
 
 def _is_read_only(disk: Disk) -> bool:
@@ -82,6 +100,13 @@ def _check_source(ctx: Context, vmid: int, key: str, volume: VolumeId) -> None:
         )
     if kind == "images":
         check_volume(ctx, vmid, volume, COPY)
+    # A new cloud-init drive takes over the volume of an earlier VM, and rewrites it only at the next start.
+    if is_cloudinit_volume(volume) and not covers_earlier_vms(
+        ctx, owner(volume) or vmid, COPY, volume.storage
+    ):
+        raise PermissionDenied(
+            f"Permission check failed (/storage/{volume.storage}, Datastore.Allocate): '{volume}'"
+        )
 
 
 def check_volume(ctx: Context, vmid: int, volume: VolumeId, privilege: str) -> None:
@@ -91,8 +116,8 @@ def check_volume(ctx: Context, vmid: int, volume: VolumeId, privilege: str) -> N
     For any other disk image, the caller needs ``privilege`` on the guest that owns it, or
     ``Datastore.Allocate`` on the storage.
     """
-    if content(volume) == "images" and (owner_vmid := owner(volume)) != vmid:
-        _require_on_owner(ctx, owner_vmid, volume, privilege)
+    if content(volume) == "images":
+        require_disk(ctx, volume, privilege, for_vmid=vmid)
 
 
 def check_resized(ctx: Context, config: GuestConfig, key: str) -> None:
@@ -106,7 +131,7 @@ def check_resized(ctx: Context, config: GuestConfig, key: str) -> None:
         ctx.require(f"/storage/{disk.volume.storage}", "Datastore.AllocateSpace")
 
 
-def check_copied(ctx: Context, config: GuestConfig, settings: Mapping[str, str]) -> None:
+def check_copied(ctx: Context, vmid: int, settings: Mapping[str, str]) -> None:
     """Check that the caller may clone the volumes of a guest's drives.
 
     Raises ``PermissionDenied`` if a privilege is missing, and ``GuestError`` for a volume of the wrong
@@ -116,18 +141,5 @@ def check_copied(ctx: Context, config: GuestConfig, settings: Mapping[str, str])
         if disk.volume is None or is_cloudinit(disk):
             continue
         if problem := content_type_error(disk):
-            raise GuestError(f"VM {config.vmid} can't be cloned: {key}: {problem}")
-        check_volume(ctx, config.vmid, disk.volume, COPY)
-
-
-def _require_on_owner(ctx: Context, owner_vmid: int | None, volume: VolumeId, privilege: str) -> None:
-    """Require ``privilege`` on the guest that owns the volume, or ``Datastore.Allocate`` on the storage."""
-    storage = f"/storage/{volume.storage}"
-    if ctx.allowed(storage, "Datastore.Allocate"):
-        return
-    if owner_vmid is None:
-        raise PermissionDenied(f"Permission check failed ({storage}, Datastore.Allocate): '{volume}'")
-    if not ctx.allowed(f"/vms/{owner_vmid}", privilege):
-        raise PermissionDenied(
-            f"Permission check failed (/vms/{owner_vmid}, {privilege}): '{volume}' belongs to VM {owner_vmid}"
-        )
+            raise GuestError(f"VM {vmid} can't be cloned: {key}: {problem}")
+        check_volume(ctx, vmid, disk.volume, COPY)

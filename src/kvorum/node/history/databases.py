@@ -163,6 +163,15 @@ class Databases:
             old.unlink(missing_ok=True)
         return picture
 
+    def discard_older(self, schema: Schema, name: str, since: float) -> None:
+        """Remove a database and its copy on disk, if their last sample is not later than ``since``."""
+        rrdtool, file = _import_rrdtool(), self.file(schema, name)
+        for each in (file, self._saved_dir / file.relative_to(self._run_dir)):
+            with contextlib.suppress(rrdtool.OperationalError):  # there is no such database
+                if rrdtool.last(str(each)) <= since:
+                    each.unlink()
+                    self._prepared_files.discard(each)
+
     def forget(self, schema: Schema, names: Iterable[str]) -> None:
         """Copy the named databases to disk, then remove them from /run. The copies are kept for a month."""
         for name in names:

@@ -11,6 +11,7 @@ import logging
 import time
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 from typing import TypeVar
 
@@ -20,6 +21,7 @@ from kvorum.node.facts import Sampler
 from kvorum.node.history.databases import Databases
 from kvorum.node.history.samples import Sample, guest_sample, line, node_sample, storage_sample
 from kvorum.node.history.schema import GUEST, NODE, STEP_S, STORAGE, Schema
+from kvorum.storage import identities
 from kvorum.storage import read_records as read_storages
 from kvorum.store import Store
 
@@ -50,6 +52,8 @@ class Recorder:
         self._thread = ThreadPoolExecutor(1, "history")
         self._last_error = ""
         self._cost_s = 0.0
+        self._identities: dict[str, str] = {}
+        """The identity of the guest that each database is of, by the database's name."""
 
     async def run(self) -> None:
         """Record samples until cancelled. A recurring error is logged only once, and recording continues."""
@@ -74,6 +78,7 @@ class Recorder:
         """
         timestamp = int(time.time())
         samples = self._samples()
+        await self._discard_earlier([name for schema, name, _ in samples if schema is GUEST])
         await self._in_thread(self._run_logging_errors, lambda: self._write(timestamp, samples))
         lines = [
             line(schema.name, name, timestamp, sample, schema.columns) for schema, name, sample in samples
@@ -88,6 +93,7 @@ class Recorder:
     ) -> list[dict[str, object]]:
         """Returns the rows of one timeframe. Raises ``KvorumError`` or ``DeadlineExceeded``."""
         wanted_columns = tuple(columns)
+        await self._discard_earlier([name] if schema is GUEST else [])
         return await self._read(
             lambda: self._databases.rows(schema, name, timeframe, function or "AVERAGE", wanted_columns)
         )
@@ -100,12 +106,22 @@ class Recorder:
         Raises ``KvorumError`` if drawing fails or there is no history yet. Raises ``DeadlineExceeded`` if
         drawing takes too long.
         """
+        await self._discard_earlier([name] if schema is GUEST else [])
         file = await self._read(
             lambda: self._databases.draw(schema, name, timeframe, function or "AVERAGE", columns)
         )
         if file is None:
             raise KvorumError(f"there is no history of '{name}' on this node yet; try again in a minute")
         return file
+
+    async def _discard_earlier(self, vmids: Iterable[str]) -> None:
+        """Remove the history that earlier guests have left under these ids."""
+        for vmid in vmids:
+            identity = identities.read(self._store, int(vmid))
+            if identity is not None and identity.since and self._identities.get(vmid) != identity.token:
+                self._identities[vmid] = identity.token
+                discard = partial(self._databases.discard_older, GUEST, vmid, identity.since)
+                await self._in_thread(self._run_logging_errors, discard)
 
     async def _read(self, function: Callable[[], T]) -> T:
         try:

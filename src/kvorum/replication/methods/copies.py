@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import re
+from dataclasses import replace
 from typing import Annotated, Literal, NotRequired, TypedDict
 
 import msgspec
 from pydantic import Field, field_validator
 
 from kvorum.guests import GuestManager
+from kvorum.guests.gate import Kind
 from kvorum.guests.lifecycle import power
+from kvorum.guests.rights import Request, check_rights
 from kvorum.guests.snapshots import tree
 from kvorum.interface import (
     Boolean,
@@ -25,7 +28,9 @@ from kvorum.interface import (
     Work,
     method,
 )
+from kvorum.replication import rights
 from kvorum.replication.inventory import Inventory
+from kvorum.replication.survey import KeptCopy
 from kvorum.replication.takeover import Takeovers
 
 COPY_ID = r"^([0-9a-f]{16}|last-state-\d{8}-\d{6}|disks)$"
@@ -89,6 +94,8 @@ async def copies(ctx: Context, p: CopiesParameters) -> list[CopyRow]:
     targets = {(job.id, job.target) for job in survey.jobs}
     rows: list[CopyRow] = []
     for copy in survey.copies:
+        if not rights.may_use(ctx, p.vmid, copy, "VM.Audit"):
+            continue
         row: CopyRow = {"copy": copy.id, "kind": copy.kind, "node": copy.node, "time": int(copy.at)}
         row |= {"disks": " ".join(copy.volumes), "lacks": " ".join(survey.lacks(copy) + snapshots)}
         if survey.is_original(copy):
@@ -130,13 +137,7 @@ async def holding(ctx: Context, p: HoldingParameters) -> dict[str, object]:
 async def recover(ctx: Context, p: RecoverParameters) -> Work:
     """Start a VM from one of its copies on this node. All other copies stay."""
     manager, takeovers, who = ctx.service(GuestManager), ctx.service(Takeovers), ctx.identity.name
-    require_take_over(ctx, p.vmid)
-    if p.start:
-        ctx.require(f"/vms/{p.vmid}", "VM.PowerMgmt")
-    manager.gate.check_quorum()
-    copy = await takeovers.find(p.vmid, p.copy_id)
-    for storage in sorted({volume.partition(":")[0] for volume, _ in copy.volumes.values()}):
-        ctx.require(f"/storage/{storage}", "Datastore.AllocateSpace")
+    copy = await copy_to_take_over(ctx, p.vmid, id=p.copy_id, start=p.start)
     await takeovers.permit(p.vmid, copy, confirmed=p.source_is_off)
 
     async def work(log: TaskLog) -> None:
@@ -147,9 +148,18 @@ async def recover(ctx: Context, p: RecoverParameters) -> Work:
     return Work("takeover", str(p.vmid), work)
 
 
-def require_take_over(ctx: Context, vmid: int) -> None:
-    """Raise ``PermissionDenied`` unless the caller may move a VM, and return it to an earlier state."""
-    path = f"/vms/{vmid}"
-    ctx.require(path, "VM.Replicate")
-    ctx.require(path, "VM.Migrate")
-    ctx.require(path, "VM.Snapshot", "VM.Snapshot.Rollback")
+async def copy_to_take_over(
+    ctx: Context, vmid: int, *, id: str = "", job: str = "", start: bool = False
+) -> KeptCopy:
+    """Returns a copy on this node (see ``Takeovers.find``), if the caller may switch the VM to it.
+
+    Raises ``KvorumError``.
+    """
+    request = Request(Kind.TAKE_OVER, vmid, start=start)
+    check_rights(ctx, request)
+    ctx.service(GuestManager).gate.check_quorum()
+    copy = await ctx.service(Takeovers).find(vmid, id, job)
+    rights.require(ctx, vmid, copy, "VM.Replicate")
+    if id:  # a chosen copy may have to be copied to new volumes
+        check_rights(ctx, replace(request, storages=copy.storages))
+    return copy

@@ -4,15 +4,20 @@ from __future__ import annotations
 
 import asyncio
 import re
+from dataclasses import replace
 
 from pydantic import Field
 
+from kvorum.access import put_in_pool
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import ParameterError
-from kvorum.guests import GuestManager
+from kvorum.guests import GuestConfig, GuestManager
+from kvorum.guests.gate import Kind
 from kvorum.guests.lifecycle import power
+from kvorum.guests.rights import Request, check_rights
 from kvorum.guests.volumes.unfinished import Unfinished
 from kvorum.interface import (
+    AnyOf,
     Boolean,
     Command,
     Context,
@@ -27,7 +32,8 @@ from kvorum.interface import (
     Work,
     method,
 )
-from kvorum.replication.clone import clone, clone_copy
+from kvorum.replication import rights
+from kvorum.replication.clone import clone, clone_copy, cloned
 from kvorum.replication.jobs import Job, jobs
 from kvorum.replication.methods.copies import COPY_ID
 from kvorum.replication.methods.jobs import JobId, ReplicationId, job_row
@@ -60,6 +66,7 @@ class CloneParameters(Parameters):
             "newest restore point."
         ),
     )
+    pool: str | None = Field(None, description="An existing pool that the new VM becomes a member of.")
     start: Boolean = Field(False, description="Start the new VM once it is created.")
 
 
@@ -92,8 +99,7 @@ async def points(ctx: Context, p: ReplicationId) -> list[PointRow]:
 async def roll_back(ctx: Context, p: RollbackParameters) -> Work:
     """Roll the disks of a stopped VM back to a restore point."""
     job, who = _job(ctx, p.id), ctx.identity.name
-    path = f"/vms/{job.vmid}"
-    ctx.require(path, "VM.Snapshot", "VM.Snapshot.Rollback")
+    check_rights(ctx, Request(Kind.ROLLBACK_TO_POINT, job.vmid))
     rollback = ctx.service(Rollback)
     rollback.check(job.vmid)
     if p.point not in {row["point"] for row in await points(ctx, ReplicationId(id=p.id))}:
@@ -110,7 +116,7 @@ async def roll_back(ctx: Context, p: RollbackParameters) -> Work:
 @method(
     "POST",
     "/kvorum/nodes/{node}/replicas/{id}/clone",
-    permission=Privilege("/vms/{newid}", "VM.Allocate"),
+    permission=AnyOf((Privilege("/vms/{newid}", "VM.Allocate"), Privilege("/pool/{pool}", "VM.Allocate"))),
     where=Where.NODE,
     protected=True,
     task=True,
@@ -118,20 +124,26 @@ async def roll_back(ctx: Context, p: RollbackParameters) -> Work:
 )
 async def clone_point(ctx: Context, p: CloneParameters) -> Work:
     """Create a VM from a restore point or a last state on this node. The new VM has no network access."""
-    vmid = p.id.partition("-")[0]
-    ctx.require(f"/vms/{vmid}", "VM.Clone")
+    vmid = int(p.id.partition("-")[0])
+    request = Request(Kind.CLONE, p.newid, source=vmid, pool=p.pool or "")
+    check_rights(ctx, request)
     manager, storages, who = ctx.service(GuestManager), ctx.service(Storages), ctx.identity.name
     replicas = ctx.service(Receiver).replicas
     manager.gate.check_quorum()
     original, point_id = None, p.point or ""
     if point_id and not re.fullmatch(_ID, point_id):
-        original = await ctx.service(Takeovers).original(int(vmid), point_id)
-        volumes = [volume for volume, _ in original.volumes.values()]
+        takeovers = ctx.service(Takeovers)
+        rights.require(ctx, vmid, await takeovers.find(vmid, point_id), "VM.Clone")
+        original = await takeovers.original(vmid, point_id)
+        config, volumes = original.config, [volume for volume, _ in original.volumes.values()]
     else:
-        _, point = await asyncio.to_thread(replicas.point, p.id, point_id)
-        volumes, point_id = list(point.disks.values()), point.id
-    for storage in sorted({volume.partition(":")[0] for volume in volumes}):
-        ctx.require(f"/storage/{storage}", "Datastore.AllocateSpace")
+        replica, point = await asyncio.to_thread(replicas.point, p.id, point_id)
+        rights.require(ctx, vmid, replica, "VM.Clone")
+        config, volumes, point_id = GuestConfig.parse(vmid, point.config), [*point.disks.values()], point.id
+    settings = cloned(config, p.newid, (), "")[0].settings
+    check_rights(
+        ctx, replace(request, inherited=settings, storages=[each.partition(":")[0] for each in volumes])
+    )
     if owner := manager.registry.owner(p.newid):
         raise ParameterError({"newid": f"VM {p.newid} already exists on node '{owner}'"}).because(
             ErrorCode.GUEST_ID_TAKEN, vmid=p.newid, node=owner
@@ -143,6 +155,8 @@ async def clone_point(ctx: Context, p: CloneParameters) -> Work:
             await clone_copy(manager, storages, unfinished, original, p.newid, who=who, log=log)
         else:
             await clone(manager, storages, unfinished, replicas, p.id, point_id, p.newid, who=who, log=log)
+        if p.pool:
+            await put_in_pool(ctx.store, p.pool, p.newid, who=who)
         if p.start:
             await power.start(manager, p.newid, who, log)
 

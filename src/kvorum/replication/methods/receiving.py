@@ -63,7 +63,7 @@ class PointRow(TypedDict):
 @method("POST", f"{_PATH}/newest", permission=NodeOnly(), where=Where.NODE, protected=True)
 async def newest(ctx: Context, p: ReplicaPath) -> str:
     """Get the ID of a replica's newest restore point, or an empty string if it has none."""
-    replica = await ctx.service(Receiver).replicas.current(p.id)
+    replica = await ctx.service(Receiver).own_replica(p.id)
     return replica.newest.id if replica is not None and replica.newest is not None else ""
 
 
@@ -72,14 +72,14 @@ async def record(ctx: Context, p: ReplicaPath) -> dict[str, object] | None:
     """Get the record that describes a job's replica on a node, or null if the node has no such record."""
     receiver = ctx.service(Receiver)
     async with receiver.exclusive(p.id):  # a migration may use the volumes next, so they must be closed
-        replica = await receiver.replicas.current(p.id)
+        replica = await receiver.own_replica(p.id)
     return None if replica is None else dict(msgspec.to_builtins(replica))
 
 
 @method("POST", f"{_PATH}/points", permission=NodeOnly(), where=Where.NODE, protected=True)
 async def points(ctx: Context, p: ReplicaPath) -> list[PointRow]:
     """List the restore points of a replica on a node, the newest first."""
-    return point_rows(await ctx.service(Receiver).replicas.current(p.id))
+    return point_rows(await ctx.service(Receiver).own_replica(p.id))
 
 
 def point_rows(replica: Replica | None) -> list[PointRow]:

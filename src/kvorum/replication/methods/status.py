@@ -29,11 +29,12 @@ from kvorum.interface import (
     method,
 )
 from kvorum.interface.result_schema import Marked
+from kvorum.replication import rights
 from kvorum.replication.boot_tests import BootTests, Result, read_results
 from kvorum.replication.freshness import NO_RUNS, Freshness
 from kvorum.replication.freshness_reader import FreshnessReader
 from kvorum.replication.jobless import JoblessReplicas
-from kvorum.replication.methods.copies import SourceIsOff, require_take_over
+from kvorum.replication.methods.copies import SourceIsOff, copy_to_take_over
 from kvorum.replication.methods.jobs import JOB_FIELDS, CreateParameters, JobId, Row, job_row, rows
 from kvorum.replication.replicas import ReplicationError
 from kvorum.replication.runner import Runner
@@ -200,7 +201,7 @@ async def replicas(ctx: Context, p: NodePath) -> list[Row]:
             **_replica_fields(reader.on_node(replica.job, p.node)),
         }
         for replica in records
-        if ctx.allowed(f"/vms/{replica.vmid}", "VM.Audit")
+        if rights.may_use(ctx, replica.vmid, replica, "VM.Audit")
     ]
 
 
@@ -218,6 +219,7 @@ async def remove_replica(ctx: Context, p: RemoveParameters) -> None:
     if p.force:
         ctx.require(f"/vms/{p.id.partition('-')[0]}", "VM.Allocate")  # as for destroying the VM
     ctx.service(GuestManager).gate.check_quorum()
+    await _check_replica(ctx, p.id)
     await ctx.service(JoblessReplicas).remove_replica(p.id, force=p.force)
 
 
@@ -233,9 +235,7 @@ async def remove_replica(ctx: Context, p: RemoveParameters) -> None:
 async def take_over_guest(ctx: Context, p: TakeOverParameters) -> Work:
     """Move a VM from a lost node to this node. The VM goes back to its newest restore point."""
     vmid, takeovers, who = int(p.id.partition("-")[0]), ctx.service(Takeovers), ctx.identity.name
-    require_take_over(ctx, vmid)
-    ctx.service(GuestManager).gate.check_quorum()
-    copy = await takeovers.find(vmid, job=p.id)
+    copy = await copy_to_take_over(ctx, vmid, job=p.id)
     if (await takeovers.permit(vmid, copy, confirmed=p.source_is_off)).owner_has_disks:
         raise ReplicationError(f"VM {vmid} is already on node '{p.node}', and has its disks")
 
@@ -257,6 +257,7 @@ async def take_over_guest(ctx: Context, p: TakeOverParameters) -> Work:
 async def boot_test(ctx: Context, p: NodeJob) -> Work:
     """Test whether the newest restore point on this node boots. The test VM has no network."""
     _check_right(ctx, job_row(ctx, p.id))
+    await _check_replica(ctx, p.id)
     tests = ctx.service(BootTests)
     if reason := await tests.memory_error(p.id):
         raise ReplicationError(f"not enough resources for a boot test: {reason}")
@@ -295,6 +296,12 @@ def _boot_test_fields(result: Result | None) -> Row:
     if result is None:
         return {}
     return {"boot_tested": int(result.at), "boot_ok": result.ok, "boot_text": result.text}
+
+
+async def _check_replica(ctx: Context, job: str) -> None:
+    """Raise ``PermissionDenied`` if this node's replica is of a VM that the caller may not replicate."""
+    if (replica := await ctx.service(Receiver).replicas.current(job)) is not None:
+        rights.require(ctx, replica.vmid, replica, "VM.Replicate")
 
 
 def _check_right(ctx: Context, row: Row) -> None:

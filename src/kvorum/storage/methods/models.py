@@ -57,16 +57,3 @@ def is_visible(ctx: Context, storage: str) -> bool:
     """Returns whether the caller may see a storage."""
     path = f"/storage/{storage}"
     return ctx.allowed(path, "Datastore.Audit") or ctx.allowed(path, "Datastore.AllocateSpace")
-
-
-def may_access_volume(ctx: Context, storage: str, vmid: int | None, privilege: str) -> bool:
-    """Returns whether the caller may access a volume that belongs to VM ``vmid``.
-
-    The caller needs either ``privilege`` on that VM, or Datastore.Allocate on the storage. The result is
-    always true for a volume that belongs to no VM.
-    """
-    return (
-        vmid is None
-        or ctx.allowed(f"/storage/{storage}", "Datastore.Allocate")
-        or ctx.allowed(f"/vms/{vmid}", privilege)
-    )

@@ -25,9 +25,9 @@ from kvorum.interface import (
     Work,
     method,
 )
-from kvorum.storage import prune
+from kvorum.storage import prune, rights
 from kvorum.storage.errors import StorageConfigError, StorageError
-from kvorum.storage.methods.models import AUDIT, may_access_volume
+from kvorum.storage.methods.models import AUDIT
 from kvorum.storage.prune import Backup
 from kvorum.storage.storages import Storages
 
@@ -66,14 +66,8 @@ async def preview(ctx: Context, p: PruneParameters) -> list[PruneRow]:
     """List a storage's backups, and mark which of them the retention rules would remove.
     Nothing is removed, and the marks can change when backups are added or removed.
     """
-    return [
-        _row(backup)
-        for backup in await _marked_backups(ctx, p, _rules(ctx, p))
-        if any(
-            may_access_volume(ctx, p.storage, backup.vmid, privilege)
-            for privilege in ("VM.Audit", "VM.Backup")
-        )
-    ]
+    backups = await _marked_backups(ctx, p, _rules(ctx, p), "VM.Audit", rights.BACKUP)
+    return list(map(_row, backups))
 
 
 @method("DELETE", _PATH, permission=LoggedIn(), where=Where.NODE, protected=True, task=True,
@@ -94,7 +88,7 @@ async def remove(ctx: Context, p: PruneParameters) -> Work:
     async def run(log: TaskLog) -> None:
         rules_text = ", ".join(f"{name}={count}" for name, count in rules.items())
         log.line(f"prune options: {rules_text or 'keep-all=1: no backup is removed'}")
-        for backup in await _marked_backups(ctx, p, rules):
+        for backup in await _marked_backups(ctx, p, rules, rights.BACKUP):
             log.line(f"{backup.mark:<9} {backup.volid}")
             if backup.mark != "remove":
                 continue
@@ -124,8 +118,12 @@ def _rules(ctx: Context, p: PruneParameters) -> Mapping[str, int]:
         raise StorageConfigError(f"storage.cfg: storage '{p.storage}': prune-backups: {error}") from None
 
 
-async def _marked_backups(ctx: Context, p: PruneParameters, rules: Mapping[str, int]) -> Iterable[Backup]:
+async def _marked_backups(
+    ctx: Context, p: PruneParameters, rules: Mapping[str, int], *privileges: str
+) -> Iterable[Backup]:
+    """Returns the marked backups of the VMs on which the caller has one of the ``privileges``."""
     volumes = await ctx.service(Storages).content(p.storage, content=("backup",))
+    volumes = [volume for volume in volumes if any(rights.may_use(ctx, volume, one) for one in privileges)]
     return [
         backup
         for backup in prune.mark_backups(volumes, rules)

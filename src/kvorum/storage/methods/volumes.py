@@ -27,7 +27,7 @@ from kvorum.interface import (
     method,
     split_list,
 )
-from kvorum.storage import names
+from kvorum.storage import identities, names, rights
 from kvorum.storage.claims import Strength, VolumeNeeded
 from kvorum.storage.errors import StorageError
 from kvorum.storage.half_made import IncompleteVolumes
@@ -39,7 +39,6 @@ from kvorum.storage.methods.models import (
     NodeStoragePath,
     Row,
     is_visible,
-    may_access_volume,
     volume_id,
 )
 from kvorum.storage.model import Volume
@@ -136,7 +135,7 @@ class CopyParameters(VolumePath):
 async def content(ctx: Context, p: ContentParameters) -> list[Volume]:
     """List the volumes on a storage. Disks and backups are listed only for VMs that the caller may see."""
     volumes = await ctx.service(Storages).content(p.storage, p.vmid, split_list(p.content or ""))
-    return [volume for volume in volumes if may_access_volume(ctx, p.storage, volume.vmid, "VM.Audit")]
+    return [volume for volume in volumes if rights.may_use(ctx, volume, "VM.Audit")]
 
 
 @method(
@@ -149,8 +148,9 @@ async def content(ctx: Context, p: ContentParameters) -> list[Volume]:
 )
 async def allocate(ctx: Context, p: AllocateParameters) -> str:
     """Create an empty disk for a VM on a storage, and return its volume ID."""
-    if not may_access_volume(ctx, p.storage, p.vmid, "VM.Config.Disk"):
-        raise PermissionDenied(f"Permission check failed (/vms/{p.vmid}, VM.Config.Disk)")
+    is_administrator = rights.covers_earlier_vms(ctx, p.vmid, "VM.Config.Disk", p.storage)
+    if not is_administrator:
+        ctx.require(f"/vms/{p.vmid}", "VM.Config.Disk")
     match = _SIZE.fullmatch(p.size)
     if not match:
         raise ParameterError(
@@ -167,7 +167,13 @@ async def allocate(ctx: Context, p: AllocateParameters) -> str:
         )
     format = p.format or (suffix if suffix in kind.capabilities.formats else None)
     async with ctx.service(IncompleteVolumes).tracking() as on_reserve:
-        return str(await kind.allocate(p.vmid, size, format, p.filename or None, on_reserve))
+        volume = await kind.allocate(p.vmid, size, format, p.filename or None, on_reserve)
+        # A program such as the Kubernetes CSI plugin only borrows an id, which a tenant may have taken since.
+        if names.is_generated(volume) or not is_administrator:
+            await identities.note_allocated(
+                ctx.store, volume, shared=kind.entry.shared, who=ctx.identity.name
+            )
+    return str(volume)
 
 
 @method(
@@ -185,7 +191,7 @@ async def volume_attributes(ctx: Context, p: VolumePath) -> Row:
     storages = ctx.service(Storages)
     location = storages.of(volume).location(volume)
     for info in await storages.content(volume.storage):
-        if info.volid == str(volume) and may_access_volume(ctx, volume.storage, info.vmid, "VM.Audit"):
+        if info.volid == str(volume) and rights.may_use(ctx, info, "VM.Audit"):
             return {
                 "path": location,
                 "format": info.format,
@@ -202,7 +208,7 @@ async def volume_attributes(ctx: Context, p: VolumePath) -> Row:
 async def update(ctx: Context, p: AttributeParameters) -> None:
     """Change the notes or the protection of a backup. Other volumes have neither."""
     volume = p.volume_id()
-    ctx.require(f"/storage/{volume.storage}", "Datastore.Allocate")
+    await rights.require_backup(ctx, volume)
     kind = ctx.service(Storages).of(volume)
     await kind.annotate(volume, p.notes, p.protected)
 
@@ -260,7 +266,7 @@ async def free(ctx: Context, p: FreeParameters) -> Work:
     linked clone, a replica, a last state or a task.
     """
     volume = p.volume_id()
-    ctx.require(f"/storage/{volume.storage}", "Datastore.Allocate")
+    await rights.require_backup(ctx, volume)
     if p.force and not ctx.identity.is_root:
         raise PermissionDenied("only root@pam may set 'force'; detach the disk from its VM instead")
     storages = ctx.service(Storages)

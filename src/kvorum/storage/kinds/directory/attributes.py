@@ -1,7 +1,8 @@
 """Stores the attributes of a backup in files beside it.
 
 ``FILE.notes`` contains the notes, and ``FILE.verified`` the result of the last restore test. If the empty
-file ``FILE.protected`` exists, the backup is protected against removal.
+file ``FILE.protected`` exists, the backup is protected against removal. A further file has the identity of
+the backup's VM (see ``identity_path``).
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ import msgspec
 
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.ids import VolumeId
+from kvorum.storage import identities
 from kvorum.storage.errors import StorageError
 from kvorum.storage.model import Verification
 
@@ -27,6 +29,7 @@ class Attributes(TypedDict, total=False):
     notes: str
     protected: bool
     verification: Verification
+    identity: str | None
 
 
 def read(path: Path, content: str) -> Attributes:
@@ -40,6 +43,8 @@ def read(path: Path, content: str) -> Attributes:
         attributes["verification"] = msgspec.json.decode(
             _verification_path(path).read_bytes(), type=Verification
         )
+    with contextlib.suppress(OSError):
+        attributes["identity"] = identities.token_in(identity_path(path).read_text("ascii", "replace"))
     return attributes
 
 
@@ -78,7 +83,7 @@ def write_verification(path: Path, volume: VolumeId, verification: Verification)
 
 
 def remove_sidecars(path: Path, volume: VolumeId) -> None:
-    """Remove a backup's notes, test result and log. Call this before removing the backup itself.
+    """Remove a backup's notes, test result, identity and log. Call this before removing the backup itself.
 
     Raises ``StorageError`` if the backup is protected.
     """
@@ -89,11 +94,20 @@ def remove_sidecars(path: Path, volume: VolumeId) -> None:
     _notes_path(path).unlink(missing_ok=True)
     _verification_path(path).unlink(missing_ok=True)
     if ".vma" in path.name:
+        identity_path(path).unlink(missing_ok=True)
         path.with_name(f"{path.name.partition('.vma')[0]}.log").unlink(missing_ok=True)
 
 
 def _notes_path(path: Path) -> Path:
     return path.with_name(f"{path.name}.notes")
+
+
+def identity_path(path: Path) -> Path:
+    """Returns the file that has the identity of a backup's VM. It is named like the backup's log.
+
+    Its name ends with ``.notes``, because Kvorum 0.2 would list a file with a new suffix as a backup.
+    """
+    return path.with_name(f"{path.name.partition('.vma')[0]}.identity.notes")
 
 
 def _verification_path(path: Path) -> Path:

@@ -56,6 +56,8 @@ class Record(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     protected: bool | None = None
     verification: Verification | None = None
     removed: bool | None = None
+    identity: str | None = None
+    """The identity of the backup's VM (``storage.identities``)."""
 
     @property
     def tag(self) -> str:

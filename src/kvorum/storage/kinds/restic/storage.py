@@ -259,6 +259,7 @@ class ResticStorage(StorageKind):
             notes=state.notes or None,
             protected=bool(state.protected),
             verification=state.verification,
+            identity=state.identity,
         )
 
     async def _backup(self, volume: VolumeId) -> Backup:
