@@ -116,6 +116,8 @@ def _component_validator(name: str) -> jsonschema_rs.Validator:
 
 def _closed(schema: Schema) -> Schema:
     """Returns the schema with undeclared fields forbidden at every level."""
+    if "$ref" in schema:
+        return _closed(_document()["components"]["schemas"][schema["$ref"].rpartition("/")[2]])
     closed = dict(schema)
     for key in ("items", "additionalProperties"):
         if isinstance(schema.get(key), dict):
