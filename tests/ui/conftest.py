@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import Future
 
 import chromium
+import conformance
 import fake_api
 import fake_world
 import pytest
@@ -73,6 +74,15 @@ def server(session_server: FakeServer) -> FakeServer:
     """The server with a fresh world."""
     session_server.world.reset()
     return session_server
+
+
+@pytest.fixture(autouse=True)
+def conforms_to_the_schema() -> Iterator[None]:
+    """Fails a test in which a request, an answer or an event differs from openapi.json."""
+    yield
+    faults = sorted(set(conformance.FAULTS))
+    conformance.FAULTS.clear()
+    assert not faults, "\n".join(faults)
 
 
 class BrowserErrors:

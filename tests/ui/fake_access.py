@@ -61,7 +61,7 @@ async def domains(request: web.Request) -> web.Response:
 
 async def users(request: web.Request) -> web.Response:
     """Lists only root. The views of users and rights are tested with a real daemon (test_settings.py)."""
-    tokens = [{"tokenid": name, "expire": 0, **token} for name, token in request.app[WORLD].tokens.items()]
+    tokens = [{"tokenid": name, **token} for name, token in request.app[WORLD].tokens.items()]
     return data([{"userid": "root@pam", "enable": 1, "expire": 0, "groups": "", "tokens": tokens}])
 
 
@@ -78,9 +78,9 @@ async def change_sync_job(request: web.Request) -> web.Response:
     if request.method == "DELETE":
         del jobs[id]
     else:
-        values = dict(await request.post())
-        enabled = int(str(values.get("enabled", "1")))
-        jobs[id] = {"next-run": 1_800_000_000, **jobs.get(id, {}), **values, "enabled": enabled}
+        values: Json = dict(await request.post())
+        values |= {key: values[key] == "1" for key in ("enabled", "enable-new") if key in values}
+        jobs[id] = {"next-run": 1_800_000_000, "enabled": True, **jobs.get(id, {}), **values}
     return data(None)
 
 
@@ -96,7 +96,7 @@ async def permissions(request: web.Request) -> web.Response:
 
 
 async def factors(request: web.Request) -> web.Response:
-    return data(request.app[WORLD].factors)
+    return data([{"enable": 1} | factor for factor in request.app[WORLD].factors])
 
 
 async def add_factor(request: web.Request) -> web.Response:
@@ -132,9 +132,9 @@ async def tokens(request: web.Request) -> web.Response:
 
 async def add_token(request: web.Request) -> web.Response:
     form, name = await request.post(), request.match_info["token"]
-    token = {"privsep": int(str(form["privsep"])), "comment": str(form.get("comment", ""))}
+    token = {"expire": 0, "privsep": int(str(form["privsep"])), "comment": str(form.get("comment", ""))}
     request.app[WORLD].tokens[name] = token
-    return data({"full-tokenid": f"{request.match_info['user']}!{name}", "value": "5ec2e7", "info": {}})
+    return data({"full-tokenid": f"{request.match_info['user']}!{name}", "value": "5ec2e7", "info": token})
 
 
 async def remove_token(request: web.Request) -> web.Response:

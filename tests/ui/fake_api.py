@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import sys
 
+import conformance
 import fake_access
 import fake_backup
 import fake_backup_jobs
@@ -111,7 +112,7 @@ async def page(request: web.Request) -> web.StreamResponse:
 
 def application(world: World) -> web.Application:
     """Returns the server application for a world."""
-    app = web.Application(middlewares=[guard])
+    app = web.Application(middlewares=[conformance.middleware, guard])
     app[WORLD] = world
     api = "/api2/json"
     cluster = f"{api}/kvorum/cluster"
@@ -149,7 +150,6 @@ def application(world: World) -> web.Application:
         (f"{api}/kvorum/cluster/ha/outlook", fake_ha.outlook),
         (f"{api}/cluster/ha/rules", fake_ha.rules),
         (f"{api}/cluster/ha/resources", fake_ha.resources),
-        (f"{api}/cluster/ha/rules/{{rule}}", fake_ha.rule),
         (f"{api}/cluster/ha/resources/{{sid}}", fake_ha.resource),
         (f"{api}/cluster/replication", fake_replication.all_jobs),
         (f"{api}/nodes/{{node}}/replication", fake_replication.jobs),
@@ -213,8 +213,6 @@ def application(world: World) -> web.Application:
     app.router.add_put(f"{api}/cluster/ha/resources/{{sid}}", fake_ha.change)
     app.router.add_delete(f"{api}/cluster/ha/resources/{{sid}}", fake_ha.remove)
     app.router.add_post(f"{api}/cluster/ha/rules", fake_ha.add_rule)
-    app.router.add_put(f"{api}/cluster/ha/rules/{{rule}}", fake_ha.change_rule)
-    app.router.add_delete(f"{api}/cluster/ha/rules/{{rule}}", fake_ha.remove_rule)
     app.router.add_post(f"{api}/storage", fake_storage.add)
     app.router.add_delete(f"{api}/storage/{{storage}}", fake_storage.remove)
     storage = f"{api}/nodes/{{node}}/storage/{{storage}}"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from aiohttp import web
 from fake_digest import digest_of, expect_digest
-from fake_world import WORLD, Json, data, refuse
+from fake_world import WORLD, Json, data
 
 from kvorum.storage import prune
 
@@ -30,15 +30,8 @@ async def read(request: web.Request) -> web.Response:
 
 
 async def write(request: web.Request) -> web.Response:
-    """Add, change or remove a job."""
+    """Add or change a job."""
     all_jobs, form = request.app[WORLD].backup_jobs, await request.post()
-    if request.method == "DELETE":
-        del all_jobs[request.match_info["id"]]
-        return data(None)
-    if form.get("schedule") == "whenever":
-        return refuse(
-            400, "Parameter verification failed.", schedule="'whenever' is neither a date nor a time"
-        )
     id = request.match_info.get("id") or str(form.get("id", f"backup-{len(all_jobs) + 1}"))
     job = all_jobs.setdefault(id, {})
     expect_digest(job, form)
@@ -53,7 +46,7 @@ async def write(request: web.Request) -> web.Response:
 
 async def uncovered(request: web.Request) -> web.Response:
     world = request.app[WORLD]
-    rows = [{"vmid": vmid, "name": guest["name"]} for vmid, guest in world.guests.items()]
+    rows = [{"vmid": vmid, "type": "qemu", "name": guest["name"]} for vmid, guest in world.guests.items()]
     return data([] if any(job.get("all") for job in world.backup_jobs.values()) else rows)
 
 
@@ -65,4 +58,3 @@ def add_routes(app: web.Application, api: str) -> None:
     app.router.add_get(f"{api}/cluster/backup-info/not-backed-up", uncovered)
     app.router.add_post(path, write)
     app.router.add_put(f"{path}/{{id}}", write)
-    app.router.add_delete(f"{path}/{{id}}", write)

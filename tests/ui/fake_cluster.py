@@ -62,7 +62,8 @@ def resource_rows(world: World) -> list[Json]:
         row |= {"plugintype": "dir", "content": "images,backup", "shared": 0}
         rows.append(row | {"status": "available" if name in world.online else "unknown"})
     for number, name in enumerate(world.votes if world.clustered else ["pve"], 1):
-        row: Json = {"id": f"node/{name}", "type": "node", "node": name, "maxcpu": 8, "maxmem": 32 * GIB}
+        row = {"id": f"node/{name}", "type": "node", "node": name, "level": ""}
+        row |= {"maxcpu": 8, "maxmem": 32 * GIB}
         if name in world.online:
             row |= {
                 "status": "online",
@@ -84,7 +85,7 @@ def node_rows(world: World) -> list[Json]:
     if not world.clustered:
         return []
     return [
-        {"node": name, "name": name, "nodeid": str(n), "quorum_votes": str(votes)}
+        {"node": name, "name": name, "nodeid": n, "quorum_votes": votes}
         | {"ring0_addr": f"10.0.0.{n}", "ring1_addr": f"10.1.0.{n}"}
         for n, (name, votes) in enumerate(world.votes.items(), 1)
     ]
@@ -122,6 +123,8 @@ def explained(world: World) -> Json:
     present = sum(world.votes.get(name, 0) for name in world.online) + world.device_votes
     answer: Json = {"quorate": int(world.quorate), "total": world.total, "needed": world.needed}
     answer |= {"present": present, "missing": missing, "cautions": [], "losses": []}
+    answer |= {"writable": world.quorate, "may_fail": 0, "fatal": [], "returns": []}
+    answer |= {"sentence": "", "sentences": []}
     names = list(world.votes)
     heavy = [n for n in names if world.votes[n] > 1 and 2 * (world.total - world.votes[n]) <= world.total]
     for name in heavy:
@@ -160,7 +163,7 @@ async def join_answer(request: web.Request) -> web.Response:
     if not world.clustered:
         return refuse(424, "node is not in a cluster, no join info available!")
     rows = [
-        row | {"pve_addr": f"10.0.0.{n}", "pve_fp": ":".join([f"A{n}"] * 32)}
+        row | {"node": None, "pve_addr": f"10.0.0.{n}", "pve_fp": ":".join([f"A{n}"] * 32)}
         for n, row in enumerate(node_rows(world), 1)
     ]
     totem = {"cluster_name": "home", "version": "2", "interface": {"0": {"linknumber": "0"}}}

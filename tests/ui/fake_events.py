@@ -5,16 +5,23 @@ from __future__ import annotations
 import asyncio
 import json
 
+import api_schema
+import conformance
 import fake_rights
 from aiohttp import web
 from fake_cluster import resource_rows
 from fake_world import WORLD, Json, World, refuse
 
+from kvorum.interface import plain
+
 State = dict[tuple[str, str], Json]
 
 
 def current_state(world: World) -> State:
-    """Returns the state that events report, by event name and key."""
+    """Returns the state that events report, by event name and key.
+
+    The field ``told`` only makes a change visible, and is not sent.
+    """
     rows = fake_rights.visible_rows(world.granted, resource_rows(world))
     state = {("resource", row["id"]): row for row in rows}
     for row in state.values():
@@ -32,7 +39,7 @@ def current_state(world: World) -> State:
     state["store", "user.cfg"] = {"path": "user.cfg", "version": 1, "told": [world.users_version]}
     membership = {
         "name": "home" if world.clustered else None,
-        "device": bool(world.device),
+        "told": bool(world.device),
         "quorate": world.quorate,
         "reason": "",
         "online": online,
@@ -74,7 +81,9 @@ async def events(request: web.Request) -> web.StreamResponse:
     return response
 
 
-def frame(name: str, value: object, last_id: str = "") -> bytes:
+def frame(name: str, fields: Json, last_id: str = "") -> bytes:
+    value = plain({key: item for key, item in fields.items() if key != "told"})
+    conformance.FAULTS.extend(api_schema.event_faults(name, value))
     return (f"id: {last_id}\n" * bool(last_id) + f"event: {name}\ndata: {json.dumps(value)}\n\n").encode()
 
 
@@ -97,7 +106,8 @@ async def stream_changes(
         await response.write(b": welcome back\n\n")
     else:
         before = current_state(world)
-        await response.write(frame("reset" if last_id else "hello", {}, remember(before)))
+        greeting = ("reset", {"message": "events were missed"}) if last_id else ("hello", {})
+        await response.write(frame(*greeting, remember(before)))
     while world.epoch == epoch and world.events == "told" and is_connected(request):
         if world.expired:
             await response.write(frame("expired", {"message": "permission denied - invalid PVE ticket"}))

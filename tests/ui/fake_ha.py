@@ -33,7 +33,8 @@ async def status(request: web.Request) -> web.Response:
     for sid, settings in ha.resources.items():
         row = {"id": f"service:{sid}", "type": "service", "sid": sid, "status": ""}
         row |= {"node": world.guests[int(sid[3:])]["node"], "max_restart": 1, "max_relocate": 1}
-        rows.append(row | settings | {"state": ha.state(sid), "request_state": settings["state"]})
+        shown = {key: value for key, value in settings.items() if key not in ("group", "max_replica_age")}
+        rows.append(row | shown | {"state": ha.state(sid), "request_state": settings["state"]})
     return data(rows)
 
 
@@ -77,24 +78,19 @@ async def rules(request: web.Request) -> web.Response:
 
 
 async def resources(request: web.Request) -> web.Response:
-    return data([{"sid": sid} | settings for sid, settings in request.app[WORLD].ha.resources.items()])
+    return data([_resource(sid, settings) for sid, settings in request.app[WORLD].ha.resources.items()])
 
 
 async def resource(request: web.Request) -> web.Response:
     settings = request.app[WORLD].ha.resources[request.match_info["sid"]]
-    return data({"sid": request.match_info["sid"], "digest": digest_of(settings)} | settings)
-
-
-async def rule(request: web.Request) -> web.Response:
-    stored = _find_rule(request)
-    return data({"digest": digest_of(stored)} | stored)
+    return data(_resource(request.match_info["sid"], settings) | {"digest": digest_of(settings)})
 
 
 async def add(request: web.Request) -> web.Response:
     ha, form = request.app[WORLD].ha, await request.post()
     if ha.refuse:
         return refuse(500, ha.refuse)
-    ha.resources[str(form["sid"])] = {"state": "started", **form}
+    ha.resources[str(form["sid"])] = {"state": "started", **_typed(form)}
     warning = "No HA daemon runs in the cluster, so HA does nothing yet."
     return data(None if ha.agents else {"warnings": [warning]})
 
@@ -107,7 +103,7 @@ async def change(request: web.Request) -> web.Response:
     expect_digest(settings, form)
     form.pop("digest", None)
     settings.pop(str(form.pop("delete", "")), None)
-    settings.update(form)
+    settings.update(_typed(form))
     return data(None)
 
 
@@ -120,27 +116,17 @@ async def add_rule(request: web.Request) -> web.Response:
     ha, form = request.app[WORLD].ha, await request.post()
     if any(rule["rule"] == form["rule"] for rule in ha.rules):
         return refuse(400, "Parameter verification failed.", rule=f"rule '{form['rule']}' exists already")
-    ha.rules.append(_rule(form))
+    ha.rules.append(_typed(form))
     return data(None)
 
 
-async def change_rule(request: web.Request) -> web.Response:
-    stored, form = _find_rule(request), dict(await request.post())
-    expect_digest(stored, form)
-    form.pop("digest", None)
-    stored.update(_rule(form))
-    return data(None)
+def _resource(sid: str, settings: Json) -> Json:
+    """Returns a guest's settings, without the fields that only its status has."""
+    return {"sid": sid, "type": "vm"} | {
+        key: value for key, value in settings.items() if "kvorum-" not in key
+    }
 
 
-async def remove_rule(request: web.Request) -> web.Response:
-    ha = request.app[WORLD].ha
-    ha.rules = [rule for rule in ha.rules if rule["rule"] != request.match_info["rule"]]
-    return data(None)
-
-
-def _find_rule(request: web.Request) -> Json:
-    return next(row for row in request.app[WORLD].ha.rules if row["rule"] == request.match_info["rule"])
-
-
-def _rule(form: Mapping[str, object]) -> Json:
-    return {key: int(str(value)) if key in ("strict", "disable") else value for key, value in form.items()}
+def _typed(form: Mapping[str, object]) -> Json:
+    numbers = ("strict", "disable", "max_restart", "max_relocate", "max_replica_age")
+    return {key: int(str(value)) if key in numbers else value for key, value in form.items()}

@@ -10,17 +10,23 @@ async def node_status(request: web.Request) -> web.Response:
     name = request.match_info["node"]
     if name not in request.app[WORLD].online:
         return refuse(595, f"No route to host: {name}")
+    cpu = {"model": "AMD Ryzen 7 5700G", "mhz": "3800", "flags": "svm", "hvm": "1", "user_hz": 100}
+    kernel = {"sysname": "Linux", "release": "6.12.48-amd64", "version": "#1 SMP", "machine": "x86_64"}
     return data(
         {"cpu": 0.08, "uptime": 400_000, "loadavg": ["0.21", "0.34", "0.30"], "wait": 0.0}
-        | {"cpuinfo": {"model": "AMD Ryzen 7 5700G", "cpus": 8, "cores": 8, "sockets": 1}}
-        | {"memory": {"total": 32 * GIB, "used": 6 * GIB, "free": 26 * GIB}}
-        | {"rootfs": {"total": 100 * GIB, "used": 83 * GIB, "avail": 17 * GIB}}
-        | {"pveversion": "kvorum/0.2.0", "current-kernel": {"sysname": "Linux", "release": "6.12.48-amd64"}}
+        | {"cpuinfo": cpu | {"cpus": 8, "cores": 8, "sockets": 1}, "ksm": {"shared": 0}}
+        | {"memory": {"total": 32 * GIB, "used": 6 * GIB, "free": 26 * GIB, "available": 26 * GIB}}
+        | {"swap": {"total": 0, "used": 0, "free": 0}, "boot-info": {"mode": "efi"}}
+        | {"rootfs": {"total": 100 * GIB, "used": 83 * GIB, "free": 17 * GIB, "avail": 17 * GIB}}
+        | {"pveversion": "kvorum/0.2.0", "kvorum": {"accelerator": "kvm"}}
+        | {"kversion": "Linux 6.12.48-amd64 #1 SMP", "current-kernel": kernel}
     )
 
 
 async def cpu_models(request: web.Request) -> web.Response:
-    return data([{"name": name, "custom": 0} for name in ("x86-64-v2-AES", "host", "max")])
+    return data(
+        [{"name": name, "vendor": "default", "custom": 0} for name in ("x86-64-v2-AES", "host", "max")]
+    )
 
 
 async def machines(request: web.Request) -> web.Response:
@@ -30,7 +36,8 @@ async def machines(request: web.Request) -> web.Response:
 async def network(request: web.Request) -> web.Response:
     network = request.app[WORLD].network
     extra = {"changes": network.changes} if network.changes else {}
-    return web.json_response({"data": network.rows, "total": len(network.rows), **extra})
+    rows = [row | {"priority": number, "families": ["inet"]} for number, row in enumerate(network.rows, 1)]
+    return web.json_response({"data": rows, "total": len(rows), **extra})
 
 
 async def change_network(request: web.Request) -> web.Response:
@@ -46,6 +53,7 @@ async def change_network(request: web.Request) -> web.Response:
     before = next((row for row in network.rows if row["iface"] == name), {})
     gone = str(form.pop("delete", "")).split(",")
     row = {key: value for key, value in {**before, **form, "iface": name}.items() if key not in gone}
+    row |= {key: int(str(row[key])) for key in ("autostart", "bridge_vlan_aware") if key in row}
     network.rows = [other for other in network.rows if other["iface"] != name]
     network.changes += f"@@ -1 +1 @@\n auto lo\n-iface {name} before\n" if before else ""
     if request.method != "DELETE":

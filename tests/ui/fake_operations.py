@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import math
 import time
-from urllib.parse import parse_qsl
 
 from aiohttp import web
 from fake_world import GIB, WORLD, Json, data
@@ -42,20 +41,6 @@ async def pools(request: web.Request) -> web.Response:
     return data([{"poolid": name, "comment": text} for name, text in request.app[WORLD].pools.items()])
 
 
-async def change_pool(request: web.Request) -> web.Response:
-    world = request.app[WORLD]
-    form = dict(parse_qsl(await request.text())) if request.method == "DELETE" else await request.post()
-    name = str(form["poolid"])
-    if request.method == "DELETE":
-        del world.pools[name]
-    elif "vms" in form:
-        for vmid in str(form["vms"]).split(","):
-            world.guests[int(vmid)]["pool"] = None if form.get("delete") else name
-    else:
-        world.pools[name] = str(form.get("comment", ""))
-    return data(None)
-
-
 async def samples(request: web.Request) -> web.Response:
     """Returns waves in the real server's columns. The oldest rows have no values."""
     schema = GUEST if "vmid" in request.match_info else STORAGE if "storage" in request.match_info else NODE
@@ -87,7 +72,5 @@ def add_routes(app: web.Application, api: str) -> None:
     app.router.add_post(f"{api}/kvorum/cluster/ha/maintenance", maintenance)
     app.router.add_post(f"{api}/kvorum/cluster/shutdown", shut_cluster_down)
     app.router.add_get(f"{api}/pools", pools)
-    for verb in ("POST", "PUT", "DELETE"):
-        app.router.add_route(verb, f"{api}/pools", change_pool)
     for path in (node, f"{node}/qemu/{{vmid}}", f"{node}/storage/{{storage}}"):
         app.router.add_get(f"{path}/rrddata", samples)

@@ -41,7 +41,7 @@ async def create_bridge(request: web.Request) -> web.Response:
 
 
 async def version(request: web.Request) -> web.Response:
-    return data({"version": "0.3.0", "release": "0.3"})
+    return data({"version": "0.3.0", "release": "0.3", "repoid": "5f000000"})
 
 
 def add_routes(app: web.Application, api: str) -> None:

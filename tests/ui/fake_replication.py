@@ -14,13 +14,25 @@ async def jobs(request: web.Request) -> web.Response:
     world, node = request.app[WORLD], request.match_info["node"]
     on_node = [str(vmid) for vmid, guest in world.guests.items() if guest["node"] == node]
     guests = [request.query["guest"]] if "guest" in request.query else on_node
-    return data([row for row in world.replication if row["id"].partition("-")[0] in guests])
+    rows = [row for row in world.replication if row["id"].partition("-")[0] in guests]
+    return data([_identity(row) | {"vmtype": "qemu"} | row for row in rows])
 
 
 async def all_jobs(request: web.Request) -> web.Response:
     """Lists all jobs, without their states."""
     rows = request.app[WORLD].replication
-    return data([{"id": row["id"], "type": "local", "target": row["target"]} for row in rows])
+    return data([_identity(row) for row in rows])
+
+
+def _identity(row: Json) -> Json:
+    guest, _, number = row["id"].partition("-")
+    return {
+        "id": row["id"],
+        "type": "local",
+        "guest": int(guest),
+        "jobnum": int(number),
+        "target": row["target"],
+    }
 
 
 async def add(request: web.Request) -> web.Response:
@@ -34,7 +46,7 @@ def _stored(request: web.Request) -> Json:
 
 
 async def job(request: web.Request) -> web.Response:
-    return data({"digest": digest_of(_stored(request))} | _stored(request))
+    return data(_identity(_stored(request)) | {"digest": digest_of(_stored(request))})
 
 
 async def change(request: web.Request) -> web.Response:

@@ -10,10 +10,11 @@ from fake_world import GIB, WORLD, Json, data, refuse
 async def node_storages(request: web.Request) -> web.Response:
     if request.app[WORLD].hides_storages:
         return data([])
-    usage = {"active": 1, "total": 100 * GIB, "avail": 60 * GIB}
+    usage = {"enabled": 1, "active": 1, "total": 100 * GIB, "used": 40 * GIB, "avail": 60 * GIB}
     return data(
         [
-            {"storage": "local", "type": "dir", "content": "iso,vztmpl,backup,images,import", **usage},
+            {"storage": "local", "type": "dir", "content": "iso,vztmpl,backup,images,import", "shared": 0}
+            | usage,
             {"storage": "shared", "type": "dir", "content": "images", "shared": 1, **usage},
         ]
     )
@@ -21,7 +22,12 @@ async def node_storages(request: web.Request) -> web.Response:
 
 async def entries(request: web.Request) -> web.Response:
     world = request.app[WORLD]
-    return data([] if world.hides_storages else world.storage_entries)
+    return data([] if world.hides_storages else [_shown(row) for row in world.storage_entries])
+
+
+def _shown(entry: Json) -> Json:
+    row = {key: value for key, value in entry.items() if "password" not in key}
+    return row | {key: int(row[key]) for key in ("disable", "shared") if key in row}
 
 
 async def add(request: web.Request) -> web.Response:
@@ -36,7 +42,7 @@ def _stored(request: web.Request) -> Json:
 
 
 async def entry(request: web.Request) -> web.Response:
-    return data({"digest": digest_of(_stored(request))} | _stored(request))
+    return data({"digest": digest_of(_stored(request))} | _shown(_stored(request)))
 
 
 async def change(request: web.Request) -> web.Response:
@@ -66,6 +72,7 @@ async def volumes(request: web.Request) -> web.Response:
     content, storage = request.query.get("content"), request.match_info["storage"]
     world, node = request.app[WORLD], request.match_info["node"]
     rows = world.backups_elsewhere.get(node, []) if node != "pve" else world.volumes
+    rows = [{"format": "raw", "size": 0, "used": 0, "ctime": 0} | row for row in rows]
     return data([r for r in rows if r["volid"].startswith(f"{storage}:") and content in (None, r["content"])])
 
 

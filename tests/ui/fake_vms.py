@@ -29,6 +29,8 @@ async def guest_status(request: web.Request) -> web.Response:
     state = request.app[WORLD].ha.state(f"vm:{vmid}")
     managed = {"managed": 1, "state": state} if state else {"managed": 0}
     row = guest_row(vmid, guest) | {"cpus": 2, "qmpstatus": guest["status"], "ha": managed}
+    row |= dict.fromkeys(("id", "type", "node", "maxcpu", "pool"))
+    row |= dict.fromkeys(("diskread", "diskwrite", "netin", "netout"), 0)
     return data(
         row | ({"pid": 4242, "running-machine": "pc-q35-10.0", "running-qemu": "10.0.3"} if running else {})
     )
@@ -192,7 +194,8 @@ async def offer_console(request: web.Request) -> web.Response:
     if world.consoles.refuse:
         return refuse(500, world.consoles.refuse)
     port = 5901 if request.path.endswith("vncproxy") else 5902
-    return data({"port": port, "ticket": TICKET, "user": "root@pam", "upid": "UPID:", "cert": ""})
+    offer = {"port": port, "ticket": TICKET, "user": "root@pam", "upid": "UPID:"}
+    return data(offer | ({"cert": ""} if port == 5901 else {}))
 
 
 async def viewer_file(request: web.Request) -> web.Response:
@@ -242,7 +245,15 @@ async def migrate_check(request: web.Request) -> web.Response:
         for text in values
         if text.startswith("local:")
     ]
-    return data({"running": running, "local_disks": local, "local_resources": []} | guest.get("findings", {}))
+    findings = guest.get("findings", {})
+    refused = {
+        node: {"unavailable_storages": [], "obstacles": []} | refusal
+        for node, refusal in findings.get("not_allowed_nodes", {}).items()
+    }
+    others = sorted(request.app[WORLD].online - {guest["node"], *refused})
+    answer: Json = {"running": running, "local_disks": local, "local_resources": [], "allowed_nodes": others}
+    answer |= {"mapped-resources": [], "mapped-resource-info": {}, "has-dbus-vmstate": 0}
+    return data(answer | {"warnings": {}, "unknown": {}} | findings | {"not_allowed_nodes": refused})
 
 
 async def power(request: web.Request) -> web.Response:

@@ -14,6 +14,8 @@ import fake_rights
 from aiohttp import web
 from fake_guests import Consoles, GuestDetails
 
+from kvorum.interface import plain
+
 PAGE = Path(__file__).parents[2] / "src" / "kvorum" / "server" / "page"
 PASSWORD = "kvorum"
 GIB = 1024**3
@@ -321,7 +323,8 @@ class Refused(Exception):
 
 
 def data(value: Any) -> web.Response:
-    return web.json_response({"data": value})
+    """Returns an answer. As in the real API, booleans become 0 and 1, and ``None`` is left out."""
+    return web.json_response({"data": plain(value)})
 
 
 def refuse(status: int, reason: str, **errors: str) -> web.Response:

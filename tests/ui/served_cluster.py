@@ -12,7 +12,9 @@ from collections.abc import Coroutine, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, TypeVar
+from urllib.parse import parse_qs
 
+import conformance
 from aiohttp import web
 from three_nodes import DEADLINE_S, ThreeNodes, running_cluster
 
@@ -37,6 +39,12 @@ class ServedCluster:
         return asyncio.run_coroutine_threadsafe(work, self.loop).result(2 * DEADLINE_S)
 
 
+async def _parameters(request: web.Request) -> dict[str, Any]:
+    """Returns the fields of the query and the form. A field that is repeated becomes a list."""
+    fields = parse_qs(request.rel_url.raw_query_string or await request.text(), keep_blank_values=True)
+    return {name: values if len(values) > 1 else values[0] for name, values in fields.items()}
+
+
 def _application(nodes: ThreeNodes) -> web.Application:
     async def ticket(request: web.Request) -> web.StreamResponse:
         login = {"ticket": TICKET, "CSRFPreventionToken": "unchecked", "username": "root@pam"}
@@ -46,7 +54,7 @@ def _application(nodes: ThreeNodes) -> web.Application:
         return replies.reply({"data": None}, status=501)
 
     async def api(request: web.Request) -> web.StreamResponse:
-        path, parameters = request.path.removeprefix("/api2/json"), {**request.query, **await request.post()}
+        path, parameters = request.path.removeprefix("/api2/json"), await _parameters(request)
         if path.endswith("/ha/enable"):  # it would reach the test machine's systemd
             return replies.failure(KvorumError("HA already runs on all nodes."), "json")
         try:
@@ -54,7 +62,7 @@ def _application(nodes: ThreeNodes) -> web.Application:
         except KvorumError as error:
             return replies.failure(error, "json")
 
-    app = web.Application()
+    app = web.Application(middlewares=[conformance.middleware])
     app.router.add_post("/api2/json/access/ticket", ticket)
     app.router.add_get("/api2/events", events)
     app.router.add_route("*", "/api2/json/{path:.*}", api)

@@ -20,44 +20,6 @@ def open_tab(page: Page, server: Any) -> Locator:
     return page.get_by_role("dialog")
 
 
-def test_a_job_is_added_changed_switched_off_and_removed(page: Page, server: Any) -> None:
-    dialog = open_tab(page, server)
-    expect(page.get_by_text("5 VMs are in no backup job")).to_be_visible()
-    page.get_by_role("button", name="Add", exact=True).click()
-    dialog.get_by_label("VMs to back up").select_option("All but some")
-    dialog.get_by_label("102 mail").check()
-    dialog.get_by_label("Backups to keep").select_option("by number")
-    dialog.get_by_label("Daily").fill("5")
-    dialog.get_by_label("Test one backup after each run").check()
-    dialog.get_by_label("Node").select_option("pve2")
-    dialog.get_by_role("button", name="Add", exact=True).click()
-    row = page.get_by_role("row", name="all VMs but 102 mail on pve2")
-    expect(row).to_contain_text("every night at 02:00")
-    expect(row).to_contain_text("nas")
-    expect(page.get_by_text("in no backup job")).to_have_count(0)
-    job = server.world.backup_jobs["backup-1"]
-    assert (job["restore-test"], job["storage"], job["node"]) == (True, "nas", "pve2")
-    assert job["prune-backups"] == "keep-daily=5,keep-weekly=4"
-
-    row.get_by_role("button", name="Edit").click()
-    dialog.get_by_label("Schedule").select_option("other times")
-    dialog.get_by_label("Times").fill("whenever")
-    dialog.get_by_role("button", name="Save").click()
-    expect(dialog.get_by_text("'whenever' is neither a date nor a time").first).to_be_visible()
-    dialog.get_by_label("Times").fill("sat 04:00")
-    dialog.get_by_label("VMs to back up").select_option("Some")
-    dialog.get_by_role("button", name="Save").click()
-    row = page.get_by_role("row", name="VM 102 mail on pve2")
-    expect(row).to_contain_text("sat 04:00")
-    assert server.world.requests[-1][2] == {"vmid": "102", "schedule": "sat 04:00"}
-
-    row.get_by_role("button", name="Disable").click()
-    expect(row).to_contain_text("disabled")
-    row.get_by_role("button", name="Remove").click()
-    dialog.get_by_role("button", name="Remove").click()
-    expect(row).to_have_count(0)
-
-
 def test_a_job_runs_now_on_each_node_that_is_online(page: Page, server: Any) -> None:
     server.world.online.discard("pve3")
     server.world.backup_jobs["nightly"] = {

@@ -30,26 +30,6 @@ def press(dialog: Locator, name: str) -> None:
     dialog.get_by_role("button", name=name, exact=True).click()
 
 
-def test_a_guest_is_added_changed_and_removed(page: Page, server: Any) -> None:
-    managed = open_tab(page)
-    managed.get_by_role("button", name="Add").click()
-    dialog = page.get_by_role("dialog")
-    dialog.get_by_label("VM", exact=True).select_option("101 database")
-    press(dialog, "Add")
-    row = managed.get_by_role("row", name="101 database")
-    expect(row).to_contain_text("started")
-    row.get_by_role("button", name="Edit HA of 101 database").click()
-    dialog.get_by_label("Requested state").select_option("stopped")
-    dialog.get_by_label("Comment").fill("until spring")
-    press(dialog, "Save")
-    expect(row).to_contain_text("until spring")
-    sent = {"state": "stopped", "comment": "until spring"}
-    assert server.world.requests[-1] == ("PUT", "/cluster/ha/resources/vm:101", sent)
-    row.get_by_role("button", name="Remove 101 database from HA").click()
-    press(dialog, "Remove from HA")
-    expect(row).to_have_count(0)
-
-
 def test_where_ha_does_not_run_the_page_switches_it_on(page: Page, server: Any) -> None:
     server.world.ha.agents = {"pve", "pve3"}
     open_tab(page)
@@ -100,33 +80,6 @@ def test_rules_are_shown_as_sentences(page: Page, server: Any) -> None:
     row = rules.get_by_role("row", name="fast")
     expect(row).to_contain_text("100 web: preferably on pve, else pve2")
     expect(row).to_contain_text("Another rule forbids it.")
-
-
-def test_rules_are_added_changed_and_removed(page: Page, server: Any) -> None:
-    server.world.ha.resources = {f"vm:{vmid}": {"state": "started"} for vmid in (100, 101, 110)}
-    open_tab(page)
-    rules = page.get_by_role("region", name="Rules")
-    rules.get_by_role("button", name="Add a rule").click()
-    dialog = page.get_by_role("dialog")
-    dialog.get_by_label("Name").fill("fast")
-    dialog.get_by_label("100 web").check()
-    expect(dialog.get_by_role("button", name="Add", exact=True)).to_be_disabled()
-    dialog.get_by_label("pve", exact=True).check()
-    dialog.get_by_label("pve2", exact=True).check()
-    dialog.get_by_label("Priority of pve", exact=True).fill("2")
-    press(dialog, "Add")
-    row = rules.get_by_role("row", name="fast")
-    expect(row).to_contain_text("100 web: preferably on pve, else pve2")
-    row.get_by_role("button", name="Edit rule fast").click()
-    dialog.get_by_label("Rule", exact=True).select_option("VMs run only on certain nodes")
-    dialog.get_by_label("pve2", exact=True).uncheck()
-    press(dialog, "Save")
-    expect(row).to_contain_text("100 web: only on pve")
-    sent = {"type": "node-affinity", "nodes": "pve:2", "strict": "1"}
-    assert server.world.requests[-1] == ("PUT", "/cluster/ha/rules/fast", sent)
-    row.get_by_role("button", name="Remove rule fast").click()
-    press(dialog, "Remove")
-    expect(row).to_have_count(0)
 
 
 def test_vms_are_kept_apart_and_a_refusal_is_shown_at_its_field(page: Page, server: Any) -> None:

@@ -34,7 +34,7 @@ BACKUP = {"volid": "local:backup/vzdump-qemu-100-2026_03_13-21_00_04.vma.zst", "
 @pytest.mark.parametrize("width", [390, 800])
 def test_tables_fit_the_window(open_page: Any, logged_in: Any, server: Any, width: int) -> None:
     server.world.backup_jobs["nightly"] = {"exclude": "101", "storage": "local", "schedule": "sun 02:00"}
-    server.world.replication.append({"id": "100-0", "target": "pve2", "next_sync": time.time() + 900})
+    server.world.replication.append({"id": "100-0", "target": "pve2", "next_sync": int(time.time()) + 900})
     server.world.volumes.append({**BACKUP, "vmid": 100, "size": 1, "ctime": 1773435604})
     page = logged_in(open_page(width, locale="de-DE"))
     page.wait_for_function(FIT)

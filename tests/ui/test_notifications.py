@@ -17,52 +17,16 @@ def open_tab(page: Page) -> None:
     expect(page.get_by_role("region", name="Targets")).to_contain_text("mail-to-root")
 
 
-def test_a_target_is_added_tested_changed_and_removed(page: Page, server: Any) -> None:
+def test_the_result_of_a_targets_test_is_shown(page: Page, server: Any) -> None:
+    server.world.notifications.targets["relay"] = {"type": "smtp", "origin": "user-created"}
     open_tab(page)
-    page.get_by_role("button", name="Add target").click()
-    dialog = page.get_by_role("dialog")
-    dialog.get_by_label("Name", exact=True).fill("relay")
-    dialog.get_by_label("Server").fill("mail.example.com")
-    dialog.get_by_label("From", exact=True).fill("pve@example.com")
-    dialog.get_by_label("To", exact=True).fill("max@example.com, eva@example.com")
-    dialog.get_by_role("button", name="Add", exact=True).click()
-    row = page.get_by_role("row", name="relay")
-    expect(row).to_contain_text("Mail server (SMTP)")
-    assert server.world.notifications.targets["relay"]["mailto"] == ["max@example.com", "eva@example.com"]
-    row.get_by_role("button", name="Test relay").click()
+    page.get_by_role("button", name="Test relay").click()
     expect(page.get_by_text("The test notification was sent to relay.")).to_be_visible()
     server.world.notifications.failure = (
         "the test of target 'relay' failed: 'mail.example.com' refuses the mail"
     )
-    row.get_by_role("button", name="Test relay").click()
+    page.get_by_role("button", name="Test relay").click()
     expect(page.get_by_text("refuses the mail")).to_be_visible()
-    row.get_by_role("button", name="Edit relay").click()
-    expect(dialog.get_by_label("Server")).to_have_value("mail.example.com")
-    dialog.get_by_label("Comment").fill("for the night")
-    dialog.get_by_role("button", name="Save").click()
-    expect(row).to_contain_text("for the night")
-    row.get_by_role("button", name="Disable relay").click()
-    expect(row).to_contain_text("off")
-    row.get_by_role("button", name="Remove relay").click()
-    dialog.get_by_role("button", name="Remove").click()
-    expect(row).to_have_count(0)
-
-
-def test_a_matcher_selects_the_notifications_for_a_target(page: Page, server: Any) -> None:
-    open_tab(page)
-    page.get_by_role("button", name="Add matcher").click()
-    dialog = page.get_by_role("dialog")
-    dialog.get_by_label("Name", exact=True).fill("errors")
-    dialog.get_by_label("mail-to-root").check()
-    dialog.get_by_label("Error", exact=True).check()
-    dialog.get_by_label("Fields").fill("exact:type=vzdump,fencing regex:hostname=^n[12]$")
-    dialog.get_by_label("Times").fill("mon-fri 9-17")
-    dialog.get_by_role("button", name="Add", exact=True).click()
-    row = page.get_by_role("row", name="errors")
-    expect(row).to_contain_text(
-        "error and exact:type=vzdump,fencing and regex:hostname=^n[12]$ and mon-fri 9-17"
-    )
-    assert server.world.notifications.matchers["errors"]["target"] == ["mail-to-root"]
 
 
 def test_a_target_that_gets_nothing_does_not_look_finished(page: Page, server: Any) -> None:

@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
+import conformance
 import pytest
 import served_node
 import slapd
@@ -46,6 +47,7 @@ def api(node: Served) -> Api:
 def log_in(browser: Browser, node: Served, user: str, password: str, **options: Any) -> Page:
     page = browser.new_page(ignore_https_errors=True, reduced_motion="reduce", **options)
     page.set_default_timeout(DEADLINE_MS)
+    conformance.watch(page)
     page.goto(node.url)
     page.locator("#username").fill(user)
     page.locator("#password").fill(password)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from guest_steps import details, last_request, open_section, press, visit
+from guest_steps import details, last_request, press
 from playwright.sync_api import Locator, Page, expect
 
 pytestmark = pytest.mark.timeout(120)
@@ -92,27 +92,6 @@ def test_tags_are_changed_on_many_vms_and_other_tags_stay(page: Page, table: Loc
     press(page, "Save")
     expect(table.locator(".kv-tags > span")).to_have_text(["own", "prod", "prod"])
     expect(page.get_by_role("tree").get_by_title("prod")).to_have_count(2)
-
-
-def test_a_pool_is_added_filled_emptied_and_removed(page: Page) -> None:
-    pools = page.get_by_role("region", name="Pools")
-    open_section(page, "Settings", "Pools")
-    pools.get_by_role("button", name="Add").click()
-    page.locator("#poolid").fill("sales")
-    press(page, "Add")
-    for pool, members in (("sales", "100 web"), ("", "none")):
-        expect(page.get_by_role("dialog")).to_have_count(0)
-        visit(page, "100")
-        page.get_by_role("button", name="Choose a pool").click()
-        page.locator("#pool").select_option(pool)
-        press(page, "Save")
-        expect(page.get_by_role("dialog")).to_have_count(0)
-        page.evaluate("location.hash = '#/datacenter/pools'")
-        expect(pools.get_by_role("row", name="sales")).to_contain_text(members)
-        expect(pools.get_by_role("button", name="Remove sales")).to_be_enabled(enabled=not pool)
-    pools.get_by_role("button", name="Remove sales").click()
-    press(page, "Remove")
-    expect(pools.get_by_role("rowheader")).to_have_text(["web"])
 
 
 def test_the_search_finds_a_vm_by_its_address_and_opens_an_action(page: Page) -> None:

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 import aiohttp
 import pytest
+from api_schema import event_faults
 
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError
@@ -40,6 +41,7 @@ class Stream:
                 elif field == "id":
                     self.last = value
                 elif not line.strip() and name:
+                    assert event_faults(name, json.loads(data)) == []
                     return name, json.loads(data)
         return "", None
 
