@@ -147,3 +147,11 @@ def test_known_scenarios_have_their_known_outcome() -> None:
         case["name"] for case in scenarios if outcome(Cluster(scenario.read(case)).run()) != case["outcome"]
     }
     assert differing == deviations.keys() & {case["name"] for case in scenarios}
+
+
+@pytest.mark.parametrize(("strict", "last_resort"), [(False, ["vm:100 n3>n2"]), (True, [])])
+def test_a_negative_rule_uses_its_nodes_only_as_a_last_resort(strict: bool, last_resort: list[str]) -> None:
+    rule = {"id": "away", "type": "node-affinity", "resources": ["vm:100"], "affinity": "negative"}
+    rules = [{**rule, "nodes": {"n1": 0, "n2": 0}, "strict": strict}]
+    services = {"vm:100": {"node": "n1"}, "vm:101": {"node": "n1"}}
+    assert run(services, ["network n3 off"], rules=rules).moves == ["vm:100 n1>n3", *last_resort]
