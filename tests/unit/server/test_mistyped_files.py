@@ -81,7 +81,7 @@ TEMPLATES = "notification-templates/default/{name}.hbs"
 NOT_CHECKED = """
 corosync.conf priv/known_hosts priv/authorized_keys
 authkey.pub authkey.pub.old backup-state.json disk-ids/{vmid} ha/crm_commands ha/failover/{vmid}
-ha/fence/{node} ha/off/{node}
+ha/fence/{node} ha/off/{node} identities/{vmid}
 ha/manager_status job-runs.json link-change.json notification-state.json pve-root-ca.pem pve-www.key
 removed-nodes.json renamed-nodes.json replicated/{vmid} sessions.json
 """
