@@ -6,14 +6,16 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
+from kvorum.backup.errors import BackupError
 from kvorum.backup.jobs import JOB_TYPE, watch
 from kvorum.backup.methods.vzdump import start_job
 from kvorum.backup.vzdump.reporter import BackupReporter
 from kvorum.core.background import cancelled_on_exit, keep_running
 from kvorum.core.errors import KvorumError
 from kvorum.core.sections import Section
-from kvorum.interface import Services
+from kvorum.interface import Services, TaskLog, Work
 from kvorum.store import Store
+from kvorum.tasks import TaskRunner
 from kvorum.tasks.scheduler import LocalJobStateStore, Scheduler
 
 
@@ -29,12 +31,23 @@ async def running(
     async def start(job: Section) -> None:
         try:
             await start_job(services, store, job)
-        except (KvorumError, ValueError) as error:
-            if vmids := watch.local_guests(store, [job]):
+        except KvorumError as error:
+            if (vmids := watch.local_guests(store, [job])) or watch.answers_for(store, job):
                 await reporter.notify_not_started(job, str(error))
                 await reporter.record_failure(vmids)
+                services.get(TaskRunner).start(_failing(job, vmids, error), "root@pam")
             raise
 
     scheduler = Scheduler(store, JOB_TYPE, LocalJobStateStore(state_file), start)
     async with cancelled_on_exit(keep_running("backup jobs", scheduler.run)):
         yield
+
+
+def _failing(job: Section, vmids: list[int], error: KvorumError) -> Work:
+    """Returns a task that shows in the task list why a job has not started."""
+
+    async def run(log: TaskLog) -> None:
+        reason = " ".join(str(error).splitlines())
+        raise BackupError(f"backup job '{job.id}' could not start: {reason}")
+
+    return Work("vzdump", str(vmids[0]) if len(vmids) == 1 else "", run)

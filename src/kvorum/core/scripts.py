@@ -60,14 +60,14 @@ async def run(
     path: str,
     *arguments: str,
     on_output: Callable[[str], None],
-    deadline_s: float,
+    deadline_s: float | None,
     environment: Mapping[str, str] = MappingProxyType({}),
 ) -> None:
     """Run a script, and call ``on_output`` with each line of its output.
 
-    ``environment`` contains additional environment variables. At the deadline or on cancellation, the script
-    and its child processes are killed. If the script exits by itself, its children keep running. Raises
-    ``ScriptFailed``.
+    ``environment`` contains additional environment variables. At the deadline (``None``: never) or on
+    cancellation, the script and its child processes are killed. If the script exits by itself, its children
+    keep running. Raises ``ScriptFailed``.
     """
     try:
         process, script = await asyncio.get_running_loop().subprocess_exec(

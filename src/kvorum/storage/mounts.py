@@ -143,6 +143,10 @@ class Mounts:
             raise StorageError(cached_error.message)
         return self.probe(mount)
 
+    def forget_error(self, storage: str) -> None:
+        """Make the next ``check`` contact the storage's server."""
+        self._cached_errors.pop(storage, None)
+
     def ensure(self, mount: Mount) -> None:
         """Make a mount if it is missing, without probing it. Raises ``StorageError``."""
         with self._locked(mount):

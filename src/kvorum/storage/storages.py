@@ -115,6 +115,10 @@ class Storages:
             )
         return kind.open(entry, self._resources)
 
+    def forget_failure(self, storage: str) -> None:
+        """Let the next operation contact a storage's server, even if that has just failed to answer."""
+        self._resources.mounts.forget_error(storage)
+
     async def try_secrets(self, entry: StorageEntry, secrets: Mapping[str, str], *, is_new: bool) -> None:
         """Check that a storage accepts the new passwords in ``secrets``. Call this before saving them.
 

@@ -110,6 +110,13 @@ async def test_a_job_is_created_changed_and_deleted() -> None:
     assert await jobs.backup_list(ctx, NoParameters()) == []
 
 
+async def test_a_job_with_maxfiles_gets_a_warning() -> None:
+    ctx = context()
+    await jobs.create(ctx, CreateParameters.model_validate({"schedule": "21:00", "all": 1, "maxfiles": 2}))
+    (warning,) = ctx.warnings
+    assert "'maxfiles' has no effect" in warning and "keep-last=2" in warning
+
+
 async def test_old_clients_give_days_and_a_start_time() -> None:
     ctx = context()
     params = {"id": "old", "starttime": "02:30", "dow": "sat,sun", "all": "1"}

@@ -276,6 +276,13 @@ async def test_a_target_that_stops_answering_ends_the_backup_and_is_used_again(
     await saved.back_up(storage="nas")
     assert len(list(saved.dump.glob("*.vma.zst"))) == 1
 
+    # A script may wake the server, so its job does not trust the last probe.
+    server.answers = False
+    with pytest.raises(StorageError):
+        await asyncio.to_thread(node.storages.get("nas").status_blocking)
+    server.answers = True
+    await saved.back_up(storage="nas", script="/bin/true")
+
 
 async def test_older_backups_are_pruned_once_the_new_one_is_complete(
     saved: Saved, monkeypatch: pytest.MonkeyPatch

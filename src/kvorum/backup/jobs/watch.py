@@ -35,6 +35,15 @@ def local_guests(store: Store, jobs: Iterable[Section]) -> list[int]:
     return sorted(vmid for vmid in covered if owner_of.get(vmid) == store.node)
 
 
+def answers_for(store: Store, job: Section) -> bool:
+    """Returns whether this node reports the failure of a job that selects no guest, such as a lost pool's."""
+    owner_of, users = owners(store.guests()), store.read("user.cfg")
+    if coverage.covered([job], owner_of, users.text if users else "") & owner_of.keys():
+        return False
+    online = [member.name for member in store.membership.members if member.online]
+    return store.node == job.options.get("node", min(online, default=store.node))
+
+
 async def find_problems(store: Store) -> list[Problem]:
     """Returns a problem for each guest of this node that has a job, and a failed or overdue backup."""
     vmids = local_guests(store, backup_jobs(store).values())

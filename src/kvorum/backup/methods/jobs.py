@@ -13,7 +13,7 @@ from pydantic import Field
 from kvorum.access import read_users
 from kvorum.backup.jobs import backup_jobs, coverage
 from kvorum.backup.jobs.settings import structured
-from kvorum.backup.methods.options import CHOOSE_GUESTS, BackupParameters, format_value
+from kvorum.backup.methods.options import CHOOSE_GUESTS, MAXFILES, BackupParameters, format_value
 from kvorum.backup.restore_test.isolation import is_test_vm
 from kvorum.backup.vzdump.defaults import BUILT_IN, DEFAULT_STORAGE, DefaultsFile
 from kvorum.core.calendar_event import CalendarEvent
@@ -304,6 +304,8 @@ def _check_settings(ctx: Context, settings: Mapping[str, str]) -> None:
         raise PermissionDenied(f"only root can set '{forbidden[0]}' of a backup job")
     if (pool := settings.get("pool")) and pool not in read_users(ctx.store).pools:
         raise ParameterError({"pool": f"pool '{pool}' does not exist"})
+    if "maxfiles" in settings:
+        ctx.warnings.append(MAXFILES.format(settings["maxfiles"]))
 
 
 def _check_selection(settings: Mapping[str, str]) -> None:

@@ -41,6 +41,7 @@ CHOOSE_GUESTS = (
     "choose the guests by their ids, by 'pool' or by 'all' (with 'exclude'), not by several of these"
 )
 """The error for a backup that does not select its guests in exactly one way."""
+MAXFILES = "'maxfiles' has no effect and removes no backup; use 'prune-backups keep-last={}' instead"
 
 
 def format_value(value: object) -> str:

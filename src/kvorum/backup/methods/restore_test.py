@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Collection
 
 from pydantic import Field
@@ -32,7 +31,6 @@ from kvorum.storage import Storages
 from kvorum.storage.prune import parse_backup_name
 from kvorum.tasks import TaskRunner
 
-log = logging.getLogger(__name__)
 
 
 class RestoreTestParameters(Parameters):
@@ -68,11 +66,11 @@ async def restore_test(ctx: Context, p: RestoreTestParameters) -> Work:
     return Work("restoretest", str(vmid), run)
 
 
-async def start_next_test(ctx: Context, storage: str, vmids: Collection[int]) -> None:
+async def start_next_test(ctx: Context, storage: str, vmids: Collection[int], log: TaskLog) -> None:
     """Start a restore test for the guest in ``vmids`` that was tested least recently.
 
-    The test uses that guest's newest backup on ``storage``. If the test can't start, the error is only
-    logged.
+    The test uses that guest's newest backup on ``storage``. If the test can't start, the backup's ``log``
+    gets a warning.
     """
     try:
         volumes = await ctx.service(Storages).content(storage, None, ("backup",))
@@ -82,4 +80,4 @@ async def start_next_test(ctx: Context, storage: str, vmids: Collection[int]) ->
             )
             ctx.service(TaskRunner).start(work, ctx.identity.name)
     except KvorumError as error:
-        log.error("can't test any backup on storage '%s': %s", storage, error)
+        log.warn(f"can't test any backup on storage '{storage}': {error}")

@@ -12,7 +12,7 @@ from pydantic import Field
 
 from kvorum.access import read_users
 from kvorum.backup.errors import BackupError
-from kvorum.backup.methods.options import CHOOSE_GUESTS, BackupParameters, format_value
+from kvorum.backup.methods.options import CHOOSE_GUESTS, MAXFILES, BackupParameters, format_value
 from kvorum.backup.methods.restore_test import start_next_test
 from kvorum.backup.restore.plan import CONFIG
 from kvorum.backup.restore.requests import find_archive
@@ -43,6 +43,7 @@ from kvorum.interface import (
     Work,
     method,
 )
+from kvorum.interface.decode import Decoder
 from kvorum.storage import Storages
 from kvorum.store import Store
 from kvorum.tasks import TaskRunner
@@ -109,7 +110,8 @@ async def vzdump(ctx: Context, p: VzdumpParameters) -> Work | str:
         ctx.require(f"/storage/{options.storage}", "Datastore.AllocateSpace")
         if "prune-backups" in requested:
             ctx.require(f"/storage/{options.storage}", "Datastore.Allocate")
-        backup_storage(ctx.service(Storages), options.storage)
+        if not options.script:  # a script may enable the storage in job-init
+            backup_storage(ctx.service(Storages), options.storage)
     vmids = _selected_vmids(ctx, p)
     if not vmids:
         return "OK"
@@ -126,14 +128,16 @@ async def vzdump(ctx: Context, p: VzdumpParameters) -> Work | str:
     async def run(log: TaskLog) -> None:
         for message in await asyncio.to_thread(ctx.service(DefaultsFile).ignored):
             log.line(f"INFO: {message}")
+        if p.maxfiles is not None:
+            log.line(f"INFO: {MAXFILES.format(p.maxfiles)}")
         try:
             await jobs.run(job, log, ctx.identity.name)
         except BackupError:
             if p.restore_test:
-                await start_next_test(ctx, options.storage, vmids)
+                await start_next_test(ctx, options.storage, vmids, log)
             raise
         if p.restore_test:
-            await start_next_test(ctx, options.storage, vmids)
+            await start_next_test(ctx, options.storage, vmids, log)
 
     return Work("vzdump", str(vmids[0]) if len(vmids) == 1 else "", run)
 
@@ -147,9 +151,10 @@ async def start_job(services: Services, store: Store, job: Section) -> None:
     options = {key: value for key, value in job.options.items() if key in field_names}
     if "mailto" in options:
         options["mailto"] = ",".join(Recipients.of(options).mailto)
+    options |= {"node": store.node, "job-id": job.id}
     ctx = Context(store, services, Identity("root@pam"), services.get(Authority))
-    parameters = VzdumpParameters.model_validate({**options, "node": store.node, "job-id": job.id})
-    work = await vzdump(ctx, parameters)
+    parameters = Decoder(VzdumpParameters).decode({}, list(options.items()))
+    work = await vzdump(ctx, cast(VzdumpParameters, parameters))
     if isinstance(work, Work):
         services.get(TaskRunner).start(work, "root@pam")
 

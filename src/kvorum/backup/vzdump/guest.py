@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 import time
 import uuid
@@ -12,7 +13,7 @@ from kvorum.backup.vzdump.hold import Hold, Holds
 from kvorum.backup.vzdump.hook import HookScript
 from kvorum.backup.vzdump.options import BackupOptions, notes
 from kvorum.backup.vzdump.report import InfoLog, ProgressLines, duration
-from kvorum.backup.vzdump.targets import Target, directory_of, target_of
+from kvorum.backup.vzdump.targets import Target, backup_storage, directory_of, target_of
 from kvorum.backup.vzdump.throttle import Throttle, regulate
 from kvorum.backup.worker import client
 from kvorum.backup.worker.jobs import Disk as PackedDisk
@@ -51,9 +52,19 @@ class GuestBackups:
     def hook_environment(self, options: BackupOptions) -> dict[str, str]:
         """Returns ``STOREID`` and ``DUMPDIR`` for the hook script's environment.
 
-        Raises ``KvorumError`` if the backup's storage can't be used.
+        ``DUMPDIR`` is empty while the storage can't be used, such as before the script has enabled it.
         """
-        return {"STOREID": options.storage, "DUMPDIR": directory_of(self._storages, options)}
+        directory = ""
+        with contextlib.suppress(KvorumError):
+            directory = directory_of(self._storages, options)
+        return {"STOREID": options.storage, "DUMPDIR": directory}
+
+    def check_storage(self, options: BackupOptions) -> None:
+        """Raise ``StorageError`` if the job's storage is disabled, or does not take backups on this node."""
+        if options.storage:
+            backup_storage(self._storages, options.storage)
+            if options.script:  # the script may just have woken the server
+                self._storages.forget_failure(options.storage)
 
     async def target(self, vmid: int, options: BackupOptions) -> Target:
         """Returns the destination of a backup that starts now. Raises ``KvorumError``."""

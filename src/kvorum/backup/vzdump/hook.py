@@ -4,17 +4,21 @@
 - Each guest's backup has the phases ``backup-start``, ``pre-stop``, ``pre-restart`` and ``post-restart``.
   Then comes either ``backup-end`` or ``backup-abort``, and finally ``log-end``.
 
-The script's output is written to the log.
+The script's output is written to the log. A phase has no time limit, because scripts upload backups or
+wait for servers. Stopping the task kills the script.
 """
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 from collections.abc import Callable, Mapping
 
 from kvorum.backup.errors import BackupError
 from kvorum.core import scripts
 
-DEADLINE_S = 3600.0
+AFTER_STOP_S = 300.0
+"""How long the script may clean up after its task was stopped. Nobody can stop the script then."""
 
 
 class HookScript:
@@ -25,7 +29,7 @@ class HookScript:
         self._log_line = log_line
         self._environment = environment
 
-    async def run(self, *args: str, **extra_env: str) -> None:
+    async def run(self, *args: str, deadline_s: float | None = None, **extra_env: str) -> None:
         """Run the script with ``args`` as its arguments and ``extra_env`` as extra environment variables.
 
         Raises ``BackupError`` if the script fails.
@@ -35,8 +39,13 @@ class HookScript:
         try:
             await scripts.run(
                 self._path, *args,
-                on_output=self._log_line, deadline_s=DEADLINE_S,
+                on_output=self._log_line, deadline_s=deadline_s,
                 environment={**self._environment, **extra_env},
             )  # fmt: skip
         except scripts.ScriptFailed as error:
             raise BackupError(f"hook script '{self._path}' {args[0]}: {error}") from error
+
+    async def abort(self, *args: str, stopped: bool = False) -> None:
+        """Run a phase that cleans up after a failure, or after the task was ``stopped``. Ignores errors."""
+        with contextlib.suppress(BackupError):
+            await (asyncio.shield(self.run(*args, deadline_s=AFTER_STOP_S)) if stopped else self.run(*args))

@@ -86,19 +86,23 @@ class BackupJobs:
         """Back up one guest after the other, and add each result to ``results``."""
         log, options = InfoLog(task_log), job.options
         log.line(f"starting new backup job: {command}")
-        hook = HookScript(options.script, log.line, self._backups.hook_environment(options))
-        await hook.run("job-init")
+
+        def hook() -> HookScript:  # each phase sees the storage as the phase before has left it
+            return HookScript(options.script, log.line, self._backups.hook_environment(options))
+
+        # job-init waits for the lock too. Otherwise, the running job's job-end could undo its work.
         async with self._one_at_a_time(options, log):
             try:
-                await hook.run("job-start")
+                await hook().run("job-init")
+                await hook().run("job-start")
+                self._backups.check_storage(options)
                 for vmid in job.vmids:
                     results.append(await self._back_up_one(vmid, options, task_log, who))
                 if any(result.file for result in results):
                     await self._backups.reclaim(options, log)
-                await hook.run("job-end")
-            except BaseException:
-                with contextlib.suppress(KvorumError):
-                    await asyncio.shield(hook.run("job-abort"))
+                await hook().run("job-end")
+            except BaseException as error:
+                await hook().abort("job-abort", stopped=isinstance(error, asyncio.CancelledError))
                 raise
         succeeded = all(result.file for result in results)
         log.line(f"Backup job finished {'successfully' if succeeded else 'with errors'}")
@@ -130,13 +134,13 @@ class BackupJobs:
         name, start_time, succeeded, cause = "", time.time(), False, None
         log.line(f"Starting Backup of VM {vmid} (qemu)")
         log.line(f"Backup started at {_now()}")
-        hook = HookScript(options.script, log.line, {"VMTYPE": "qemu"})
+        environment = {"VMTYPE": "qemu", "HOSTNAME": "", **self._backups.hook_environment(options)}
+        hook = HookScript(options.script, log.line, environment)
         hook_args = options.mode, str(vmid)
         try:
             config = self._manager.registry.config(vmid)
             name = config.name
-            environment = {**self._backups.hook_environment(options), "HOSTNAME": config.name}
-            hook = HookScript(options.script, log.line, {"VMTYPE": "qemu", **environment})
+            hook = HookScript(options.script, log.line, {**environment, "HOSTNAME": name})
             await hook.run("backup-start", *hook_args)
             target = await self._backups.target(vmid, options)
             size = await self._backups.back_up(vmid, target, hook, log, who)
@@ -151,12 +155,10 @@ class BackupJobs:
             cause = error.cause
             log.error(f"Backup of VM {vmid} failed - {error}")
             log.line(f"Failed at {_now()}")
-            with contextlib.suppress(KvorumError):
-                await hook.run("backup-abort", *hook_args)
+            await hook.abort("backup-abort", *hook_args)
         except asyncio.CancelledError:
             log.error(f"Backup of VM {vmid} failed - interrupted by signal")
-            with contextlib.suppress(KvorumError):
-                await asyncio.shield(hook.run("backup-abort", *hook_args))
+            await hook.abort("backup-abort", *hook_args, stopped=True)
             raise
         await self._save_log(target, log, hook, hook_args)
         file, size = (target.name, size) if succeeded and target is not None else ("", 0)

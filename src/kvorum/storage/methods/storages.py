@@ -237,7 +237,8 @@ async def create(ctx: Context, p: CreateParameters) -> Stored:
     if path := entry_of(p.type, p.storage, options).path:
         options.setdefault("path", path)
     entry, old = entry_of(p.type, p.storage, options), storages.config()
-    old.add(entry)  # refuses invalid settings before the passwords are tried
+    # This refuses invalid settings before the passwords are tried.
+    notice = old.add(entry).get(entry.id).notice
     secret_operations = _secret_operations(entry, p.secrets())
     if entry.kind.encrypted and not p.password:
         raise _missing_password_error(entry)
@@ -245,6 +246,7 @@ async def create(ctx: Context, p: CreateParameters) -> Stored:
     await storages.change(
         lambda config: config.add(entry), who=ctx.identity.name, extra_operations=lambda: secret_operations
     )
+    ctx.warnings.extend([notice] if notice else [])
     return {"storage": p.storage, "type": p.type}
 
 
@@ -273,10 +275,12 @@ async def update(ctx: Context, p: UpdateParameters) -> Stored:
     options = p.options(frozenset({"delete", "digest"}))
     changes = {key: value for key, value in options.items() if value}
     delete = (*split_list(p.delete or ""), *(key for key in options if not options[key]))
-    if fixed := sorted(
-        _FIXED.union(each.key for each in old.get(p.storage).kind.settings if each.fixed)
-        & {*changes, *delete}
-    ):
+    before = old.get(p.storage)
+    unchangeable = _FIXED.union(each.key for each in before.kind.settings if each.fixed)
+    current = {"path": before.path, **before.options, "type": before.type}
+    # A client may send back what it has read.
+    changes = {key: new for key, new in changes.items() if key not in unchangeable or new != current.get(key)}
+    if fixed := sorted(unchangeable & {*changes, *delete}):
         raise ParameterError({key: f"'{key}' can only be set when the storage is added" for key in fixed})
     if conflicts := sorted(set(delete) & changes.keys()):
         raise ParameterError({key: f"can't delete '{key}' and set it at the same time" for key in conflicts})
@@ -302,6 +306,7 @@ async def update(ctx: Context, p: UpdateParameters) -> Stored:
         digest=p.digest or "",
         extra_operations=lambda: [*drop_passwords(ctx.store, p.storage, *dropped_secrets), *new_secrets],
     )
+    ctx.warnings.extend([entry.notice] if entry.notice else [])
     return {"storage": p.storage, "type": entry.type}
 
 

@@ -1,0 +1,130 @@
+"""Tests the hook scripts of backups as people use them, and scheduled jobs that can't start."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import re
+import sys
+from pathlib import Path
+from typing import Any
+
+import pytest
+from stream_server import unix_server
+from three_nodes import ThreeNodes, until
+
+from kvorum.backup.jobs import watch
+from kvorum.core.errors import KvorumError
+from kvorum.notifications.notifier import Notifier
+from kvorum.tasks import TaskRunner, scheduler
+
+MANUAL = Path(__file__).parents[3] / "docs/backup.md"
+PVESM = """\
+import socket, sys
+with socket.socket(socket.AF_UNIX) as server:
+    server.connect({socket!r})
+    server.sendall(" ".join(sys.argv[1:]).encode() + b"\\n")
+    sys.exit(int(server.recv(1)))
+"""
+
+
+def script(path: Path, text: str) -> str:
+    path.write_text(text)
+    path.chmod(0o755)
+    return str(path)
+
+
+async def test_the_manuals_script_wakes_a_nas_for_each_job(
+    three_nodes: ThreeNodes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    root, call = three_nodes.root, three_nodes.call
+    recipe = re.search(r"### A NAS that sleeps.*?```sh\n(.*?)```", MANUAL.read_text(), re.DOTALL)
+    assert recipe is not None
+    calls = f'echo "$1|$STOREID|$DUMPDIR" >> {root}/phases\nexec {script(root / "nas.sh", recipe[1])} "$@"\n'
+    hook = script(root / "hook", f"#!/bin/sh\n{calls}")
+    script(root / "wakeonlan", f"#!/bin/sh\nmkdir -p {root}/nas/dump\n")
+    script(root / "pvesm", f"#!{sys.executable} -S\n" + PVESM.format(socket=str(root / "api")))
+    monkeypatch.setenv("PATH", f"{root}:{os.environ['PATH']}")
+
+    async def pvesm(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        command, storage, *options = (await reader.readline()).decode().split()
+        if command == "set":
+            await call("PUT", f"/storage/{storage}", {options[0].removeprefix("--"): options[1]})
+        else:
+            await call("GET", f"/nodes/n1/storage/{storage}/content")
+        writer.write(b"0")
+
+    nas = {"storage": "nas", "type": "dir", "path": f"{root}/nas", "content": "backup", "disable": 1}
+    await call("POST", "/storage", {**nas, "create-base-path": 0})
+    for vmid in (100, 101):
+        await three_nodes.create(vmid)
+    job = {"id": "nightly", "schedule": "2099-1-1", "all": 1, "storage": "nas", "script": hook}
+    await call("POST", "/cluster/backup", job)
+    with pytest.raises(KvorumError, match="storage 'nas' is disabled"):
+        await call("POST", "/nodes/n1/vzdump", {"vmid": 100, "storage": "nas"})
+    async with unix_server(pvesm, root / "api"):
+        options = {"storage": "nas", "script": hook, "maxfiles": 1}
+        tasks = await asyncio.gather(
+            *(three_nodes.run("POST", "/nodes/n1/vzdump", {"vmid": vmid, **options}) for vmid in (100, 101))
+        )
+    assert len(list(root.glob("nas/dump/*.vma"))) == 2
+    assert "'maxfiles' has no effect" in tasks[0].log
+    phases = [line for line in (root / "phases").read_text().splitlines() if line.startswith("job-")]
+    assert phases == ["job-init|nas|", f"job-start|nas|{root}/nas/dump", f"job-end|nas|{root}/nas/dump"] * 2
+    assert (await call("GET", "/storage/nas"))["disable"] == 1
+    await call("POST", "/cluster/problems")
+    assert not re.search(r"\bnas\b|nightly|backup-failed", str(await call("GET", "/cluster/problems")))
+
+    # A script that leaves the storage disabled still gets to clean up.
+    idle = script(root / "idle", '#!/bin/sh\necho "phase $1"\n')
+    task = await three_nodes.wait(
+        await call("POST", "/nodes/n1/vzdump", {**options, "vmid": 100, "script": idle})
+    )
+    assert "storage 'nas' is disabled" in task.status
+    assert re.findall(r"phase (\S+)", task.log) == ["job-init", "job-start", "job-abort"]
+
+    # A phase has no time limit, but the task can be stopped.
+    waits = f'#!/bin/sh\necho "phase $1"\n[ "$1" != job-init ] || {{ touch {root}/waits; sleep 1000; }}\n'
+    upid = await call(
+        "POST", "/nodes/n1/vzdump", {**options, "vmid": 100, "script": script(root / "slow", waits)}
+    )
+    await until((root / "waits").exists)
+    await call("DELETE", f"/nodes/n1/tasks/{upid}")
+    task = await three_nodes.wait(upid)
+    assert not task.succeeded and re.findall(r"phase (\S+)", task.log) == ["job-init", "job-abort"]
+
+
+async def test_a_scheduled_job_that_cannot_start_leaves_a_failed_task_and_a_notification(
+    three_nodes: ThreeNodes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    events: list[Any] = []
+    real_due = scheduler.due
+
+    def due_at_once(jobs: Any, states: Any, *arguments: Any, **options: Any) -> Any:
+        _, new_states, next_time = real_due(jobs, states, *arguments, **options)
+        return [id for id in new_states if id not in states], new_states, next_time
+
+    async def notify(self: Notifier, event: Any) -> None:
+        events.extend([event] if event.fields.get("job-id") else [])
+
+    monkeypatch.setattr(scheduler, "due", due_at_once)
+    monkeypatch.setattr(Notifier, "notify", notify)
+    await three_nodes.create(100, "n2")
+    await three_nodes.call("PUT", "/storage/shared", {"disable": 1})
+    jobs = {"off": "vmid 100\n\tstorage shared", "typo": "vmid 100\n\tmode fast", "lost": "pool gone"}
+    text = "".join(f"vzdump: {id}\n\tschedule 2099-1-1\n\t{options}\n\n" for id, options in jobs.items())
+    await three_nodes.store.write("jobs.cfg", text)
+
+    def count(node: str) -> int:
+        return sum(record.upid.type == "vzdump" for record in three_nodes[node].service(TaskRunner).latest())
+
+    await until(lambda: [count(node) for node in ("n1", "n2", "n3")] == [1, 2, 0])
+    tasks = [*await three_nodes.tasks("n1", "vzdump"), *await three_nodes.tasks("n2", "vzdump")]
+    lost, off, typo = sorted(task.status for task in tasks)
+    assert "job 'lost' could not start" in lost and "pool 'gone' does not exist" in lost
+    assert "job 'off' could not start: storage 'shared' is disabled" in off
+    assert "job 'typo' could not start" in typo and "mode: value 'fast' is not one of" in typo
+    assert sorted((event.fields["job-id"], event.severity) for event in events) == [
+        (id, "error") for id in sorted(jobs)
+    ]
+    assert watch.last_backups(three_nodes.store)[100].last_failure
