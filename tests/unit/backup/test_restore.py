@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import re
 import shutil
 from pathlib import Path
 from typing import Any
@@ -18,6 +19,7 @@ from tenants import Rights
 
 from kvorum.access import read_users
 from kvorum.backup.errors import BackupError
+from kvorum.backup.restore.plan import NodeResources, plan_of
 from kvorum.backup.restore.requests import RestoreWork
 from kvorum.backup.restore.restore import Restores
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
@@ -153,6 +155,17 @@ async def test_nics_get_new_mac_addresses_on_request(tmp_path: Path) -> None:
     config = world.config()
     assert config.nics["net0"].mac not in ("BC:24:11:00:00:01", "") and config.nics["net0"].bridge == "vmbr0"
     assert (config.name, config.memory_mib) == ("copy", 128)
+
+
+def test_a_unique_restore_gets_a_new_smbios_uuid() -> None:
+    smbios = "uuid=11111111-2222-4333-8444-555555555555,serial=abc"
+    same, new = (
+        plan_of(
+            101, {"qemu-server.conf": f"smbios1: {smbios}\n"}, {}, NodeResources(bool, bool), unique=unique
+        ).settings["smbios1"]
+        for unique in (False, True)
+    )
+    assert same == smbios != new and re.fullmatch("uuid=[0-9a-f-]{36},serial=abc", new)
 
 
 async def test_a_guest_is_overwritten_only_by_force_and_keeps_parts_missing_in_the_backup(

@@ -15,7 +15,7 @@ class RestoreParameters(GuestPath):
         None,
         description="The storage for all disks. By default, each disk is restored to its original storage.",
     )
-    unique: Boolean = Field(False, description="Give the network cards new MAC addresses.")
+    unique: Boolean = Field(False, description="Give the VM new MAC addresses and a new SMBIOS UUID.")
     force: Boolean = Field(
         False,
         description=(

@@ -32,7 +32,6 @@ from kvorum.storage.prune import parse_backup_name
 from kvorum.tasks import TaskRunner
 
 
-
 class RestoreTestParameters(Parameters):
     node: NodeName = Field(description="The node that runs the test VM.")
     volume: str = Field(description="The volume ID of the backup to test, such as nas:backup/FILE.")

@@ -107,6 +107,8 @@ def plan_of(
         )
     if len(settings.get("vmgenid", "")) > 1:
         settings["vmgenid"] = str(uuid.uuid4())
+    if unique and "smbios1" in settings:
+        settings["smbios1"] = re.sub(r"(?<=uuid=)[0-9a-fA-F-]{36}", str(uuid.uuid4()), settings["smbios1"])
     if notes := _notes(config):
         settings["description"] = notes
     settings |= changes or {}

@@ -42,7 +42,7 @@ class CreateBase(_WithSettings):
     )
     pool: str | None = Field(None, description="An existing pool that the VM becomes a member of.")
     unique: Boolean = Field(
-        False, description="Give the network cards new MAC addresses. Only with 'archive'."
+        False, description="Give the VM new MAC addresses and a new SMBIOS UUID. Only with 'archive'."
     )
     bwlimit: int | None = Field(
         None,
