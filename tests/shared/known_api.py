@@ -5,6 +5,7 @@ from __future__ import annotations
 import functools
 import json
 import re
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -14,6 +15,11 @@ Facts = dict[str, Any]
 NAME = "shared/pve-apidoc.json"
 SCHEMA = next((parent / NAME for parent in Path(__file__).parents if (parent / NAME).exists()), None)
 needs_schema = pytest.mark.skipif(SCHEMA is None, reason=f"there is no {NAME} beside the repository")
+_AS_OBSERVED = re.compile(
+    r"GET /cluster/nextid is no integer: '\d+'|.*/pending\[\]\.(value|pending) is no string: \d"
+)
+"""Matches where Proxmox VE's answers differ from its own schema. Clients read what it really sends."""
+_TYPES = {"array": list, "object": dict, "integer": int, "number": int | float, "boolean": int, "string": str}
 
 
 @functools.cache
@@ -33,3 +39,24 @@ def allowed_values(facts: Facts) -> list[str]:
     if facts.get("type") in ("integer", "number"):
         return [value for value in bounds if re.fullmatch(r"-?\d+(\.\d+)?", value)]
     return [value for value in bounds[:1] if " " not in value]
+
+
+def shape_faults(value: Any, schema: Facts, where: str) -> Iterator[str]:
+    """Yields a line for each value that has the wrong type, lacks a field, or is not a known value."""
+    kind = schema.get("type")
+    if value is None or kind not in _TYPES:
+        return
+    if not isinstance(value, _TYPES[kind]) or (kind == "boolean" and value not in (0, 1)):
+        if not _AS_OBSERVED.match(fault := f"{where} is no {kind}: {value!r}"):
+            yield fault
+    elif kind == "array":
+        for item in value:
+            yield from shape_faults(item, schema.get("items", {}), f"{where}[]")
+    elif kind == "object":
+        for key, facts in schema.get("properties", {}).items():
+            if key in value:
+                yield from shape_faults(value[key], facts, f"{where}.{key}")
+            elif not (facts.get("optional") or key.startswith("{") or key.endswith("[n]")):
+                yield f"{where} lacks {key}"
+    elif schema.get("enum") and value not in schema["enum"]:
+        yield f"{where} has the unknown value {value!r}"

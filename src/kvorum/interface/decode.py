@@ -34,6 +34,8 @@ _PROPERTY_STRINGS = frozenset({
     "tag-style", "u2f", "user-tag-access", "webauthn",
 })  # fmt: skip
 """The ``key=value,…`` parameters that a GET returns as objects. A JSON body may send them back as objects."""
+_SEPARATORS = {"groups": ",", "registered-tags": ";"}
+"""The parameters that are one text, but that a GET returns as arrays. A JSON body may send them as arrays."""
 MAX_PARAMETERS = 4096
 """The maximum number of parameters in a request. No method has this many.
 
@@ -73,6 +75,9 @@ def read_json(body: bytes) -> Pairs:
     for name, item in value.items():
         if name in _PROPERTY_STRINGS and _is_flat_object(item):
             pairs.append((name, ",".join(f"{key}={_text(part)}" for key, part in item.items())))
+            continue
+        if name in _SEPARATORS and item and isinstance(item, list) and all(isinstance(v, str) for v in item):
+            pairs.append((name, _SEPARATORS[name].join(item)))
             continue
         for part in item if isinstance(item, list) else [item]:
             if isinstance(part, dict | list):

@@ -151,7 +151,9 @@ class Interfaces:
         Raises ``InterfacesError`` if the interface has no stanza.
         """
         if not self.stanzas(name):
-            raise InterfacesError(f"interface '{name}' is not configured in /etc/network/interfaces")
+            raise InterfacesError(
+                f"interface '{name}' is not configured in /etc/network/interfaces: it does not exist there"
+            )
         return self.without_start(name)._drop(self.stanzas(name))
 
     def with_automatic(self, name: str, automatic: bool) -> Interfaces:

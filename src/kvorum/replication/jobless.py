@@ -49,7 +49,8 @@ class JoblessReplicas(Keeper):
         replica = await self._receiver.replicas.current(job)
         if replica is None:
             raise ReplicationError(
-                f"node '{self._store.node}' has no replica of job '{job}'; see 'pvesr replicas'"
+                f"node '{self._store.node}' has no replica of job '{job}': it does not exist; "
+                "see 'pvesr replicas'"
             )
         if obstacle := self._obstacle(replica):
             raise ReplicationError(obstacle)

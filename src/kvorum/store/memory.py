@@ -114,7 +114,7 @@ class MemoryStore(Store):
         for revision_path, revision in self._revisions:
             if revision_path == path and revision.number == number:
                 return revision
-        raise KvorumError(f"the history of '{path}' has no revision {number} on this node")
+        raise KvorumError(f"the history of '{path}' has no revision {number} on this node: it does not exist")
 
     async def adopt(self) -> None:
         if self._membership.adoptable:

@@ -15,6 +15,7 @@ import msgspec
 import pytest
 import pytest_asyncio
 from built import daemon_in, substitute
+from known_api import shape_faults
 from stand_ins import Everything
 
 from kvorum.cluster.node_files import ensure_node_files
@@ -204,32 +205,5 @@ async def test_the_answer_has_the_known_shape(method: Method, calls: tuple[Calle
         assert error.code != 501 and str(error)
         assert ABSENT.fullmatch(method.path) or NEEDS.fullmatch(method.path), error
         return
-    compare(msgspec.json.decode(body).get("data"), KNOWN[method.verb, method.path]["returns"], "data")
-
-
-def compare(value: Any, schema: dict[str, Any], where: str) -> None:
-    """Fails if a value has the wrong type, lacks a field, or is not one of the known values."""
-    kind = schema.get("type")
-    if value is None or kind is None:
-        return
-    if kind == "array":
-        assert isinstance(value, list), where
-        for number, item in enumerate(value):
-            compare(item, schema.get("items", {}), f"{where}[{number}]")
-    elif kind == "object":
-        assert isinstance(value, dict), where
-        for key, facts in schema.get("properties", {}).items():
-            if key in value:
-                compare(value[key], facts, f"{where}.{key}")
-            else:
-                assert facts.get("optional") or key.startswith("{"), f"{where} lacks {key}"
-    elif kind == "integer":
-        assert isinstance(value, int) or str(value).lstrip("-").isdigit(), f"{where} is {value!r}"
-    elif kind == "number":
-        assert isinstance(value, int | float), f"{where} is {value!r}"
-    elif kind == "boolean":
-        assert value in (0, 1), f"{where} is {value!r}"
-    elif kind == "string":
-        assert isinstance(value, str), f"{where} is {value!r}"
-    if schema.get("enum") and kind != "array":
-        assert value in schema["enum"], f"{where} is {value!r}"
+    answer, schema = msgspec.json.decode(body).get("data"), KNOWN[method.verb, method.path]["returns"]
+    assert not list(shape_faults(answer, schema, name(method)))

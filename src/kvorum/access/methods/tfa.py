@@ -178,7 +178,7 @@ async def read_factor(ctx: Context, p: FactorPath) -> Factor:
     for row in _factor_rows(read_factors(ctx.store).of(p.userid)):
         if row["id"] == p.id:
             return row
-    raise KvorumError(f"user '{p.userid}' has no second factor '{p.id}'")
+    raise KvorumError(f"user '{p.userid}' has no second factor '{p.id}': it does not exist")
 
 
 @method("GET", "/access/users/{userid}/tfa", permission=_MAY_VIEW, protected=True)
@@ -310,7 +310,10 @@ async def update_factor(ctx: Context, p: ChangedFactor) -> None:
     def edit(draft: Draft) -> None:
         factors = draft.factors.of(p.userid)
         if p.id not in {f.id for f in factors.entries}:
-            raise KvorumError(f"user '{p.userid}' has no second factor '{p.id}' that can be changed")
+            reason = "recovery keys have no settings" if p.id == "recovery" else "it does not exist"
+            raise KvorumError(
+                f"user '{p.userid}' has no second factor '{p.id}' that can be changed: {reason}"
+            )
         totp = tuple(
             replace(f, **changes) if f.id == p.id else f  # type: ignore[arg-type]  # the keys are fields
             for f in factors.totp
@@ -348,7 +351,7 @@ async def remove_factor(ctx: Context, p: RemovedFactor) -> None:
                 webauthn=tuple(f for f in factors.webauthn if f.id != p.id),
             )
         if remaining == factors:
-            raise KvorumError(f"user '{p.userid}' has no second factor '{p.id}'")
+            raise KvorumError(f"user '{p.userid}' has no second factor '{p.id}': it does not exist")
         draft.factors = draft.factors.put(p.userid, remaining)
 
     await change(ctx.store, edit, who=ctx.identity.name)

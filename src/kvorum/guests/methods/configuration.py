@@ -324,6 +324,8 @@ def _by_option(arguments: Sequence[str]) -> Iterator[list[str]]:
 def _options(ctx: Context, p: ConfigBase) -> ConfigChange:
     """Returns the requested changes. Raises ``KvorumError`` if they are invalid or not permitted."""
     settings = with_generated_values(p.vmid, settings_of(p, CONFIG_OWN), mac_prefix(ctx))
+    if getattr(p, "cipassword", None) == MASK:  # the client has sent back what it has read
+        del settings["cipassword"]
     delete, revert = frozenset(words(p.delete)) | emptied(p, CONFIG_OWN), frozenset(words(p.revert))
     manager = ctx.service(GuestManager)
     config = manager.registry.config(p.vmid)

@@ -159,6 +159,7 @@ async def screenshot(ctx: Context, p: GuestPath) -> Download[Picture]:
         protected=True, commands=(Command("qm sendkey", "vmid", "key"),))  # fmt: skip
 async def sendkey(ctx: Context, p: KeyParameters) -> None:
     """Press a key or a combination of keys, such as ``ctrl-alt-delete``, on a VM's keyboard."""
+    ctx.service(GuestManager).registry.config(p.vmid)  # raises if the VM does not exist
     keys = [{"type": "qcode", "data": name} for name in p.key.split("-") if name]
     await ctx.service(GuestManager).require_running(p.vmid).monitor.execute("send-key", {"keys": keys})
 

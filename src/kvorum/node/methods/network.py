@@ -354,7 +354,7 @@ async def read(ctx: Context, p: InterfacePath) -> Row:
     for row in await _rows(ctx):
         if row["iface"] == p.iface:
             return row
-    raise ParameterError({"iface": f"node '{p.node}' has no interface '{p.iface}'"})
+    raise ParameterError({"iface": f"node '{p.node}' has no interface '{p.iface}': it does not exist"})
 
 
 @method("POST", "/nodes/{node}/network", permission=MODIFY, where=Where.NODE, protected=True)
@@ -381,7 +381,9 @@ async def update(ctx: Context, p: ChangedInterface) -> None:
         included = await asyncio.to_thread(sourced, files, old)
         refuse_sourced(included, p.iface)
         if p.iface not in old.names() and not any(row["iface"] == p.iface for row in await _kernel_rows(ctx)):
-            raise ParameterError({"iface": f"node '{p.node}' has no interface '{p.iface}'"})
+            raise ParameterError(
+                {"iface": f"node '{p.node}' has no interface '{p.iface}': it does not exist"}
+            )
         new = network_config.change(old, p.iface, p.settings(), p.delete)
         await _stage(ctx, old, new, included, p)
 

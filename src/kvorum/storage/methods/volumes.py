@@ -201,7 +201,7 @@ async def volume_attributes(ctx: Context, p: VolumePath) -> Row:
                 "protected": info.protected,
                 "verification": info.verification,
             }
-    raise StorageError(f"storage '{volume.storage}' has no volume '{volume}'")
+    raise StorageError(f"storage '{volume.storage}' has no volume '{volume}': it does not exist")
 
 
 @method("PUT", _VOLUME, permission=LoggedIn(), where=Where.NODE, protected=True)

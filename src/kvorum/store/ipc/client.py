@@ -193,7 +193,9 @@ class StoreClient(Store):
         # No revision has the number 0. The server would take it as a request for the list, without contents.
         revisions = await self._request_history(path, number, 1) if number else ()
         if not revisions:
-            raise KvorumError(f"the history of '{path}' has no revision {number} on this node")
+            raise KvorumError(
+                f"the history of '{path}' has no revision {number} on this node: it does not exist"
+            )
         return revisions[0]
 
     async def restore(self, path: str, number: int, *, who: str = "") -> int:
