@@ -60,6 +60,9 @@ READ_ONLY = {
     "/pools/{poolid}": {"members"},
 }
 """The fields of an answer that are no settings. As in Proxmox VE, a PUT refuses them."""
+SECRETS = {"password", "token", "secret"}
+ADDRESS = {"server", "port", "mode", "url"}
+"""The settings whose change needs the ``SECRETS`` again."""
 DERIVED = {"schedule": {"next-run"}, "cidr": {"address"}}
 """The fields that follow from a setting."""
 
@@ -97,7 +100,9 @@ async def check_changes(client: Client, kind: Kind) -> None:
     assert differences(before, await client.read(kind)) == set(), "after sending back the answer"
     for name, (first, second) in kind.settings.items():
         if second is not None:
-            await client.change(kind, {name: second})
+            assert secrets(client.cluster) == hidden, f"before the change of {name}"
+            again = {key: kind.identity[key] for key in SECRETS & kind.identity.keys() if name in ADDRESS}
+            await client.change(kind, {name: second, **again})
             after = await client.read(kind)
             changed = differences(before, after) - DERIVED.get(name, set())
             assert changed == ({name} if first != second else set()), f"after a change of {name}"
