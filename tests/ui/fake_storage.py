@@ -97,8 +97,8 @@ async def metadata(request: web.Request) -> web.Response:
 async def delete(request: web.Request) -> web.Response:
     world, volume = request.app[WORLD], request.match_info["volume"]
     remaining = [row for row in world.volumes if row["volid"] != volume]
-    node, storage = request.match_info["node"], request.match_info["storage"]
-    return data(world.begin(node, "imgdel", storage, [], lambda: setattr(world, "volumes", remaining)))
+    node = request.match_info["node"]
+    return data(world.begin(node, "imgdel", volume, [], lambda: setattr(world, "volumes", remaining)))
 
 
 def _store_file(request: web.Request, content: str, name: str, size: int) -> web.Response:

@@ -14,6 +14,7 @@ import fake_rights
 from aiohttp import web
 from fake_guests import Consoles, GuestDetails
 
+from kvorum.core.ids import Upid
 from kvorum.interface import plain
 
 PAGE = Path(__file__).parents[2] / "src" / "kvorum" / "server" / "page"
@@ -272,7 +273,7 @@ class World:
         self, node: str, kind: str, vmid: int | str, steps: list[str], on_done: Callable[[], None]
     ) -> str:
         start = int(time.time())
-        upid = f"UPID:{node}:00001234:{len(self.tasks):08X}:{start:08X}:{kind}:{vmid}:root@pam:"
+        upid = str(Upid(node, 0x1234, len(self.tasks), start, kind, str(vmid), "root@pam"))
         task = Task(upid, node, kind, str(vmid), start, steps)
         self.tasks.append(task)
         asyncio.get_running_loop().create_task(self._play(task, on_done))

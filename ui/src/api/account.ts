@@ -82,7 +82,8 @@ async function change<V extends Verb, Path extends string>(
   path: Known<Path, V>,
   parameters: Record<string, string | number | undefined> = {},
 ): Promise<Answer<Path, V>> {
-  const answer = await call<V, Path>(verb, path, parameters);
+  const answer = call<V, Path>(verb, path, parameters);
+  await answer;
   void liveData.invalidateQueries({ queryKey: [QUERY_KEY] });
   return answer;
 }

@@ -40,7 +40,8 @@ async function readDigest<Path extends string>(
 ): Promise<string | undefined> {
   if (path === undefined) return undefined;
   try {
-    return ((await call<"GET", Path>("GET", path)) as { digest?: string }).digest;
+    const answer: Promise<unknown> = call<"GET", Path>("GET", path);
+    return ((await answer) as { digest?: string }).digest;
   } catch {
     return undefined; // the save itself reports the error
   }

@@ -54,7 +54,8 @@ export async function callAndRefresh<V extends Verb, Path extends string>(
   path: Known<Path, V>,
   parameters: Parameters = {},
 ): Promise<Answer<Path, V>> {
-  const answer = await call<V, Path>(verb, path, parameters);
+  const answer = call<V, Path>(verb, path, parameters);
+  await answer;
   void refreshAll();
   return answer;
 }
@@ -173,7 +174,8 @@ export function useLive<Path extends string>(
     enabled: options?.enabled ?? true,
     queryFn: async () => {
       try {
-        return await call<"GET", Path>("GET", path);
+        const answer: Promise<unknown> = call<"GET", Path>("GET", path);
+        return await answer;
       } catch (error) {
         if (options && error instanceof ApiError && UNAVAILABLE_STATUSES.has(error.status))
           return options.missing;

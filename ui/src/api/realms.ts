@@ -53,7 +53,7 @@ export function syncNow(job: SyncJob, dryRun: boolean): Promise<string> {
   return call("POST", `${realmPath(job.realm ?? "")}/sync`, {
     scope,
     "remove-vanished": removeVanished,
-    "enable-new": enableNew === undefined ? undefined : Number(enableNew),
+    "enable-new": enableNew,
     "dry-run": dryRun ? 1 : 0,
   });
 }

@@ -137,7 +137,7 @@ export function printJob(form: JobForm, before?: JobForm): Parameters {
 
 /** Returns the vzdump options with which to run a job immediately. */
 export function printRun(job: BackupJob): Parameters {
-  const options = Object.entries(job).filter(
+  const options = Object.entries<unknown>(job).filter(
     ([key, value]) => value !== undefined && !JOB_ONLY_KEYS.has(key),
   );
   return Object.fromEntries(

@@ -30,10 +30,7 @@ export function lastResult(
 
 /** Returns whether a job includes a guest. */
 export function covers(job: BackupJob, { vmid, node, resource }: Guest): boolean {
-  const lists = (key: "vmid" | "exclude") =>
-    String(job[key] ?? "")
-      .split(/[\s,;]+/)
-      .includes(String(vmid));
+  const lists = (key: "vmid" | "exclude") => (job[key] ?? "").split(/[\s,;]+/).includes(String(vmid));
   if ((job.node ?? node) !== node) return false;
   if (job.pool !== undefined) return job.pool === resource.pool;
   return job.vmid === undefined ? !lists("exclude") : lists("vmid");

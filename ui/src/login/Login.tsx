@@ -106,7 +106,7 @@ export function Login({ reason }: { reason?: string | undefined }) {
                     <FormSelectOption
                       key={entry.realm}
                       value={entry.realm}
-                      label={entry.comment ?? entry.realm}
+                      label={entry.comment || entry.realm}
                     />
                   ))}
                 </FormSelect>
