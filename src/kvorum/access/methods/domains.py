@@ -143,7 +143,7 @@ async def create_realm(ctx: Context, p: NewRealm) -> None:
     await change(ctx.store, edit, who=ctx.identity.name, extra_operations=lambda: secret_operations)
 
 
-def _destination(entry: RealmEntry) -> dict[str, object]:
+def _destination(entry: RealmEntry) -> dict[str, str]:
     """Returns the settings that decide who can read a realm's secret, with their defaults."""
     options = entry.options
     mode = options.get("mode") or ("ldaps" if entry.flag("secure") else "ldap")
