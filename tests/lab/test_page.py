@@ -45,7 +45,7 @@ def admin(browser: Browser, pages: dict[str, str], session_cluster: Cluster) -> 
     page.goto(pages["n1"])
     page.locator("#password").fill("not it")
     page.keyboard.press("Enter")
-    expect(page.get_by_role("alert")).to_contain_text("authentication failure")
+    expect(page.get_by_role("alert")).to_contain_text("Authentication failed")
     page.locator("#password").fill(session_cluster.lab.password)
     page.keyboard.press("Enter")
     expect(page.locator("#main h1")).to_be_visible()

@@ -267,14 +267,25 @@ class Node(Peers):
                 psutil.Process(pid).kill()
 
     async def answer(
-        self, identity: Identity, verb: str, path: str, parameters: Parameters, timeout: float
+        self,
+        identity: Identity,
+        verb: str,
+        path: str,
+        parameters: Parameters,
+        timeout: float,
+        warnings: list[str] | None = None,
     ) -> Any:
-        """Run an API method on this node, and return its answer as a client would decode it."""
+        """Run an API method on this node, and return its answer as a client would decode it.
+
+        The answer's warnings are appended to ``warnings``.
+        """
 
         async def handle() -> object:
             match, pairs = self.daemon.router.match(verb, path), form_fields(parameters or {})
             self.daemon.caller.authorise(match, identity, pairs)
-            result = await self.daemon.caller.call(match, identity, pairs)
+            result, said = await self.daemon.caller.answer(match, identity, pairs)
+            if warnings is not None:
+                warnings.extend(said)
             return json.loads(to_json(plain(result.rows if isinstance(result, Page) else result)))
 
         if not (self.is_up and self.store.alive):
@@ -364,11 +375,15 @@ class ThreeNodes:
 
         The request goes to the node ``on``, or to the first node that is up. That node forwards it as usual.
         """
+        return await self.node_for(verb, path, on).answer(Identity(user), verb, path, parameters, DEADLINE_S)
+
+    def node_for(self, verb: str, path: str, on: str = "") -> Node:
+        """Returns the node that runs a request which arrives at ``on``, or at the first node that is up."""
         node = self[on] if on else next(node for node in self.nodes.values() if node.is_up)
         match = node.daemon.router.match(verb, path)
         if isinstance(match.target, Route) and match.target.method.where is Where.NODE:
             node = self.nodes.get(match.values["node"], node)
-        return await node.answer(Identity(user), verb, path, parameters, DEADLINE_S)
+        return node
 
     async def wait(self, upid: str) -> Task:
         """Wait until a task has ended, successfully or not."""

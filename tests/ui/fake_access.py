@@ -7,9 +7,10 @@ import secrets
 from urllib.parse import quote, unquote
 
 from aiohttp import web
-from fake_world import PASSWORD, WORLD, Json, World, data, refuse
+from fake_world import PASSWORD, WORLD, Json, World, answer_with, data, refuse
 
 from kvorum.access.webauthn import RelyingParty, creation_options, new_key, request_options, verify_assertion
+from kvorum.core.errors import AuthenticationError
 
 SITE = RelyingParty("localhost", "Kvorum")
 
@@ -23,7 +24,7 @@ async def ticket(request: web.Request) -> web.Response:
             "totp:123456",
             "recovery:aaaa-bbbb",
         ):
-            return refuse(401, "authentication failure")
+            return answer_with(AuthenticationError("authentication failure"))
         password = PASSWORD
     elif world.factors and password == PASSWORD:
         options = {"webauthn": request_options(SITE, world.keys)} if world.keys else {}
@@ -35,7 +36,7 @@ async def ticket(request: web.Request) -> web.Response:
         }
         return data({**challenge, "username": user})
     if world.expired or not (password == PASSWORD or password.startswith("PVE:")):
-        return refuse(401, "authentication failure")
+        return answer_with(AuthenticationError("authentication failure"))
     answer = {"ticket": f"PVE:{user}:5F000000::c2ln/+==", "CSRFPreventionToken": "5F000000:token"}
     return data({**answer, "username": user, "clustername": "home"})
 
@@ -144,5 +145,5 @@ async def remove_token(request: web.Request) -> web.Response:
 
 async def set_password(request: web.Request) -> web.Response:
     if (await request.post())["confirmation-password"] != PASSWORD:
-        return refuse(401, "authentication failure")
+        return answer_with(AuthenticationError("authentication failure"))
     return data(None)

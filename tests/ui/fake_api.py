@@ -25,7 +25,10 @@ import fake_rights
 import fake_storage
 import fake_vms
 from aiohttp import web
-from fake_world import CSP, PAGE, WORLD, Handler, Refused, Task, World, data, new_world, refuse
+from fake_world import CSP, PAGE, WORLD, Handler, Refused, Task, World, answer_with, data, new_world, refuse
+
+from kvorum.core.error_codes import ErrorCode
+from kvorum.core.errors import AuthenticationError
 
 
 @web.middleware
@@ -41,12 +44,24 @@ async def guard(request: web.Request, handler: Handler) -> web.StreamResponse:
             world.requests.append((request.method, request.path.removeprefix("/api2/json"), form))
         public = request.path in ("/api2/json/access/ticket", "/api2/json/access/domains")
         if world.joining and request.path != "/api2/json/access/domains":
-            return refuse(401, "permission denied - invalid PVE ticket")
+            return answer_with(
+                AuthenticationError("permission denied - invalid PVE ticket").because(
+                    ErrorCode.SESSION_EXPIRED
+                )
+            )
         if not public and (world.expired or not request.cookies.get("PVEAuthCookie", "").startswith("PVE")):
-            return refuse(401, "permission denied - invalid PVE ticket")
+            return answer_with(
+                AuthenticationError("permission denied - invalid PVE ticket").because(
+                    ErrorCode.SESSION_EXPIRED
+                )
+            )
         token = request.headers.get("CSRFPreventionToken")
         if not public and request.method != "GET" and token != "5F000000:token":
-            return refuse(401, "Permission denied - invalid csrf token")
+            return answer_with(
+                AuthenticationError("Permission denied - invalid csrf token").because(
+                    ErrorCode.SESSION_EXPIRED
+                )
+            )
         if reason := fake_rights.refusal(world.granted, request):
             return refuse(403, reason)
     try:

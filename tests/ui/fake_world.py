@@ -14,8 +14,10 @@ import fake_rights
 from aiohttp import web
 from fake_guests import Consoles, GuestDetails
 
+from kvorum.core.errors import KvorumError
 from kvorum.core.ids import Upid
 from kvorum.interface import plain
+from kvorum.server import replies
 
 PAGE = Path(__file__).parents[2] / "src" / "kvorum" / "server" / "page"
 PASSWORD = "kvorum"
@@ -326,6 +328,11 @@ class Refused(Exception):
 def data(value: Any) -> web.Response:
     """Returns an answer. As in the real API, booleans become 0 and 1, and ``None`` is left out."""
     return web.json_response({"data": plain(value)})
+
+
+def answer_with(error: KvorumError) -> web.Response:
+    """Returns the real server's answer for an error, which has the error's code."""
+    return replies.failure(error, "json")
 
 
 def refuse(status: int, reason: str, **errors: str) -> web.Response:

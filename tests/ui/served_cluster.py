@@ -19,6 +19,7 @@ from aiohttp import web
 from three_nodes import DEADLINE_S, ThreeNodes, running_cluster
 
 from kvorum.core.errors import KvorumError
+from kvorum.interface import Identity
 from kvorum.server import replies
 from kvorum.server.page import BuiltPage
 
@@ -58,7 +59,10 @@ def _application(nodes: ThreeNodes) -> web.Application:
         if path.endswith("/ha/enable"):  # it would reach the test machine's systemd
             return replies.failure(KvorumError("HA already runs on all nodes."), "json")
         try:
-            return replies.reply({"data": await nodes.call(request.method, path, parameters)})
+            warnings: list[str] = []
+            node, root = nodes.node_for(request.method, path), Identity("root@pam")
+            answer = await node.answer(root, request.method, path, parameters, DEADLINE_S, warnings)
+            return replies.reply({"data": answer} | ({"warnings": warnings} if warnings else {}))
         except KvorumError as error:
             return replies.failure(error, "json")
 

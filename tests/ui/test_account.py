@@ -38,7 +38,7 @@ class TestLogin:
         code = page.get_by_label("One-time password")
         code.fill("000000")
         page.get_by_role("button", name="Log in").first.click()
-        expect(page.get_by_role("alert")).to_contain_text("authentication failure")
+        expect(page.get_by_role("alert")).to_contain_text("Authentication failed")
         expect(code).to_have_value("")
         code.fill("123456")
         page.keyboard.press("Enter")
@@ -180,7 +180,7 @@ class TestPassword:
         expect(change).to_be_disabled()
         dialog.get_by_label("Repeat the new password").fill("long enough")
         change.click()
-        expect(dialog.get_by_role("alert")).to_contain_text("authentication failure")
+        expect(dialog.get_by_role("alert")).to_contain_text("Authentication failed")
 
     def test_roots_password_is_managed_by_linux(self, page: Page) -> None:
         dialog = open_account(page)

@@ -10,7 +10,8 @@ from typing import Any
 import pytest
 from playwright.sync_api import Locator, Page, expect
 
-from kvorum.cluster.admission import HostFacts, join_refusals
+from kvorum.cluster.admission import HostFacts, guests_cause, join_refusals
+from kvorum.core.error_codes import ErrorCode
 
 FINGERPRINT = ":".join(["A1"] * 32)
 INFORMATION = base64.b64encode(
@@ -248,17 +249,32 @@ class TestJoin:
         assert changes(server)[0][2]["keep-guests"] == "1"
 
     def test_a_refusal_names_the_check_box_and_no_option_of_a_command(self, standalone: Page) -> None:
-        (refusal,) = join_refusals(
-            HostFacts("pve", ("10.0.0.9",), False, False, False, guests=("VM 100",)), {}
-        )
-        standalone.route(
-            "**/cluster/config/join", lambda route: route.fulfill(status=500, json={"message": refusal})
-        )
+        facts = HostFacts("pve", ("10.0.0.9",), False, False, False, guests=("VM 100",))
+        (refusal,) = join_refusals(facts, {})
+        body = {"message": refusal, "cause": guests_cause(facts, keep_guests=False)}
+        standalone.route("**/cluster/config/join", lambda route: route.fulfill(status=500, json=body))
         dialog = press(standalone, "Join Cluster")
         dialog.get_by_label("Join Information or token").fill(INFORMATION)
         dialog.get_by_label("Password", exact=True).fill("secret")
         submit(dialog, "Join “home”")
         expect(dialog.get_by_role("alert")).to_contain_text("This node has VMs: VM 100. Select “Keep")
+
+    def test_guests_whose_ids_are_taken_can_get_free_ones(self, page: Page, server: Any) -> None:
+        server.world.clustered = False
+        page.reload()
+        open_tab(page)
+        body = {"message": "use --renumber", "cause": ErrorCode.JOIN_IDS_TAKEN.cause()}
+        page.route("**/cluster/config/join", lambda route: route.fulfill(status=500, json=body), times=1)
+        dialog = press(page, "Join Cluster")
+        dialog.get_by_label("Join Information or token").fill(INFORMATION)
+        dialog.get_by_label("Password", exact=True).fill("secret")
+        dialog.get_by_label("Keep this node's VMs and storages").check()
+        submit(dialog, "Join “home”")
+        expect(dialog.get_by_role("alert")).to_contain_text("Select “Give these VMs free ids”")
+        dialog.get_by_label("Give these VMs free ids").check()
+        submit(dialog, "Join “home”")
+        expect(dialog).to_contain_text("The node has joined the cluster.")
+        assert changes(server)[0][2]["renumber"] == "1"
 
     def test_the_session_outlives_the_change_of_keys(self, standalone: Page, server: Any) -> None:
         server.world.hold_at = 2

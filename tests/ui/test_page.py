@@ -33,7 +33,7 @@ class TestLogin:
         page = open_page()
         page.locator("#password").fill("wrong")
         page.get_by_role("button", name=LOGIN).click()
-        expect(page.get_by_role("alert")).to_contain_text("authentication failure")
+        expect(page.get_by_role("alert")).to_contain_text("Authentication failed")
         expect(page.locator("#password")).to_have_value("")
         page.locator("#password").fill("kvorum")
         page.get_by_role("button", name=LOGIN).click()

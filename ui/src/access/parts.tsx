@@ -1,8 +1,9 @@
 /** What the views of users and tokens share. */
 
-import { Alert, Spinner } from "@patternfly/react-core";
+import { Spinner } from "@patternfly/react-core";
 import { useGrantedTo } from "../api/access";
 import { useSession } from "../api/session";
+import { ReadFailure } from "../errors/Failure";
 import { useAdminText } from "../i18n/admin";
 import { useLanguage } from "../i18n/text";
 import { Dialog } from "../shell/Dialog";
@@ -34,7 +35,7 @@ export function EffectiveDialog({ id, onClose }: { id: string; onClose: () => vo
     .sort();
   return (
     <Dialog title={a.effectiveOf(id)} attempt={IDLE} large onClose={onClose}>
-      {error && <Alert isInline variant="warning" title={error.message} />}
+      {error && <ReadFailure error={error} />}
       {isPending && <Spinner aria-label={a.effective} />}
       {data && (facts.length > 0 ? <Facts facts={facts} /> : <p>{a.noRights(id)}</p>)}
     </Dialog>

@@ -1,28 +1,63 @@
 /** Sends one request to the API, and converts its answer or its error. */
 
-import { words } from "../i18n/current";
+import { loadSentences } from "../errors/sentences";
+import { currentLanguage, words } from "../i18n/current";
 import type { Answer, AnswerBody, Known, Verb } from "./answers";
+import { noteAnswer } from "./warnings";
 
-/**
- * A refused or failed request. `message` is the error text for the user.
- * `status` is 0 if there was no answer.
- */
-export class ApiError extends Error {
+/** The stable code of an error, with its names and numbers. docs/api/errors.md lists the codes. */
+export interface Cause {
+  code: string;
+  values: Readonly<Record<string, string | number>>;
+}
+
+/** An error as the page shows it. Every `Error` is one. */
+export interface Explained {
+  /** The text for the user. */
+  message: string;
+  /** The cause that selects the error's button and link. */
+  coded?: Cause | undefined;
+  /** The node to which the request went, if its path names one. */
+  node?: string | undefined;
+  /** The server's own words, if `message` replaces them. */
+  details?: string | undefined;
+}
+
+interface Refusal extends Explained {
+  /** The errors of individual parameters. */
+  fields?: Readonly<Record<string, string>>;
+}
+
+/** A refused or failed request. `status` is 0 if there was no answer. */
+export class ApiError extends Error implements Explained {
+  readonly fields: Readonly<Record<string, string>>;
+  /** The error message without the errors of individual parameters. Those are in `fields`. */
+  readonly head: string;
+  readonly coded: Cause | undefined;
+  readonly node: string | undefined;
+  readonly details: string | undefined;
+
   constructor(
     readonly status: number,
-    message: string,
-    readonly fields: Readonly<Record<string, string>> = {},
-    /** The error message without the errors of individual parameters. Those are in `fields`. */
-    readonly head: string = message,
+    { message, fields = {}, coded, node, details }: Refusal,
   ) {
-    super(message);
+    super(withFields(message, fields));
     this.name = "ApiError";
+    this.fields = fields;
+    this.head = message;
+    this.coded = coded;
+    this.node = node;
+    this.details = details;
   }
 }
 
+/** Returns a message, followed by one line for each invalid parameter. */
+export const withFields = (message: string, fields: Readonly<Record<string, string>>): string =>
+  [message, ...Object.entries(fields).map(([name, text]) => `${name}: ${text.trim()}`)].join("\n");
+
 /** Returns whether a save was refused because somebody else had changed the same file. */
 export const isEdited = (error: unknown): boolean =>
-  error instanceof ApiError && error.message === words().errors.edited;
+  error instanceof ApiError && error.coded?.code === "edited";
 
 /** Returns whether a request got no answer from the server that serves this page. */
 export const isUnanswered = (error: unknown): boolean => error instanceof ApiError && error.status === 0;
@@ -42,7 +77,7 @@ const SENDS_PASSWORD =
   /^\/(access\/(ticket|password|tfa\/)|cluster\/config\/join$|kvorum\/cluster\/qdevice$)/;
 /** The status codes with which a proxy or a node reports that it could not reach the next server. */
 const UNREACHABLE_STATUSES = new Set([502, 504, 595, 596]);
-/** The server's error message when a save carries an outdated digest of the file. */
+/** How a node with Kvorum 0.2, which sends no codes, refuses a save with an outdated digest. */
 const OUTDATED_DIGEST = /detected modified configuration/;
 /**
  * How long to wait for an answer.
@@ -116,33 +151,34 @@ export function csrfHeaders(): Readonly<Record<string, string>> {
  * Parses the answer to a request that was sent without `call`.
  * Returns its data, or the error message as `failure`.
  */
-export function parseAnswer(
+export async function parseAnswer(
   status: number,
   reason: string,
   text: string,
-): { data?: unknown; failure?: string } {
+): Promise<{ data?: unknown; failure?: string }> {
   let body: Body = {};
   try {
     body = (JSON.parse(text) as Body | null) ?? {};
   } catch {
     // The body is not JSON. It may be a proxy's error page, which has no message for the user.
   }
-  if (status >= 200 && status < 300) return { data: body.data };
-  const response = { status, statusText: reason } as Response;
-  return { failure: translateError(status, mainMessage(response, body), "") ?? fullMessage(response, body) };
+  if (status < 200 || status >= 300) return { failure: (await errorOf(status, reason, body, "")).message };
+  noteAnswer(body);
+  return { data: body.data };
 }
 
 async function exchange(verb: Verb, path: string, parameters: Parameters): Promise<Body> {
   const response = await send(verb, path, encode(parameters));
   const body = await readBody(response);
-  return response.ok ? body : throwApiError(response, path, body);
+  if (!response.ok) return throwApiError(response, path, body);
+  if (verb !== "GET") noteAnswer(body);
+  return body;
 }
 
-function throwApiError(response: Response, path: string, body: Body): never {
-  const translated = translateError(response.status, mainMessage(response, body), path);
-  const message = translated ?? fullMessage(response, body);
-  if (response.status === 401 && !SENDS_PASSWORD.test(path)) onUnauthorized(message);
-  throw new ApiError(response.status, message, body.errors ?? {}, translated ?? mainMessage(response, body));
+async function throwApiError(response: Response, path: string, body: Body): Promise<never> {
+  const error = await errorOf(response.status, response.statusText, body, path);
+  if (response.status === 401 && !SENDS_PASSWORD.test(path)) onUnauthorized(error.message);
+  throw error;
 }
 
 async function send(verb: Verb, path: string, form: URLSearchParams, format = "json"): Promise<Response> {
@@ -161,7 +197,7 @@ async function send(verb: Verb, path: string, form: URLSearchParams, format = "j
     return await fetch(`/api2/${format}${path}${queryString}`, request);
   } catch {
     // The browser's own message, "Failed to fetch", adds nothing.
-    throw new ApiError(0, words().errors.silent);
+    throw new ApiError(0, { message: words().errors.silent });
   }
 }
 
@@ -180,6 +216,9 @@ export interface Body {
   data?: unknown;
   message?: string;
   errors?: Record<string, string>;
+  cause?: Cause;
+  causes?: Record<string, Cause>;
+  warnings?: readonly string[];
 }
 
 async function readBody(response: Response): Promise<Body> {
@@ -191,40 +230,24 @@ async function readBody(response: Response): Promise<Body> {
   }
 }
 
-/**
- * Returns the page's translated message for a known error.
- * Returns undefined if the server's message should be shown.
- */
-export function translateError(status: number, head: string, path: string): string | undefined {
-  const { errors } = words();
-  if (status === 401 && /invalid (PVE ticket|csrf token)|^no ticket/i.test(head)) return errors.expired;
-  if (OUTDATED_DIGEST.test(head)) return errors.edited;
-  const known = translateRefusal(head);
-  if (known !== undefined) return known;
-  if (!UNREACHABLE_STATUSES.has(status)) return undefined;
-  const node = /^\/nodes\/([^/]+)/.exec(path)?.[1];
-  return node === undefined ? errors.silent : errors.silentNode(decodeURIComponent(node));
+/** Converts an answer to an error, with the page's sentences in place of all texts whose code it knows. */
+async function errorOf(status: number, reason: string, body: Body, path: string): Promise<ApiError> {
+  const said = [body.message?.trim(), reason].find(Boolean) ?? `HTTP ${status}`;
+  const { errors = {}, causes = {} } = body;
+  const cause = body.cause ?? (OUTDATED_DIGEST.test(said) ? { code: "edited", values: {} } : undefined);
+  const sentenceFor = cause && (await loadSentences());
+  const say = (coded: Cause | undefined) => coded && sentenceFor?.(coded, currentLanguage());
+  const segment = /^(?:\/kvorum)?\/nodes\/([^/]+)/.exec(path)?.[1];
+  const node = segment === undefined ? undefined : decodeURIComponent(segment);
+  const message = say(cause) ?? (UNREACHABLE_STATUSES.has(status) ? silence(node) : said);
+  const fields = Object.fromEntries(
+    Object.entries(errors).map(([name, text]) => [name, say(causes[name]) ?? text]),
+  );
+  const original = withFields(said, errors);
+  const details = original === withFields(message, fields) ? undefined : original;
+  return new ApiError(status, { message, fields, coded: Object.values(causes)[0] ?? cause, node, details });
 }
 
-/** Replaces the refusals that name a command's option with sentences that name the page's control. */
-function translateRefusal(head: string): string | undefined {
-  const { errors } = words();
-  const guests = /contains virtual guests, whose ids may exist in the cluster: ([^;]+);/.exec(head)?.[1];
-  if (guests !== undefined) return errors.joinWithGuests(guests);
-  const running = /VM ([\d, ]+) is running\. Shut it down before you join/.exec(head)?.[1];
-  return running === undefined ? undefined : errors.joinWhileRunning(running);
-}
-
-/**
- * Returns the server's error message (or the HTTP reason phrase), followed by one line for each invalid
- * parameter.
- */
-function fullMessage(response: Response, body: Body): string {
-  const fields = Object.entries(body.errors ?? {}).map(([name, text]) => `${name}: ${text.trim()}`);
-  return [mainMessage(response, body), ...fields].join("\n");
-}
-
-function mainMessage(response: Response, body: Body): string {
-  const message = body.message?.trim();
-  return message ? message : response.statusText || `HTTP ${response.status}`;
+function silence(node: string | undefined): string {
+  return node === undefined ? words().errors.silent : words().errors.silentNode(node);
 }

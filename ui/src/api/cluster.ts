@@ -43,14 +43,16 @@ export interface JoinOptions {
   password: string | undefined;
   token: string | undefined;
   keepGuests: boolean;
+  renumber: boolean;
   links: Parameters;
 }
 
-export const joinCluster = ({ keepGuests, links, ...target }: JoinOptions): Promise<string> =>
+export const joinCluster = ({ keepGuests, renumber, links, ...target }: JoinOptions): Promise<string> =>
   callAndRefresh("POST", "/cluster/config/join", {
     ...target,
     ...links,
     "keep-guests": keepGuests ? 1 : undefined,
+    renumber: keepGuests && renumber ? 1 : undefined,
   });
 
 /** Returns the fingerprint of a host's certificate, for the user to compare. */

@@ -181,3 +181,8 @@ export async function describeSnapshot(
 function snapshotPath(node: string, vmid: number, name: string) {
   return `${guestPath(node, vmid)}/snapshot/${encodeURIComponent(name)}` as const;
 }
+
+/** Removes a guest's lock. The server refuses while an operation is working on the guest. */
+export async function unlockGuest(node: string, vmid: number): Promise<void> {
+  await callAndRefresh("POST", `/kvorum${guestPath(node, vmid)}/unlock`);
+}

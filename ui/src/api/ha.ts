@@ -110,6 +110,12 @@ function refreshAfterReport(): void {
 /** Roughly how long the HA services need for their next report, which no event announces. */
 const REPORT_MS = 3_000;
 
+/** Arms HA again after it was disarmed. */
+export async function armHa(): Promise<void> {
+  await callAndRefresh("POST", "/cluster/ha/status/arm-ha");
+  refreshAfterReport();
+}
+
 /** Begins or ends a node's maintenance, during which HA keeps its guests on other nodes. */
 export async function setMaintenance(node: string, enable: boolean): Promise<void> {
   await callAndRefresh("POST", "/kvorum/cluster/ha/maintenance", { node, enable: enable ? 1 : 0 });

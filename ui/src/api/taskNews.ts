@@ -1,5 +1,6 @@
 /** Collects a task's log, progress and result from its event stream or from polled answers. Pure. */
 
+import type { Cause } from "./client";
 import type { Events } from "./answers";
 import type { ServerEvent } from "./sse";
 import type { LogLine, TaskStatus } from "./types";
@@ -13,6 +14,8 @@ export interface TaskReport {
   doing: string | undefined;
   /** The exit status; undefined while the task is running. */
   exit: string | undefined;
+  /** The code of a failed task's error. */
+  cause?: Cause | undefined;
 }
 
 export const EMPTY_REPORT: TaskReport = { lines: [], progress: undefined, doing: undefined, exit: undefined };
@@ -25,7 +28,7 @@ export function withLines(report: TaskReport, lines: LogLine[]): TaskReport {
 
 /** Returns `report` updated from the task's status. */
 export function withStatus(report: TaskReport, status: TaskStatus): TaskReport {
-  if (status.status === "stopped") return withExit(report, status.exitstatus);
+  if (status.status === "stopped") return withExit(report, status);
   return { ...report, progress: status.progress ?? report.progress, doing: status.doing ?? report.doing };
 }
 
@@ -37,13 +40,13 @@ export function withEvents(report: TaskReport, events: readonly ServerEvent[]): 
     const data = parseObject(event.data);
     if (event.name === "log") lines.push(data as Events["log"]);
     else if (event.name === "progress") updated = { ...updated, ...(data as Events["progress"]) };
-    else if (event.name === "end") updated = withExit(updated, (data as Partial<Events["end"]>).exitstatus);
+    else if (event.name === "end") updated = withExit(updated, data);
   }
   return withLines(updated, lines);
 }
 
-function withExit(report: TaskReport, exit: string | undefined): TaskReport {
-  return { ...report, progress: undefined, doing: undefined, exit: exit ?? "" };
+function withExit(report: TaskReport, end: { exitstatus?: string; cause?: Cause }): TaskReport {
+  return { ...report, progress: undefined, doing: undefined, exit: end.exitstatus ?? "", cause: end.cause };
 }
 
 function parseObject(data: string): Record<string, unknown> {

@@ -61,8 +61,8 @@ export function beginUpload(
   request.upload.onprogress = ({ loaded, total }) =>
     updateUpload(id, { share: total > 0 ? loaded / total : 0 });
   request.onerror = () => fail(words().errors.silent);
-  request.onload = () => {
-    const answer = parseAnswer(request.status, request.statusText, request.responseText);
+  request.onload = async () => {
+    const answer = await parseAnswer(request.status, request.statusText, request.responseText);
     if (answer.failure !== undefined) {
       fail(answer.failure);
       return;

@@ -1,7 +1,7 @@
 /** A guest's backups, with buttons to create, restore, protect, test and delete them. */
 
 import { useState } from "react";
-import { Alert, Button } from "@patternfly/react-core";
+import { Button } from "@patternfly/react-core";
 import {
   backUp,
   protect,
@@ -19,7 +19,7 @@ import { useLanguage, useText } from "../i18n/text";
 import { bytes, dateAndTime } from "../i18n/units";
 import { Dialog } from "../shell/Dialog";
 import { CheckField, plain, SelectField } from "../shell/fields";
-import { Field, useAttempt } from "../shell/form";
+import { Failure, Field, useAttempt } from "../shell/form";
 import { Act, Panel } from "../shell/parts";
 import { SortedTable } from "../shell/SortedTable";
 import { wide } from "../shell/Table";
@@ -65,7 +65,7 @@ export default function BackupTab({ guest, nodes, refusal }: Props) {
       title={t.tab.backup}
       aside={<Act name={t.backup.make} refused={refused} onClick={() => setDialog({ action: "make" })} />}
     >
-      {failure && <Alert isInline variant="danger" title={failure} />}
+      <Failure text={failure} />
       {backups.data !== undefined && rows.length === 0 && (hidden || unreachable.length === 0) && (
         <p className="kv-quiet">{hidden ? t.backup.hidden : t.backup.none}</p>
       )}

@@ -8,7 +8,7 @@ import { useRights } from "../api/rights";
 import { useLanguage, useText } from "../i18n/text";
 import { dateAndTime } from "../i18n/units";
 import { Dialog } from "../shell/Dialog";
-import { useAttempt } from "../shell/form";
+import { Failure, useAttempt } from "../shell/form";
 import { Act, Panel } from "../shell/parts";
 import { hrefOf } from "../shell/route";
 import { Table, wide } from "../shell/Table";
@@ -55,7 +55,7 @@ export function JobsTab({ cluster }: { cluster: Cluster }) {
           <Act name={texts.add} primary refused={refused} onClick={() => setDialog({ action: "add" })} />
         }
       >
-        {failure && <Alert isInline variant="danger" title={failure} />}
+        <Failure text={failure} />
         {jobs.data.length === 0 && <p className="kv-quiet">{texts.none}</p>}
         {jobs.data.length > 0 && (
           <Table

@@ -74,6 +74,7 @@ function JoinForm({ node, guestCount, onStarted, onClose }: FormProps) {
   const [manual, setManual] = useState({ address: "", fingerprint: "" });
   const [password, setPassword] = useState("");
   const [keepGuests, setKeepGuests] = useState(false);
+  const [renumber, setRenumber] = useState(false);
   const [editedLinks, setEditedLinks] = useState<Link[]>();
   const { errors, attempt, ...state } = useAttempt(
     "hostname",
@@ -103,6 +104,7 @@ function JoinForm({ node, guestCount, onStarted, onClose }: FormProps) {
         fingerprint,
         ...secret,
         keepGuests,
+        renumber,
         links: linkParameters(links),
       });
       onStarted(upid, cluster);
@@ -179,6 +181,14 @@ function JoinForm({ node, guestCount, onStarted, onClose }: FormProps) {
             isChecked={keepGuests}
             onChange={(_, checked) => setKeepGuests(checked)}
           />
+          {keepGuests && (renumber || state.failure?.coded?.code === "join-ids-taken") && (
+            <Checkbox
+              id="renumber"
+              label={t.join.renumber}
+              isChecked={renumber}
+              onChange={(_, checked) => setRenumber(checked)}
+            />
+          )}
         </Alert>
       )}
       <p className="kv-quiet">{t.join.replaced}</p>
@@ -240,7 +250,7 @@ function ManualFields({ peer, errors, onChange }: ManualFieldsProps) {
           value={peer.fingerprint}
           onChange={(fingerprint) => onChange({ ...peer, fingerprint: fingerprint.trim() })}
           hint={t.join.compare}
-          error={errors.fingerprint ?? request.failure}
+          error={errors.fingerprint ?? request.failure?.message}
         />
         <Button
           variant="secondary"

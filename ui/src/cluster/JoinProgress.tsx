@@ -7,6 +7,7 @@ import { useEffect } from "react";
 import { Alert, Spinner } from "@patternfly/react-core";
 import { useTaskReport } from "../api/taskStream";
 import { refreshAll } from "../api/live";
+import { useSentence } from "../errors/sentences";
 import { useText } from "../i18n/text";
 import { Lines } from "../tasks/Lines";
 import { endState, outcomeIn } from "../tasks/model";
@@ -14,7 +15,8 @@ import { Certificate } from "./Certificate";
 
 export function JoinProgress({ node, upid }: { node: string; upid: string }) {
   const t = useText();
-  const { lines, exit } = useTaskReport(node, upid);
+  const { lines, exit, cause } = useTaskReport(node, upid);
+  const sentence = useSentence(cause);
   const outcome = exit ?? outcomeIn(lines);
   const state = outcome === undefined ? "running" : endState(outcome);
   const joined = state === "ok" || state === "warnings";
@@ -40,7 +42,7 @@ export function JoinProgress({ node, upid }: { node: string; upid: string }) {
         />
       ) : (
         <Alert isInline variant="danger" role="alert" title={t.join.failed}>
-          {outcome}
+          {sentence ?? outcome}
         </Alert>
       )}
       <Lines lines={lines} label={t.join.log} />

@@ -9,6 +9,7 @@ import { createContext, useContext, useState, type ReactNode } from "react";
 import { Alert, AlertActionCloseButton } from "@patternfly/react-core";
 import { power, type PowerAction } from "../api/actions";
 import { isUnanswered } from "../api/client";
+import { ErrorHelp } from "../errors/Failure";
 import { useText } from "../i18n/text";
 import { laterDialog } from "../shell/later";
 import { useTaskFocus } from "../tasks/focus";
@@ -17,6 +18,7 @@ import { needsConfirmation, runsAtOnce, type GuestAction, type ImmediateAction }
 import { ConfirmPower } from "./ConfirmPower";
 
 export interface GuestActions {
+  cluster: Cluster;
   /** Handles a click on an action: runs the action, or opens its confirmation or dialog. */
   begin: (guest: Guest, action: GuestAction) => void;
   /** An alert with the error of the last power action, if that action failed. */
@@ -56,7 +58,7 @@ export function GuestActionsProvider({ cluster, children }: { cluster: Cluster; 
 
   const failureAlert = failure && <FailureAlert failure={failure} onClose={() => setFailure(undefined)} />;
   return (
-    <Context value={{ begin, failureAlert }}>
+    <Context value={{ cluster, begin, failureAlert }}>
       {children}
       {dialog && (
         <ActionDialog
@@ -92,6 +94,7 @@ function FailureAlert({ failure, onClose }: { failure: Failure; onClose: () => v
       actionClose={<AlertActionCloseButton onClose={onClose} />}
     >
       {unanswered ? t.errors.unansweredText : error.message}
+      <ErrorHelp error={error} />
     </Alert>
   );
 }

@@ -8,6 +8,7 @@ import { useGuestConfig, useGuestStatus, type Live } from "../api/live";
 import { guestPath } from "../api/paths";
 import { useRights } from "../api/rights";
 import type { GuestConfig, GuestStatus } from "../api/types";
+import { ReadFailure } from "../errors/Failure";
 import { Failures } from "../ha/Failures";
 import { stateLabel } from "../ha/model";
 import { Graphs } from "../graphs/Graphs";
@@ -103,7 +104,7 @@ export function GuestView({ guest: listedGuest, cluster, tab = "summary" }: Prop
         <a href={hrefOf({ view: "node", node: guest.node })}>{t.guest.onNode(guest.node)}</a>
         <ActionButtons guest={guest} cluster={cluster} />
       </header>
-      {status.error && reachable && <Alert isInline variant="warning" title={status.error.message} />}
+      {status.error && reachable && <ReadFailure error={status.error} />}
       {!reachable && guest.state !== "template" && !HA_RECOVERS.has(guest.resource.hastate ?? "") && (
         <Recovery guest={guest} cluster={cluster} />
       )}

@@ -31,7 +31,7 @@ export function LocalCds({ guest, check }: { guest: Guest; check: MigrationCheck
         />
       }
     >
-      {failure}
+      {failure?.message}
     </Alert>
   ));
 }

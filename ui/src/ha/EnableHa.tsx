@@ -30,7 +30,7 @@ export function EnableHa({ ha }: { ha: HaStatus }) {
       </p>
       {failure !== undefined && (
         <p className="kv-spaced kv-notes" role="alert">
-          {`${failure}\n${t.ha.enable} `}
+          {`${failure.message}\n${t.ha.enable} `}
           <code>{ENABLE_COMMAND}</code>
         </p>
       )}

@@ -1,7 +1,7 @@
 /** Lists the HA rules as sentences, with dialogs to add, change and remove them. */
 
 import { useState } from "react";
-import { Alert, FormGroup } from "@patternfly/react-core";
+import { FormGroup } from "@patternfly/react-core";
 import { useDigest } from "../api/digest";
 import {
   addRule,
@@ -12,6 +12,7 @@ import {
   useHaRules,
   type HaRule,
 } from "../api/ha";
+import { ReadFailure } from "../errors/Failure";
 import { useText } from "../i18n/text";
 import { Dialog } from "../shell/Dialog";
 import { CheckField, SelectField } from "../shell/fields";
@@ -56,7 +57,7 @@ export function Rules({ cluster, refused }: { cluster: Cluster; refused: string 
         />
       }
     >
-      {error && <Alert isInline variant="warning" title={error.message} />}
+      {error && <ReadFailure error={error} />}
       {rules.data?.length === 0 && <p className="kv-quiet">{t.ha.noRules}</p>}
       {rules.data && rules.data.length > 0 && (
         <Table columns={[t.column.name, t.ha.rule]}>

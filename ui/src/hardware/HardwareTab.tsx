@@ -3,6 +3,7 @@
 import { useState } from "react";
 import { Alert, Button, DropdownItem } from "@patternfly/react-core";
 import { setOptions, usePending, type PendingRow } from "../api/guest";
+import { Failure } from "../errors/Failure";
 import { rightFor, type Refusal } from "../guest/refusal";
 import { useText } from "../i18n/text";
 import { Settings } from "../options/Settings";
@@ -39,7 +40,7 @@ export default function HardwareTab({ guest, refusal }: { guest: Guest; refusal:
   const [request, setRequest] = useState<DeviceRequest>();
   const [specialKind, setSpecialKind] = useState<SpecialKind>();
   const [move, setMove] = useState<{ disk: string; toGuest: boolean }>();
-  const [failure, setFailure] = useState<string>();
+  const [failure, setFailure] = useState<Error>();
   if (pending.data === undefined)
     return pending.error && <Alert isInline variant="warning" title={pending.error.message} />;
   const rows: PendingRow[] = pending.data;
@@ -53,7 +54,7 @@ export default function HardwareTab({ guest, refusal }: { guest: Guest; refusal:
         digest: nextSettingsOf(rows).digest,
       });
     } catch (error) {
-      setFailure((error as Error).message);
+      setFailure(error as Error);
     }
   };
   const usedKeys = usedKeysOf(rows);
@@ -76,7 +77,7 @@ export default function HardwareTab({ guest, refusal }: { guest: Guest; refusal:
         )
       }
     >
-      {failure && <Alert className="kv-failure" isInline variant="danger" role="alert" title={failure} />}
+      <Failure text={failure} />
       {devices.some(hasPendingChanges) && (
         <Alert isInline isPlain variant="info" title={t.hardware.waiting} />
       )}

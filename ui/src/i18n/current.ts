@@ -3,12 +3,17 @@
  */
 
 import { en, type Dictionary } from "./en";
+import type { Language } from "./text";
 
 let dictionary: Dictionary = en;
+let language: Language = "en";
 
-export function setWords(next: Dictionary): void {
+export function setWords(next: Dictionary, nextLanguage: Language): void {
   dictionary = next;
+  language = nextLanguage;
 }
+
+export const currentLanguage = (): Language => language;
 
 export function words(): Dictionary {
   return dictionary;

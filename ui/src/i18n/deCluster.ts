@@ -86,6 +86,7 @@ export const deCluster: Shape<typeof enCluster> = {
       count === 1 ? "Auf diesem Knoten gibt es 1 VM" : `Auf diesem Knoten gibt es ${count} VMs`,
     guestsText:
       "Sie können sie behalten, wenn sie heruntergefahren sind und der Cluster ihre IDs nicht verwendet.",
+    renumber: "Diesen VMs freie IDs geben",
     keepGuests: "VMs und Storages dieses Knotens behalten",
     replaced:
       "Der Knoten übernimmt Benutzer, Storages und Einstellungen des Clusters und behält eine Kopie der eigenen. Sie bleiben angemeldet. Die Seite behält ihr Zertifikat, bis Sie das des Clusters übernehmen.",

@@ -23,7 +23,8 @@ export const deProblems: Shape<typeof enProblems> = {
       "Kein Knoten verwendet den Storage mehr, und VMs mit Festplatten darauf starten nicht. Die Daten bleiben. Unter Storage aktivieren Sie ihn wieder.",
     haOff: "Aktivieren Sie HA unter Rechenzentrum → HA.",
     disarmed: "HA ist deaktiviert (disarmed). Fällt ein Knoten aus, werden seine VMs nicht neu gestartet.",
-    arm: "Führen Sie nach Ihren Arbeiten „ha-manager crm-command arm-ha“ aus.",
+    arm: "Aktivieren Sie HA wieder, wenn Ihre Arbeiten beendet sind.",
+    armHa: "HA wieder aktivieren",
     haError: (name) => `HA hat ${name} nach einem Fehler aufgegeben.`,
     haErrorRemedy:
       "Suchen Sie die Ursache in den Tasks der VM. Fordern Sie dann „deaktiviert“ an, danach „gestartet“.",

@@ -17,16 +17,12 @@ export const deTrouble: Shape<typeof enTrouble> = {
   errors: {
     silent: "Der Server antwortet nicht.",
     silentNode: (node) => `Knoten ${node} antwortet nicht.`,
-    joinWithGuests: (vms) =>
-      `Dieser Knoten hat VMs: ${vms}. Wählen Sie „VMs und Storages dieses Knotens behalten“, um sie mitzunehmen.`,
-    joinWhileRunning: (vms) =>
-      `VM ${vms} läuft. Fahren Sie vor dem Beitritt alle VMs dieses Knotens herunter.`,
+    details: "Details",
+    warnings: "Ihre Änderung wurde ausgeführt. Bitte beachten Sie:",
     expired: "Ihre Sitzung ist abgelaufen. Melden Sie sich neu an.",
     unanswered: (what) => `${what}: keine Antwort`,
     unansweredText:
       "Es ist nicht bekannt, ob es ausgeführt wurde. Prüfen Sie die Tasks, bevor Sie es erneut versuchen.",
-    edited:
-      "Jemand anderes hat diese Einstellungen inzwischen geändert, daher wurde nichts gespeichert. Prüfen Sie sie, und speichern Sie dann erneut.",
     unread: {
       whole: "Geben Sie eine ganze Zahl ein, etwa 4.",
       number: "Geben Sie eine Zahl ein, etwa 1,5.",

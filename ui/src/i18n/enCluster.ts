@@ -89,6 +89,7 @@ export const enCluster = {
     guests: (count: number) =>
       count === 1 ? "There is 1 VM on this node" : `There are ${count} VMs on this node`,
     guestsText: "You can keep them if they are shut down and the cluster does not use their IDs.",
+    renumber: "Give these VMs free ids",
     keepGuests: "Keep this node's VMs and storages",
     replaced:
       "This node takes over the cluster's users, storages and settings, and keeps a copy of its own. You stay logged in. The page keeps its certificate until you take the cluster's.",

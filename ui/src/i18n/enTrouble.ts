@@ -17,15 +17,11 @@ export const enTrouble = {
   errors: {
     silent: "The server does not answer.",
     silentNode: (node: string) => `Node ${node} does not answer.`,
-    joinWithGuests: (vms: string) =>
-      `This node has VMs: ${vms}. Select “Keep this node's VMs and storages” to take them along.`,
-    joinWhileRunning: (vms: string) =>
-      `VM ${vms} is running. Shut down all VMs of this node before it joins.`,
+    details: "Details",
+    warnings: "Your change was made. Please note:",
     expired: "Your session has expired. Log in again.",
     unanswered: (what: string) => `${what}: no answer`,
     unansweredText: "It is not known whether this was done. Check the tasks before you try again.",
-    edited:
-      "Somebody else has changed these settings meanwhile, so nothing was saved. Check them, then save again.",
     unread: {
       whole: "Enter a whole number, such as 4.",
       number: "Enter a number, such as 1.5.",

@@ -26,7 +26,7 @@ export function TextProvider({ children }: { children: ReactNode }) {
   const [language, setLanguage] = useState<Language>(initialLanguage);
   useLayoutEffect(() => {
     document.documentElement.lang = language;
-    setWords(LANGUAGES[language].dictionary);
+    setWords(LANGUAGES[language].dictionary, language);
   }, [language]);
   const state = useMemo<LanguageState>(
     () => ({

@@ -1,8 +1,9 @@
 /** Activity → Cluster log: what users and HA did on all nodes. */
 
-import { Alert, Spinner } from "@patternfly/react-core";
+import { Spinner } from "@patternfly/react-core";
 import { useClusterLogRows } from "../api/logs";
 import { useRights } from "../api/rights";
+import { ReadFailure } from "../errors/Failure";
 import { failuresIn } from "../ha/model";
 import { useAdminText } from "../i18n/admin";
 import { useLanguage } from "../i18n/text";
@@ -22,7 +23,7 @@ export function ClusterLogTab() {
   const rows = data?.map((row) => ({ ...row, msg: translated.get(row.id) ?? readable(row.msg, t, a) }));
   return (
     <Panel title={t.tab.log}>
-      {error && <Alert isInline variant="warning" title={error.message} />}
+      {error && <ReadFailure error={error} />}
       {!seesAll && <p className="kv-quiet">{logs.onlyOwn}</p>}
       {isPending && <Spinner aria-label={t.loading} />}
       {rows?.length === 0 && <p className="kv-quiet">{logs.empty}</p>}

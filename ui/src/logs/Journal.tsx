@@ -1,9 +1,10 @@
 /** A node's system log, with the newest line first. */
 
 import { useState } from "react";
-import { Alert, Button, Spinner } from "@patternfly/react-core";
+import { Button, Spinner } from "@patternfly/react-core";
 import { MAX_JOURNAL_LINES, useJournal } from "../api/logs";
 import { useRights } from "../api/rights";
+import { ReadFailure } from "../errors/Failure";
 import { useAdminText } from "../i18n/admin";
 import { useText } from "../i18n/text";
 import { ForNode } from "../node/ForNode";
@@ -35,7 +36,7 @@ export function Journal({ node }: { node: string }) {
       title={t.tab.journal}
       aside={<CheckField id="follow" label={logs.follow} checked={follows} onChange={setFollows} />}
     >
-      {error && <Alert isInline variant="warning" title={error.message} />}
+      {error && <ReadFailure error={error} />}
       <div className="kv-tools">
         <input
           type="search"

@@ -11,6 +11,7 @@ import {
   type InterfaceRow,
 } from "../api/network";
 import { useRights } from "../api/rights";
+import { ReadFailure } from "../errors/Failure";
 import { useText } from "../i18n/text";
 import { Table, wide } from "../shell/Table";
 import { Dialog } from "../shell/Dialog";
@@ -33,13 +34,13 @@ export default function NetworkTab({ node }: { node: string }) {
   const [dialog, setDialog] = useState<DialogState>();
   const close = () => setDialog(undefined);
   if (network.data === undefined) {
-    if (network.error) return <Alert isInline variant="warning" title={network.error.message} />;
+    if (network.error) return <ReadFailure error={network.error} />;
     return <Spinner aria-label={t.loading} />;
   }
   const { data: rows, changes } = network.data;
   return (
     <div className="kv-stack">
-      {network.error && <Alert isInline variant="warning" title={network.error.message} />}
+      {network.error && <ReadFailure error={network.error} />}
       {!allowed && <Alert isInline isPlain variant="info" title={t.rights.readOnly("Sys.Modify")} />}
       <PendingChanges
         node={node}

@@ -6,6 +6,7 @@ import { useNodeStatus } from "../api/live";
 import { nodePath } from "../api/paths";
 import { useRights } from "../api/rights";
 import type { NodeStatus } from "../api/types";
+import { ReadFailure } from "../errors/Failure";
 import { Graphs } from "../graphs/Graphs";
 import { GuestsTable } from "../guest/GuestsTable";
 import { NodeOutlookPanel } from "../ha/Outlook";
@@ -70,9 +71,7 @@ export function NodeView({
         </div>
       </header>
       {offline && <Alert isInline variant="warning" title={t.nodeView.offline(node.name)} />}
-      {status.error && !offline && canAudit && (
-        <Alert isInline variant="warning" title={status.error.message} />
-      )}
+      {status.error && !offline && canAudit && <ReadFailure error={status.error} />}
       <PlaceTabs route={{ view: "node", node: node.name, tab }} />
       {views[tab]()}
     </>

@@ -20,9 +20,10 @@ import {
   type TargetSettings,
 } from "../api/notifications";
 import { useRights } from "../api/rights";
+import { ReadFailure } from "../errors/Failure";
 import { useText } from "../i18n/text";
 import { Dialog } from "../shell/Dialog";
-import { useAttempt } from "../shell/form";
+import { Failure, useAttempt } from "../shell/form";
 import { Act, Panel } from "../shell/parts";
 import { Table, wide } from "../shell/Table";
 import { Trouble } from "../shell/Trouble";
@@ -76,9 +77,9 @@ export function NotificationsTab() {
           <Act name={t.addTarget} primary refused={refused} onClick={() => setDialog({ action: "target" })} />
         }
       >
-        {failure && <Alert isInline variant="danger" title={failure} />}
+        <Failure text={failure} />
         {testedTarget && <Alert isInline variant="success" title={t.sent(testedTarget)} />}
-        {targets.error && <Alert isInline variant="warning" title={targets.error.message} />}
+        {targets.error && <ReadFailure error={targets.error} />}
         <Table columns={[t.fields.name, t.type, t.state, t.delivery.title, wide(t.fields.comment)]}>
           {rows.map((row) => (
             <tr key={row.name}>

@@ -12,7 +12,7 @@ import { useSilent } from "../api/stream";
 import { useText } from "../i18n/text";
 import { Failure, useAttempt } from "../shell/form";
 import { Act, Panel } from "../shell/parts";
-import { hrefOf, useRoute } from "../shell/route";
+import { hrefOf, maySee, useRoute } from "../shell/route";
 import type { Cluster } from "../tree/model";
 import { placeOf, remedyOf, urgent } from "./model";
 import { RemedyButton } from "./RemedyButton";
@@ -118,6 +118,7 @@ function ProblemList({ problems, cluster }: { problems: readonly Problem[]; clus
 function Entry({ problem, cluster }: { problem: Problem; cluster: Cluster }) {
   const t = useText();
   const here = hrefOf(useRoute());
+  const may = useRights();
   const { severity, message, remedy, object, nodes } = problem;
   const [place, action] = [placeOf(problem, cluster), remedyOf(problem, cluster)];
   const namesNodes =
@@ -137,7 +138,9 @@ function Entry({ problem, cluster }: { problem: Problem; cluster: Cluster }) {
       </div>
       <span className="kv-inline">
         {action && <RemedyButton remedy={action} cluster={cluster} />}
-        {place && hrefOf(place) !== here && <a href={hrefOf(place)}>{t.problems.show}</a>}
+        {place && hrefOf(place) !== here && (place.view === "storage" || maySee(place, may)) && (
+          <a href={hrefOf(place)}>{t.problems.show}</a>
+        )}
       </span>
     </li>
   );

@@ -1,7 +1,7 @@
 /** The button that mends a problem. It asks first if the remedy changes a setting. */
 
 import { useState } from "react";
-import { enableHaOn } from "../api/ha";
+import { armHa, enableHaOn } from "../api/ha";
 import { createBridge } from "../api/problems";
 import { runJob } from "../api/replication";
 import { useRights } from "../api/rights";
@@ -16,7 +16,7 @@ import { useTaskFocus } from "../tasks/focus";
 import type { Cluster } from "../tree/model";
 import type { Remedy } from "./model";
 
-interface Offer {
+export interface Offer {
   name: string;
   /** The path and the privilege that the remedy needs. */
   right: [string, string];
@@ -40,7 +40,7 @@ export function RemedyButton({ remedy, cluster }: { remedy: Remedy; cluster: Clu
     <>
       {!question && failure !== undefined && (
         <span className="kv-bad" role="alert">
-          {failure}
+          {failure.message}
         </span>
       )}
       <Act
@@ -63,7 +63,7 @@ export function RemedyButton({ remedy, cluster }: { remedy: Remedy; cluster: Clu
   );
 }
 
-function useOffer(remedy: Remedy, cluster: Cluster): Offer {
+export function useOffer(remedy: Remedy, cluster: Cluster): Offer {
   const t = useText();
   const { follow } = useTaskFocus();
   const { begin } = useGuestActions();
@@ -84,6 +84,8 @@ function useOffer(remedy: Remedy, cluster: Cluster): Offer {
         run: () => enableHaOn(remedy.nodes),
       };
     }
+    case "armHa":
+      return { name: t.problems.armHa, right: ["/", "Sys.Console"], run: armHa };
     case "disable":
       return {
         name: t.problems.disable,

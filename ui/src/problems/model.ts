@@ -1,9 +1,11 @@
 /** Builds the list "what needs me": the server's problems, those of HA, and their remedies. Pure. */
 
 import type { Problem, Severity } from "../api/problems";
+import type { GuestAction } from "../guest/choices";
 import { missingDaemons, nodesToEnable, riskOf, splitList, vmidOf, type HaStatus } from "../ha/model";
 import type { Dictionary } from "../i18n/en";
-import type { Route } from "../shell/route";
+import { fill } from "../i18n/fill";
+import type { Route, Tab } from "../shell/route";
 import { labelOf, type Cluster } from "../tree/model";
 
 const SEVERITIES: readonly Severity[] = ["error", "warning", "notice"];
@@ -27,11 +29,8 @@ export function allProblems(
 function translated(row: Problem, t: Dictionary): Problem {
   const texts = Object.hasOwn(t.problemTexts, row.code) ? t.problemTexts[row.code] : undefined;
   if (texts === undefined) return row;
-  const placeholder = /\{(\w+)\}/g;
-  if ([...texts.matchAll(placeholder)].some(([, name = ""]) => !Object.hasOwn(row.values, name))) return row;
-  const [message = "", remedy = ""] = texts
-    .split("|")
-    .map((text) => text.replace(placeholder, (_, name: string) => String(row.values[name])));
+  const [message, remedy] = texts.split("|").map((text) => fill(text, row.values));
+  if (message === undefined || remedy === undefined) return row;
   return { ...row, message, remedy };
 }
 
@@ -84,59 +83,106 @@ function haProblems(ha: HaStatus, cluster: Cluster, t: Dictionary): Problem[] {
 export type Remedy =
   | { kind: "bridge"; node: string }
   | { kind: "enableHa"; nodes: string[] }
+  | { kind: "armHa" }
   | { kind: "disable"; storage: string }
   | { kind: "replicate"; node: string; job: string }
-  | { kind: "guest"; vmid: number; action: "reboot" | "ha" | "protect" };
+  | { kind: "guest"; vmid: number; action: GuestAction };
 
 /** The problems that "Protect this VM" mends with a backup or a replication job. */
-const PROTECTION_CODES = new Set(["backup-failed", "backup-overdue", "ha-no-replica", "ha-old-replica"]);
+const PROTECTION_CODES = new Set([
+  "backup-failed",
+  "backup-overdue",
+  "ha-no-replica",
+  "ha-old-replica",
+  "ha-unprotected",
+]);
 
 /** Returns the remedy that the API has for a problem, if there is one. */
 export function remedyOf({ code, object, values }: Problem, cluster: Cluster): Remedy | undefined {
   const guest =
     object.type === "guest" ? cluster.guests.find(({ vmid }) => String(vmid) === object.id) : undefined;
   if (code === "ha-off" && values.nodes) return { kind: "enableHa", nodes: splitList(String(values.nodes)) };
+  if (code === "ha-disarmed") return { kind: "armHa" };
   if (code === "no-bridge") return { kind: "bridge", node: object.id };
   if (code === "storage-unavailable" || code === "storage-package-missing")
     return { kind: "disable", storage: object.id };
   if (guest === undefined) return undefined;
+  if (code === "guest-bridge-missing" && values.bridge === "vmbr0")
+    return { kind: "bridge", node: guest.node };
   if (code === "replication-failed" || code === "replica-outdated")
     return { kind: "replicate", node: guest.node, job: String(values.job) };
   if (PROTECTION_CODES.has(code)) return { kind: "guest", vmid: guest.vmid, action: "protect" };
   if (code === "guest-without-kvm") return { kind: "guest", vmid: guest.vmid, action: "reboot" };
-  return code === "ha-error" ? { kind: "guest", vmid: guest.vmid, action: "ha" } : undefined;
+  return code === "ha-error" || code === "ha-replica-age"
+    ? { kind: "guest", vmid: guest.vmid, action: "ha" }
+    : undefined;
 }
 
-/** Returns the view in which the user can look at a problem, or mend it. */
-export function placeOf({ code, object, nodes }: Problem, cluster: Cluster): Route | undefined {
-  if (object.type === "guest") {
-    const tab = (
-      [
-        ["backup", /^backup-/],
-        ["replication", /replica/],
-        ["hardware", /^(guest-bridge|spice)-/],
-      ] as const
-    ).find(([, pattern]) => pattern.test(code))?.[0];
-    return { view: "guest", vmid: Number(object.id), tab };
-  }
-  if (object.type === "storage") {
+/** The views for a problem. The first one that fits the problem's object is taken. */
+interface Views {
+  guest?: Tab<"guest">;
+  /** The storage's own view. */
+  storage?: true;
+  /** A tab of the problem's node, or of the first affected node. */
+  node?: Tab<"node">;
+  datacenter?: Tab<"datacenter">;
+}
+
+/** The first pattern that matches a code counts. */
+const VIEWS: readonly (readonly [RegExp, Views])[] = [
+  [/^(spice|tpm)-/, { guest: "hardware", node: "shell" }],
+  [/^mail-|^notification-/, { datacenter: "notifications" }],
+  [/^storage-config-/, { datacenter: "storage" }],
+  [/^storage-(unavailable|full|package-)|-mount-/, { storage: true, datacenter: "storage" }],
+  [/-package-missing$/, { node: "shell" }],
+  [/^backup-/, { guest: "backup", datacenter: "backups" }],
+  [/replica/, { guest: "replication", datacenter: "replication" }],
+  [/bridge|^migration-network-/, { guest: "hardware", node: "network" }],
+  [/^ha-(immovable|unprotected)$/, { guest: "hardware" }],
+  [/^ha-error$/, { guest: "tasks" }],
+  [/^(ha|fence)-|-watchdog$/, { datacenter: "ha" }],
+  [/^(read-only|node-offline)$|^(link|corosync)-|^clock(-wrong|s-differ)$/, { datacenter: "cluster" }],
+  [/^versions-differ$/, { datacenter: "nodes" }],
+  [/^(store-down|node-silent)$|^check-/, { node: "journal" }],
+  [/-ports?-closed$|^host-name-|^(no-time-service|clock-unsynchronised|node-too-old)$/, { node: "shell" }],
+  [/-kvm$|^report-too-long$/, { guest: "summary", node: "summary" }],
+  [/-without-effect$/, { guest: "summary", storage: true, node: "shell" }],
+];
+
+/** The tabs that edit the files in /etc/pve. A problem that names a file leads there. */
+const FILE_TABS: readonly (readonly [RegExp, Tab<"datacenter">])[] = [
+  [/\bha\//, "ha"],
+  [/\bstorage\.cfg$/, "storage"],
+  [/\bjobs\.cfg$/, "backups"],
+  [/\breplication\.cfg$/, "replication"],
+  [/\bnotifications\.cfg$/, "notifications"],
+  [/\buser\.cfg$/, "users"],
+  [/\bdomains\.cfg$/, "realms"],
+  [/\bdatacenter\.cfg$/, "options"],
+];
+
+/** Returns the views in which the user can look into a problem, or mend it. */
+export const viewsFor = (code: string): Views | undefined =>
+  VIEWS.find(([pattern]) => pattern.test(code))?.[1];
+
+/** Returns the view for a problem. A code without views of its own leads to the problem's object. */
+export function placeOf({ code, object, nodes, values }: Problem, cluster: Cluster): Route | undefined {
+  const tab = FILE_TABS.find(([pattern]) => pattern.test(String(values.file)))?.[1];
+  if (tab !== undefined) return { view: "datacenter", tab };
+  const views = viewsFor(code);
+  if (object.type === "guest" && (views?.guest ?? !views))
+    return { view: "guest", vmid: Number(object.id), tab: views?.guest };
+  if (object.type === "storage" && (views?.storage ?? !views)) {
     const hasIt = cluster.nodes.filter(({ storages }) => storages.some(({ name }) => name === object.id));
     const node = hasIt.find(({ name }) => nodes.includes(name)) ?? hasIt[0];
     return node
       ? { view: "storage", node: node.name, storage: object.id }
       : { view: "datacenter", tab: "storage" };
   }
-  const tab = (
-    [
-      ["cluster", /^(link-(down|loss|slow)|read-only|corosync-)/],
-      ["ha", /^ha-/],
-      ["notifications", /^(mail|notification)-/],
-      ["backups", /^backup-/],
-    ] as const
-  ).find(([, pattern]) => pattern.test(code))?.[0];
-  if (tab !== undefined) return { view: "datacenter", tab };
-  if (object.type !== "node") return undefined;
-  return { view: "node", node: object.id, tab: code.includes("bridge") ? "network" : undefined };
+  const node = object.type === "node" ? object.id : nodes[0];
+  if (node !== undefined && views?.node) return { view: "node", node, tab: views.node };
+  if (views?.datacenter) return { view: "datacenter", tab: views.datacenter };
+  return object.type === "node" ? { view: "node", node: object.id } : undefined;
 }
 
 /** Returns the problems that need the user. Notices don't count. */

@@ -1,7 +1,7 @@
 /** Protection → Summary: every guest's backup, replica and HA, the backup jobs, and deleted guests' backups. */
 
 import { useState } from "react";
-import { Alert, Spinner } from "@patternfly/react-core";
+import { Spinner } from "@patternfly/react-core";
 import { useBackups, useLastBackups, type BackupRow } from "../api/backup";
 import { useJobs, type BackupJob } from "../api/backupJobs";
 import { useOutlook } from "../api/ha";
@@ -10,6 +10,7 @@ import { useRights } from "../api/rights";
 import { selectionText } from "../backup/jobForm";
 import { nameOf, Result } from "../backup/JobsTab";
 import { RestoreDialog } from "../backup/RestoreDialog";
+import { ReadFailure } from "../errors/Failure";
 import { privilegeFor } from "../guest/choices";
 import { useGuestActions } from "../guest/GuestActions";
 import { refusalOf } from "../guest/refusal";
@@ -50,7 +51,7 @@ export function CoverageTab({ cluster }: { cluster: Cluster }) {
   );
   const { states, now, isPending } = useJobStates(sources.map(({ name }) => name));
   const error = backupJobs.error ?? lastBackups.error ?? jobs.error ?? outlook.error;
-  if (error) return <Alert isInline variant="warning" title={error.message} />;
+  if (error) return <ReadFailure error={error} />;
   if (
     !backupJobs.data ||
     !lastBackups.data ||

@@ -1,7 +1,6 @@
 /** Settings → Realms: the realms for logins, and the jobs that sync them with their directories. */
 
 import { useState } from "react";
-import { Alert } from "@patternfly/react-core";
 import { useRealms } from "../api/live";
 import {
   addSyncJob,
@@ -18,7 +17,7 @@ import { useLanguage, useText } from "../i18n/text";
 import { moment } from "../i18n/units";
 import { Dialog } from "../shell/Dialog";
 import { CheckField, plain, SelectField, toOptions } from "../shell/fields";
-import { Field, useAttempt } from "../shell/form";
+import { Failure, Field, useAttempt } from "../shell/form";
 import { RowMenu } from "../shell/Menu";
 import { Act, Panel } from "../shell/parts";
 import { Table, wide } from "../shell/Table";
@@ -69,7 +68,7 @@ function SyncJobs({ directories }: { directories: readonly Realm[] }) {
         />
       }
     >
-      {(failure ?? jobs.error) && <Alert isInline variant="danger" title={failure ?? jobs.error?.message} />}
+      <Failure text={failure ?? jobs.error ?? undefined} />
       {jobs.data?.length === 0 && <p className="kv-quiet">{t.realms.none}</p>}
       {jobs.data && jobs.data.length > 0 && (
         <Table

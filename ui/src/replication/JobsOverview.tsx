@@ -1,9 +1,10 @@
 /** Protection → Replication: the jobs of all VMs. Each row leads to the VM's tab, which changes the job. */
 
 import { useState } from "react";
-import { Alert, Spinner } from "@patternfly/react-core";
+import { Spinner } from "@patternfly/react-core";
 import { useAllJobs, useJobStates } from "../api/replication";
 import { useRights } from "../api/rights";
+import { ReadFailure } from "../errors/Failure";
 import { useText } from "../i18n/text";
 import { Dialog } from "../shell/Dialog";
 import { SelectField } from "../shell/fields";
@@ -40,7 +41,7 @@ export function JobsOverview({ cluster }: { cluster: Cluster }) {
       title={t.tab.replication}
       aside={<Act name={t.replication.add} primary refused={refusal()} onClick={() => setAdding(true)} />}
     >
-      {jobs.error && <Alert isInline variant="warning" title={jobs.error.message} />}
+      {jobs.error && <ReadFailure error={jobs.error} />}
       {jobs.isPending && <Spinner aria-label={t.loading} />}
       {jobs.data && rows.length === 0 && <p className="kv-quiet">{t.allReplication.none}</p>}
       {rows.length > 0 && (

@@ -18,7 +18,7 @@ import { useText } from "../i18n/text";
 import { duration } from "../i18n/units";
 import { Dialog } from "../shell/Dialog";
 import { plain, SelectField, toOptions } from "../shell/fields";
-import { Field, useAttempt } from "../shell/form";
+import { Failure, Field, useAttempt } from "../shell/form";
 import { Act, Panel } from "../shell/parts";
 import { Table, wide } from "../shell/Table";
 import { Trouble } from "../shell/Trouble";
@@ -67,7 +67,7 @@ export default function ReplicationTab({ guest, cluster, refusal }: Props) {
       title={t.tab.replication}
       aside={<Act name={t.replication.add} refused={refused} onClick={() => setAdding(true)} />}
     >
-      {failure && <Alert isInline variant="danger" title={failure} />}
+      <Failure text={failure} />
       {jobs.data.length === 0 && <p className="kv-quiet">{t.replication.none}</p>}
       {jobs.data.length > 0 && (
         <Table

@@ -9,6 +9,7 @@ import { useConfiguredNodes, useQuorum } from "../api/live";
 import { useFeed } from "../api/stream";
 import type { ClusterStatusRow } from "../api/types";
 import { explainQuorum, readQuorum } from "../datacenter/quorum";
+import { ReadFailure } from "../errors/Failure";
 import { withoutQuorumText } from "../ha/model";
 import { useArmedNodes } from "../ha/status";
 import { useText } from "../i18n/text";
@@ -34,7 +35,7 @@ export function Banners({ cluster, silent, failure, status }: Props) {
   return (
     <div className="kv-banners" aria-live="polite">
       {silent && <NoAnswer cluster={cluster} />}
-      {failure && !silent && <Alert isInline variant="warning" title={failure.message} />}
+      {failure && !silent && <ReadFailure error={failure} />}
       {buffered && !failure && !silent && (
         <Alert isInline variant="info" title={t.held.title}>
           {t.held.text}

@@ -10,6 +10,7 @@ import { keepFresh, useClusterStatus, useResources, useTasks } from "../api/live
 import { useGranted } from "../api/rights";
 import { useSilent } from "../api/stream";
 import { Datacenter } from "../datacenter/Datacenter";
+import { Warnings } from "../errors/Warnings";
 import { GuestActionsProvider, useGuestActions } from "../guest/GuestActions";
 import { GuestView } from "../guest/GuestView";
 import { Outages } from "../ha/Outages";
@@ -72,6 +73,7 @@ export function Console({ user }: { user: string }) {
               <Banners cluster={cluster} silent={silent} failure={failure} status={status.data} />
               <Outages cluster={cluster} />
               <ActionError />
+              <Warnings />
               {loaded ? (
                 <Boundary resetKey={hrefOf(route)}>
                   <CurrentView route={route} cluster={cluster} />

@@ -7,7 +7,7 @@ import { DialogFailure, hasUnparsableField, type Attempt } from "./form";
 
 interface Props {
   title: string;
-  attempt: Pick<Attempt, "failure" | "working">;
+  attempt: { failure: Attempt["failure"] | string; working: boolean };
   /** The label of the submit button. If it is omitted, the dialog has only a "Close" button. */
   submit?: string;
   ready?: boolean;
@@ -56,7 +56,7 @@ export function Dialog({
           {children}
         </Form>
       </ModalBody>
-      <DialogFailure text={attempt.failure} />
+      <DialogFailure text={attempt.failure} onLeave={onClose} />
       <ModalFooter>
         {submit !== undefined && (
           <Button

@@ -1,8 +1,9 @@
 /** A panel that lists objects of one kind, with a button to add one and a menu in each row. */
 
 import { useState, type ReactNode } from "react";
-import { Alert, Spinner } from "@patternfly/react-core";
+import { Spinner } from "@patternfly/react-core";
 import { useRights } from "../api/rights";
+import { ReadFailure } from "../errors/Failure";
 import { useText } from "../i18n/text";
 import type { Cluster } from "../tree/model";
 import type { Value } from "./listing";
@@ -54,7 +55,7 @@ export function ListPanel<Row extends object>({
   );
   return (
     <Panel title={title} aside={<Act name={t.ha.add} primary refused={add.refused} onClick={add.run} />}>
-      {list.error && <Alert isInline variant="warning" title={list.error.message} />}
+      {list.error && <ReadFailure error={list.error} />}
       {text && <p className="kv-quiet">{text}</p>}
       {!list.data && !list.error && <Spinner aria-label={t.loading} />}
       {list.data?.length === 0 && <p className="kv-spaced">{empty}</p>}

@@ -3,7 +3,7 @@
  * All other errors appear together in one alert.
  */
 
-import { useEffect, useRef, useState, type ReactNode } from "react";
+import { useEffect, useRef, useState, type ComponentProps, type ReactNode } from "react";
 import {
   Alert,
   ClipboardCopy,
@@ -13,13 +13,16 @@ import {
   HelperTextItem,
   TextInput,
 } from "@patternfly/react-core";
-import { ApiError } from "../api/client";
+import { ApiError, withFields, type Explained } from "../api/client";
+import { Failure } from "../errors/Failure";
 import { useText } from "../i18n/text";
 import { read, type ValueKind } from "./reading";
 
+export { Failure };
+
 export interface Attempt {
   /** The error message, without the errors that are shown at their fields. */
-  failure: string | undefined;
+  failure: Explained | undefined;
   /** The server's errors for single parameters. */
   errors: Readonly<Record<string, string>>;
   working: boolean;
@@ -31,7 +34,7 @@ export interface Attempt {
  * `fields` names the parameters whose errors are shown at their own fields.
  */
 export function useAttempt(...fields: string[]): Attempt {
-  const [failure, setFailure] = useState<string>();
+  const [failure, setFailure] = useState<Explained>();
   const [errors, setErrors] = useState<Readonly<Record<string, string>>>({});
   const [working, setWorking] = useState(false);
   const attempt = async (action: () => Promise<void>): Promise<boolean> => {
@@ -46,8 +49,10 @@ export function useAttempt(...fields: string[]): Attempt {
       const invalidFields = Object.keys(serverErrors).filter((name) => fields.includes(name));
       const otherErrors = Object.entries(serverErrors).filter(([name]) => !fields.includes(name));
       setErrors(Object.fromEntries(invalidFields.map((name) => [name, serverErrors[name] ?? ""])));
-      const head = error instanceof ApiError ? error.head : (error as Error).message;
-      setFailure([head, ...otherErrors.map(([name, text]) => `${name}: ${text}`)].join("\n"));
+      const { coded, node, message, cause } = error as Explained & Error;
+      const { details } = (cause ?? error) as Explained; // The caller may have put the error into a sentence.
+      const head = error instanceof ApiError ? error.head : message;
+      setFailure({ message: withFields(head, Object.fromEntries(otherErrors)), coded, node, details });
       return false;
     } finally {
       setWorking(false);
@@ -56,24 +61,18 @@ export function useAttempt(...fields: string[]): Attempt {
   return { failure, errors, working, attempt };
 }
 
-export function Failure({ text }: { text: string | undefined }) {
-  return text === undefined ? null : (
-    <Alert className="kv-failure" isInline variant="danger" role="alert" title={text} />
-  );
-}
-
 /**
  * A dialog's error. It stands between the body and the buttons, where no scrolling hides it.
  * If a field has an error too, that field is scrolled into view.
  */
-export function DialogFailure({ text }: { text: string | undefined }) {
+export function DialogFailure({ text, onLeave }: ComponentProps<typeof Failure>) {
   const box = useRef<HTMLDivElement>(null);
   useEffect(() => {
     box.current?.parentElement?.querySelector("[aria-invalid=true]")?.scrollIntoView({ block: "center" });
   }, [text]);
   return text === undefined ? null : (
     <div className="kv-dialog-failure" ref={box}>
-      <Failure text={text} />
+      <Failure text={text} onLeave={onLeave} />
     </div>
   );
 }

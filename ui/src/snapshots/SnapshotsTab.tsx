@@ -190,7 +190,7 @@ function ConvertOffer({ guest, onDone }: { guest: Guest; onDone: () => void }) {
         </Button>
       ))}
     >
-      {failure}
+      {failure?.message}
     </Alert>
   );
 }

@@ -9,6 +9,7 @@ import { deleteVolume, useContent } from "../api/storage";
 import { endUpload, repeatUpload, useUploads, type Upload } from "../api/uploads";
 import { lastTestText } from "../backup/lastTest";
 import { RestoreDialog } from "../backup/RestoreDialog";
+import { ReadFailure } from "../errors/Failure";
 import { useLanguage, useText } from "../i18n/text";
 import { bytes, percent } from "../i18n/units";
 import { Dialog } from "../shell/Dialog";
@@ -76,7 +77,7 @@ export default function Content({ storage, nodes }: { storage: Storage; nodes: N
         }
       >
         <Uploads node={node} storage={name} />
-        {content.error && <Alert isInline variant="warning" title={content.error.message} />}
+        {content.error && <ReadFailure error={content.error} />}
         {content.isPending && <Spinner aria-label={t.loading} />}
         {content.data?.length === 0 && <p className="kv-quiet">{t.files.none}</p>}
         {content.data && content.data.length > 0 && (

@@ -5,6 +5,7 @@ import ExclamationCircleIcon from "@patternfly/react-icons/dist/esm/icons/exclam
 import ExclamationTriangleIcon from "@patternfly/react-icons/dist/esm/icons/exclamation-triangle-icon";
 import { Spinner } from "@patternfly/react-core";
 import type { TaskRow } from "../api/types";
+import { useSentence } from "../errors/sentences";
 import { useText } from "../i18n/text";
 import { taskState, type TaskState } from "./model";
 
@@ -20,12 +21,13 @@ export function StateMark({
   task,
   showLabel = false,
 }: {
-  task: Pick<TaskRow, "endtime" | "status">;
+  task: Pick<TaskRow, "endtime" | "status" | "cause">;
   showLabel?: boolean;
 }) {
   const t = useText();
   const state = taskState(task);
-  const label = state === "failed" || state === "warnings" ? task.status : t.tasks.states[state];
+  const status = useSentence(task.cause) ?? task.status;
+  const label = state === "failed" || state === "warnings" ? status : t.tasks.states[state];
   return (
     <span className="kv-mark" data-state={state} title={label}>
       {ICONS[state]} <span className={showLabel ? undefined : "kv-sr"}>{label}</span>

@@ -8,6 +8,8 @@ import { useRights } from "../api/rights";
 import { useSession } from "../api/session";
 import { useTaskReport } from "../api/taskStream";
 import type { TaskRow } from "../api/types";
+import { TaskFailure } from "../errors/Failure";
+import { useSentence } from "../errors/sentences";
 import { useText } from "../i18n/text";
 import { useTaskFocus } from "./focus";
 import { lineTone, outcomeIn, progressOf, taskTitle } from "./model";
@@ -29,7 +31,9 @@ export function TaskLog({ task }: { task: TaskRow }) {
   const logBox = useFollowEnd(lines.length);
   const percent = report.progress === undefined ? progressOf(lines) : Math.round(report.progress * 100);
   const progress = running ? percent : undefined;
-  const result = running ? {} : { endtime: task.endtime ?? 0, status: outcome };
+  const cause = report.cause ?? task.cause;
+  const status = useSentence(cause) === undefined ? outcome : t.tasks.states.failed;
+  const result = running ? {} : { endtime: task.endtime ?? 0, status };
 
   const stop = async () => {
     try {
@@ -59,6 +63,7 @@ export function TaskLog({ task }: { task: TaskRow }) {
         )}
         <Button size="sm" variant="plain" aria-label={t.tasks.back} icon={<TimesIcon />} onClick={closeLog} />
       </header>
+      <TaskFailure task={{ node: task.node, cause }} />
       {notice && <p role="status">{notice}</p>}
       {failure && <p role="alert">{failure.message}</p>}
       <div className="kv-lines" role="log" tabIndex={0} ref={logBox}>

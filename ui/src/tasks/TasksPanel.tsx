@@ -3,6 +3,7 @@
 import { useState } from "react";
 import { Alert, Button, Spinner } from "@patternfly/react-core";
 import { useHistory, type TaskScope } from "../api/history";
+import { ReadFailure } from "../errors/Failure";
 import { useText } from "../i18n/text";
 import { CheckField } from "../shell/fields";
 import { Panel } from "../shell/parts";
@@ -25,7 +26,7 @@ export function TasksPanel({ scope, emptyText }: { scope: TaskScope; emptyText: 
         <CheckField id="failed" label={t.tasks.onlyFailed} checked={onlyFailed} onChange={setOnlyFailed} />
       }
     >
-      {error && <Alert isInline variant="warning" title={error.message} />}
+      {error && <ReadFailure error={error} />}
       {unreachableNodes.length > 0 && (
         <Alert isInline variant="warning" title={t.tasks.silent(unreachableNodes.join(", "))} />
       )}

@@ -1,0 +1,150 @@
+/** The sentences for the codes of errors, and the texts of their buttons, in German. */
+
+import type { ErrorText } from "./errors";
+
+export const deErrors: ErrorText = {
+  unlock: "Entsperren",
+  unlockText:
+    "Entsperren Sie die VM nur, wenn kein Task mehr an ihr arbeitet. Ein unterbrochener Task kann seine Arbeit halb fertig hinterlassen haben.",
+  enable: "Storage aktivieren",
+  endMaintenance: "Wartung beenden",
+  confirm: "Bestätigen",
+  done: "Erledigt. Sie können es jetzt erneut versuchen.",
+  open: "{view} öffnen",
+  sentences: {
+    "invalid-parameters": "Einige Eingaben sind ungültig.",
+    "parameter-missing": "Geben Sie einen Wert ein.",
+    "too-small": "Geben Sie mindestens {minimum} ein.",
+    "too-large": "Geben Sie höchstens {maximum} ein.",
+    "invalid-schedule":
+      "Dieser Zeitplan ist ungültig. Schreiben Sie zum Beispiel */15, 02:00 oder sat 02:00.",
+    "name-taken": "Den Namen {name} gibt es schon. Wählen Sie einen anderen.",
+    edited:
+      "Jemand anderes hat diese Einstellungen inzwischen geändert, daher wurde nichts gespeichert. Prüfen Sie sie, und speichern Sie dann erneut.",
+    "internal-error":
+      "In Kvorum ist ein unerwarteter Fehler aufgetreten. Er steht als Vorfall {incident} im Journal des Knotens.",
+    "login-failed":
+      "Die Authentifizierung ist fehlgeschlagen. Prüfen Sie Ihre Eingaben, und versuchen Sie es erneut.",
+    "session-expired": "Ihre Sitzung ist abgelaufen. Melden Sie sich neu an.",
+    "wrong-one-time-password":
+      "Das ist nicht der aktuelle Code der App. Prüfen Sie, ob die Uhren von Knoten und Telefon richtig gehen.",
+    "privilege-missing":
+      "Ihnen fehlt das Recht {privileges} auf {path}. Wenden Sie sich an einen Administrator.",
+    "root-only": "Das darf nur root@pam.",
+    "pool-not-empty": "Der Pool {pool} ist nicht leer. Entfernen Sie zuerst seine Mitglieder und Unterpools.",
+    "no-quorum":
+      "Zurzeit sind keine Änderungen möglich: Der Knoten hat kein Quorum oder kann die Konfiguration des Clusters nicht schreiben.",
+    "outcome-unknown":
+      "Es ist nicht bekannt, ob die Änderung wirksam wurde. Prüfen Sie das, bevor Sie es erneut versuchen.",
+    "node-unreachable": "Knoten {node} antwortet nicht.",
+    "node-offline": "Knoten {node} ist offline. Starten Sie ihn, oder wählen Sie einen anderen.",
+    "daemon-down":
+      "Der Dienst pvedaemon des Knotens antwortet nicht. Falls er gerade neu startet, versuchen Sie es gleich noch einmal.",
+    "package-missing": "Auf dem Knoten fehlt das Debian-Paket {package}. Installieren Sie es dort.",
+    "task-interrupted":
+      "Der Task wurde unterbrochen, weil der Knoten oder sein Dienst pvedaemon neu gestartet ist.",
+    "join-has-guests":
+      "Dieser Knoten hat VMs: {guests}. Wählen Sie „VMs und Storages dieses Knotens behalten“, um sie mitzunehmen.",
+    "join-guests-running": "VM {vmids} läuft. Fahren Sie vor dem Beitritt alle VMs dieses Knotens herunter.",
+    "join-ids-taken":
+      "Der Cluster verwendet schon IDs von VMs dieses Knotens. Wählen Sie „Diesen VMs freie IDs geben“.",
+    "join-name-taken":
+      "Im Cluster gibt es schon einen Knoten {node}. Benennen Sie diesen Knoten um, oder entfernen Sie den anderen aus dem Cluster.",
+    "join-clocks-differ":
+      "Die Uhren dieses Knotens und von {host} weichen um {seconds} s voneinander ab. Schalten Sie auf beiden die Zeitsynchronisation ein.",
+    "join-unreachable":
+      "Dieser Knoten erreicht {host} nicht. Prüfen Sie die Adresse, ob Kvorum dort läuft und ob die Firewall TCP-Port {port} erlaubt.",
+    "join-wrong-password":
+      "{host} lehnt das Passwort von root@pam ab. Geben Sie das Root-Passwort jenes Knotens ein.",
+    "join-wrong-fingerprint":
+      "{host} zeigt ein Zertifikat mit einem anderen Fingerabdruck: {fingerprint}. Prüfen Sie die Adresse, und kopieren Sie die Beitrittsinformationen dort erneut.",
+    "join-token-invalid":
+      "Das Token ist unbekannt, verbraucht oder abgelaufen. Erstellen Sie auf der Seite des Clusters ein neues.",
+    "guest-id-taken": "VM {vmid} gibt es schon auf {node}. Wählen Sie eine andere ID.",
+    "guest-moved": "VM {vmid} liegt jetzt auf Knoten {node}.",
+    "guest-missing": "Es gibt keine VM {vmid}.",
+    "guest-locked":
+      "VM {vmid} ist gesperrt ({lock}). Warten Sie, bis dieser Task beendet ist. Läuft kein Task mehr, entsperren Sie die VM.",
+    "guest-hibernated": "VM {vmid} ist im Ruhezustand. Setzen Sie sie zuerst fort.",
+    "guest-busy": "Ein anderer Task arbeitet gerade an VM {vmid}. Versuchen Sie es danach erneut.",
+    "guest-running": "VM {vmid} läuft. Fahren Sie sie zuerst herunter.",
+    "guest-already-running": "VM {vmid} läuft bereits.",
+    "guest-not-running": "VM {vmid} läuft nicht.",
+    "guest-protected":
+      "VM {vmid} und ihre Festplatten sind vor dem Löschen geschützt. Schalten Sie das zuerst in den Optionen der VM aus.",
+    "guest-has-snapshots":
+      "Mit Snapshots kann VM {vmid} keine Vorlage werden. Löschen Sie zuerst: {snapshots}.",
+    "guest-has-clones":
+      "Die Festplatte {clone} eines verknüpften Klons braucht die Vorlage {vmid}. Entfernen Sie zuerst die Klone.",
+    "shutdown-timed-out":
+      "VM {vmid} ist nicht innerhalb von {seconds} s heruntergefahren. Sehen Sie in ihrer Konsole nach, oder stoppen Sie sie sofort.",
+    "start-failed": "QEMU konnte VM {vmid} nicht starten. Der Grund steht im Protokoll des Tasks.",
+    "agent-not-configured":
+      "VM {vmid} läuft ohne Gast-Agent. Schalten Sie ihn in den Optionen ein, fahren Sie die VM herunter, und starten Sie sie wieder.",
+    "no-serial-port":
+      "VM {vmid} hat keine serielle Schnittstelle. Fügen Sie eine hinzu, fahren Sie die VM herunter, und starten Sie sie wieder.",
+    "bridge-missing":
+      "Auf dem Knoten gibt es keine Bridge {bridge}. Erstellen Sie sie, oder wählen Sie für die Netzwerkkarte der VM eine andere.",
+    "drive-volume-missing":
+      "Die Festplatte {drive} von VM {vmid} fehlt: {volume}. Prüfen Sie den Storage, oder stellen Sie eine Sicherung wieder her.",
+    "cd-missing":
+      "Die CD {volume} im Laufwerk {drive} von VM {vmid} gibt es auf diesem Knoten nicht. Werfen Sie sie aus.",
+    "snapshots-unsupported":
+      "Die Festplatte {drive} von VM {vmid} kann in ihrem Format auf Storage {storage} keine Snapshots haben. Verschieben Sie sie nach qcow2 oder auf einen Storage mit Snapshots.",
+    "snapshot-needs-disk":
+      "Der Snapshot {snapshot} braucht die Festplatte {drive} von VM {vmid} an ihrem Ort. Löschen Sie zuerst die Snapshots, oder behalten Sie das Original.",
+    "local-cd":
+      "VM {vmid} kann nicht migrieren, weil dem Ziel die CD {volume} fehlt. Werfen Sie sie aus, und versuchen Sie es erneut.",
+    "local-snapshots":
+      "VM {vmid} kann nicht migrieren, weil eine Migration keine Snapshots kopieren kann. Löschen Sie sie zuerst.",
+    "local-device":
+      "VM {vmid} kann nicht migrieren, weil sie ein Gerät ihres Knotens verwendet ({key}). Entfernen Sie das Gerät, oder fahren Sie die VM herunter.",
+    "migration-failed":
+      "VM {vmid} wurde nicht migriert und bleibt auf {node}. Der Grund steht im Protokoll des Tasks.",
+    "storage-missing":
+      "Es gibt keinen Storage {storage}. Fügen Sie ihn hinzu, oder wählen Sie einen anderen.",
+    "storage-disabled": "Storage {storage} ist deaktiviert.",
+    "storage-not-on-node":
+      "Storage {storage} ist auf {node} nicht verfügbar. Fügen Sie den Knoten in den Einstellungen des Storage hinzu.",
+    "storage-unavailable":
+      "Storage {storage} ist nicht verfügbar. Prüfen Sie seinen Server oder seinen Datenträger.",
+    "content-not-allowed":
+      "Storage {storage} erlaubt den Inhalt „{content}“ nicht. Erlauben Sie ihn in den Einstellungen des Storage, oder wählen Sie einen anderen.",
+    "no-space":
+      "Der freie Speicherplatz reicht nicht. Schaffen Sie Platz, oder wählen Sie einen anderen Storage.",
+    "volume-missing": "{volume} ist nicht vorhanden.",
+    "volume-needed":
+      "{volume} kann nicht gelöscht werden, weil eine VM, ein Replikat oder ein Task es noch braucht.",
+    "volume-protected": "Die Sicherung {volume} ist geschützt. Heben Sie zuerst den Schutz auf.",
+    "file-exists":
+      "{name} gibt es schon. Löschen Sie zuerst diese Datei, oder wählen Sie einen anderen Namen.",
+    "checksum-mismatch":
+      "Die Datei hat nicht die erwartete Prüfsumme. Prüfen Sie Prüfsumme und Verfahren, oder laden Sie die Datei erneut.",
+    "ha-off": "HA ist auf keinem Knoten eingeschaltet.",
+    "ha-disarmed":
+      "HA ist deaktiviert (disarmed) und führt keine Aufträge aus. Aktivieren Sie es zuerst wieder.",
+    "ha-manages-guest": "HA verwaltet VM {vmid}. Nehmen Sie die VM zuerst aus HA heraus.",
+    "ha-gave-up":
+      "HA hat VM {vmid} nach einem Fehler aufgegeben. Die Ursache steht in den Tasks der VM. Deaktivieren Sie die VM danach in HA, und starten Sie sie wieder.",
+    "ha-needs-replica":
+      "HA könnte VM {vmid} nirgends sonst starten, weil kein anderer Knoten ein Replikat ihrer Festplatten hat. Replizieren Sie die VM, oder verschieben Sie die Festplatten auf einen gemeinsamen Storage.",
+    "ha-cannot-manage": "HA kann VM {vmid} so nicht verwalten. Der Grund steht in den Details.",
+    "ha-cannot-move":
+      "HA kann VM {vmid} nicht nach {node} verschieben. Eine Regel verbietet es, oder etwas bindet die VM an ihren Knoten.",
+    "ha-group-in-use":
+      "Die HA-Gruppe {group} hat noch Mitglieder: {resources}. Nehmen Sie diese zuerst aus der Gruppe.",
+    "node-in-maintenance":
+      "Knoten {node} ist in Wartung. Beenden Sie die Wartung, oder wählen Sie einen anderen Knoten.",
+    "replication-exists": "Ein Job repliziert VM {vmid} bereits nach {node}.",
+    "nothing-to-replicate":
+      "VM {vmid} hat keine Festplatte zum Replizieren. Ihre Festplatten liegen auf gemeinsamen Storages, sind von der Replikation ausgenommen oder gehören einer anderen VM.",
+    "replication-unsupported":
+      "Storage {storage} kann keine Replikate aufnehmen, weil er keine Snapshots hat. Verschieben Sie die Festplatten der VM auf einen anderen Storage.",
+    "guest-has-replication": "VM {vmid} hat den Replikationsjob {job}. Entfernen Sie zuerst den Job.",
+    "last-copy":
+      "Das Replikat von Job {job} ist vielleicht die letzte Kopie von VM {vmid} und wurde daher nicht entfernt. Stellen Sie zuerst die VM wieder her.",
+    "backup-failed":
+      "Die Sicherung von VM {vmids} ist fehlgeschlagen. Der Grund steht im Protokoll des Tasks.",
+    "backup-damaged": "Die Sicherung ist beschädigt oder unvollständig. Wählen Sie eine andere.",
+  },
+};

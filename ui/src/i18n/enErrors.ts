@@ -1,0 +1,127 @@
+/** The sentences for the codes of errors, and the texts of their buttons, in English. */
+export const enErrors = {
+  unlock: "Unlock",
+  unlockText:
+    "Unlock the VM only if no task is working on it. An interrupted task may have left its work half done.",
+  enable: "Enable storage",
+  endMaintenance: "End maintenance",
+  confirm: "Confirm",
+  done: "Done. You can try again now.",
+  open: "Open {view}",
+  /** Maps a code to its sentences, with {name} for each of its values. */
+  sentences: {
+    "invalid-parameters": "Some entries are not valid.",
+    "parameter-missing": "Enter a value.",
+    "too-small": "Enter at least {minimum}.",
+    "too-large": "Enter at most {maximum}.",
+    "invalid-schedule": "This schedule is not valid. Write for example */15, 02:00 or sat 02:00.",
+    "name-taken": "The name {name} already exists. Choose another one.",
+    edited:
+      "Somebody else has changed these settings meanwhile, so nothing was saved. Check them, then save again.",
+    "internal-error": "Kvorum has met an unexpected error. The node's journal has it as incident {incident}.",
+    "login-failed": "Authentication failed. Check what you entered, and try again.",
+    "session-expired": "Your session has expired. Log in again.",
+    "wrong-one-time-password":
+      "This is not the app's current code. Check that the clocks of the node and the phone are right.",
+    "privilege-missing": "You lack the privilege {privileges} on {path}. Ask an administrator for it.",
+    "root-only": "Only root@pam may do this.",
+    "pool-not-empty": "Pool {pool} is not empty. Remove its members and the pools in it first.",
+    "no-quorum":
+      "Nothing can be changed now, because the node has no quorum or can't write the cluster's configuration.",
+    "outcome-unknown": "It is not known whether the change took effect. Check that before you try again.",
+    "node-unreachable": "Node {node} does not answer.",
+    "node-offline": "Node {node} is offline. Start it, or choose another node.",
+    "daemon-down":
+      "The node's service pvedaemon does not answer. If it is restarting, try again in a moment.",
+    "package-missing": "The node lacks the Debian package {package}. Install it there.",
+    "task-interrupted": "The task was interrupted, because the node or its service pvedaemon restarted.",
+    "join-has-guests":
+      "This node has VMs: {guests}. Select “Keep this node's VMs and storages” to take them along.",
+    "join-guests-running": "VM {vmids} is running. Shut down all VMs of this node before it joins.",
+    "join-ids-taken": "The cluster already uses ids of this node's VMs. Select “Give these VMs free ids”.",
+    "join-name-taken":
+      "The cluster already has a node {node}. Rename this node, or remove the other one from the cluster.",
+    "join-clocks-differ":
+      "The clocks of this node and {host} differ by {seconds} s. Switch on time synchronisation on both.",
+    "join-unreachable":
+      "This node can't reach {host}. Check the address, that Kvorum runs there, and that its firewall allows TCP port {port}.",
+    "join-wrong-password": "{host} refuses the password of root@pam. Enter the root password of that node.",
+    "join-wrong-fingerprint":
+      "{host} shows a certificate with another fingerprint: {fingerprint}. Check the address, and copy the join information from that node again.",
+    "join-token-invalid": "The token is unknown, used or expired. Create a new one on the cluster's page.",
+    "guest-id-taken": "VM {vmid} already exists on {node}. Choose another id.",
+    "guest-moved": "VM {vmid} is now on node {node}.",
+    "guest-missing": "There is no VM {vmid}.",
+    "guest-locked":
+      "VM {vmid} is locked ({lock}). Wait until that task has ended. If no task is running, unlock the VM.",
+    "guest-hibernated": "VM {vmid} is hibernated. Resume it first.",
+    "guest-busy": "Another task is working on VM {vmid}. Try again when it has ended.",
+    "guest-running": "VM {vmid} is running. Shut it down first.",
+    "guest-already-running": "VM {vmid} is already running.",
+    "guest-not-running": "VM {vmid} is not running.",
+    "guest-protected":
+      "VM {vmid} and its disks are protected from removal. Switch that off in the VM's options first.",
+    "guest-has-snapshots":
+      "VM {vmid} can't become a template while it has snapshots. Delete them first: {snapshots}.",
+    "guest-has-clones": "The disk {clone} of a linked clone needs template {vmid}. Remove the clones first.",
+    "shutdown-timed-out":
+      "VM {vmid} did not shut down within {seconds} s. Look at its console, or stop it at once.",
+    "start-failed": "QEMU could not start VM {vmid}. The task's log has the reason.",
+    "agent-not-configured":
+      "VM {vmid} runs without the guest agent. Switch it on in the VM's options, then shut the VM down and start it.",
+    "no-serial-port": "VM {vmid} has no serial port. Add one, then shut the VM down and start it.",
+    "bridge-missing":
+      "The node has no bridge {bridge}. Create it, or choose another bridge for the VM's network card.",
+    "drive-volume-missing":
+      "The disk {drive} of VM {vmid} does not exist: {volume}. Check its storage, or restore a backup.",
+    "cd-missing": "The CD {volume} in the drive {drive} of VM {vmid} does not exist on this node. Eject it.",
+    "snapshots-unsupported":
+      "The disk {drive} of VM {vmid} can't have snapshots on storage {storage} in its format. Move it to qcow2, or to a storage with snapshots.",
+    "snapshot-needs-disk":
+      "Snapshot {snapshot} needs the disk {drive} of VM {vmid} where it is. Delete the snapshots first, or keep the original.",
+    "local-cd":
+      "VM {vmid} can't migrate, because the target lacks the CD {volume}. Eject it, then try again.",
+    "local-snapshots":
+      "VM {vmid} can't migrate, because a migration can't copy snapshots. Delete them first.",
+    "local-device":
+      "VM {vmid} can't migrate, because it uses a device of its node ({key}). Remove the device, or shut the VM down.",
+    "migration-failed": "VM {vmid} was not migrated, and stays on {node}. The task's log has the reason.",
+    "storage-missing": "There is no storage {storage}. Add it, or choose another one.",
+    "storage-disabled": "Storage {storage} is disabled.",
+    "storage-not-on-node":
+      "Storage {storage} is not available on {node}. Add that node in the storage's settings.",
+    "storage-unavailable": "Storage {storage} is not available. Check its server or its disk.",
+    "content-not-allowed":
+      "Storage {storage} does not allow the content “{content}”. Allow it in the storage's settings, or choose another storage.",
+    "no-space": "There is not enough free space. Free some, or choose another storage.",
+    "volume-missing": "{volume} does not exist.",
+    "volume-needed": "{volume} can't be removed, because a VM, a replica or a task still needs it.",
+    "volume-protected": "The backup {volume} is protected. Remove its protection first.",
+    "file-exists": "{name} already exists. Remove that file first, or choose another name.",
+    "checksum-mismatch":
+      "The file does not have the expected checksum. Check the checksum and its algorithm, or fetch the file again.",
+    "ha-off": "HA is not enabled on any node.",
+    "ha-disarmed": "HA is disarmed, and follows no orders. Arm it first.",
+    "ha-manages-guest": "HA manages VM {vmid}. Remove the VM from HA first.",
+    "ha-gave-up":
+      "HA gave up on VM {vmid} after an error. Find the cause in the VM's tasks. Then request “disabled”, and after that “started”.",
+    "ha-needs-replica":
+      "HA could not start VM {vmid} elsewhere, because no other node has a replica of its disks. Replicate the VM, or move its disks to a shared storage.",
+    "ha-cannot-manage": "HA can't manage VM {vmid} as it is now. The details have the reason.",
+    "ha-cannot-move":
+      "HA can't move VM {vmid} to {node}. A rule forbids it, or something ties the VM to its node.",
+    "ha-group-in-use":
+      "The HA group {group} still has members: {resources}. Remove them from the group first.",
+    "node-in-maintenance": "Node {node} is in maintenance. End the maintenance, or choose another node.",
+    "replication-exists": "A job already replicates VM {vmid} to {node}.",
+    "nothing-to-replicate":
+      "VM {vmid} has no disk to replicate. Its disks are on shared storages, are excluded from replication, or belong to another VM.",
+    "replication-unsupported":
+      "Storage {storage} can't keep replicas, because it has no snapshots. Move the VM's disks to another storage.",
+    "guest-has-replication": "VM {vmid} has the replication job {job}. Remove the job first.",
+    "last-copy":
+      "The replica of job {job} may be the last copy of VM {vmid}, so it was not removed. Recover the VM first.",
+    "backup-failed": "The backup of VM {vmids} has failed. The task's log has the reason.",
+    "backup-damaged": "The backup is damaged or incomplete. Choose another backup.",
+  },
+};

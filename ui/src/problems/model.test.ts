@@ -1,0 +1,46 @@
+import { expect, test } from "vitest";
+import manual from "../../../docs/troubleshooting.md?raw";
+import type { Problem } from "../api/problems";
+import { readCluster } from "../tree/model";
+import { placeOf, remedyOf, viewsFor } from "./model";
+
+/** The codes without a button or a link of their own. The user may not see the cause, or the list is the view. */
+const WITHOUT = [
+  "guest-storage-unusable",
+  "guest-unchecked",
+  "guest-unreachable",
+  "list-too-long",
+  "storage-unchecked",
+];
+
+const table = manual.split("| code | meaning |")[1]?.split("\n\n")[0] ?? "";
+const CODES = table.split("\n").flatMap((row) => row.split("|")[1]?.match(/(?<=`)[a-z][a-z-]*(?=`)/g) ?? []);
+
+const cluster = readCluster([], [{ id: "qemu/100", type: "qemu", node: "n1", vmid: 100, status: "running" }]);
+const problem = (code: string, type: Problem["object"]["type"], id = "", values = {}): Problem => ({
+  ...{ code, severity: "error", object: { type, id } },
+  ...{ message: "", remedy: "", nodes: ["n2"], values },
+});
+
+test("every code of the manual leads to a view, except those that are listed here", () => {
+  expect(CODES.length).toBeGreaterThan(50);
+  expect(CODES.filter((code) => viewsFor(code) === undefined).sort()).toEqual(WITHOUT);
+});
+
+test("a link leads to the view that has the remedy, and else to the object", () => {
+  const place = (...given: Parameters<typeof problem>) => placeOf(problem(...given), cluster);
+  expect(place("backup-failed", "guest", "100")).toEqual({ view: "guest", vmid: 100, tab: "backup" });
+  expect(place("bridge-unplugged", "node", "n1")).toEqual({ view: "node", node: "n1", tab: "network" });
+  expect(place("backup-package-missing", "cluster")).toEqual({ view: "node", node: "n2", tab: "shell" });
+  expect(place("fence-agent-missing", "node", "n1")).toEqual({ view: "datacenter", tab: "ha" });
+  const typo = place("entry-without-effect", "cluster", "", { file: "/etc/pve/jobs.cfg" });
+  expect(typo).toEqual({ view: "datacenter", tab: "backups" });
+  expect(place("of-a-later-version", "node", "n1")).toEqual({ view: "node", node: "n1" });
+});
+
+test("a missing bridge has a button only if the button creates that bridge", () => {
+  const remedy = (bridge: string) =>
+    remedyOf(problem("guest-bridge-missing", "guest", "100", { bridge }), cluster);
+  expect(remedy("vmbr0")).toEqual({ kind: "bridge", node: "n1" });
+  expect(remedy("vmbr7")).toBeUndefined();
+});
