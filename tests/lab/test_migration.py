@@ -125,8 +125,8 @@ def no_bridge(cluster: Cluster, vmid: int) -> tuple[str, ...]:
 
 
 def no_room(cluster: Cluster, vmid: int) -> tuple[str, ...]:
-    cluster.run_ok("n1", "qm", "set", str(vmid), "--scsi1", "local:900000,format=qcow2")
-    return ("not enough space", "local", "900000.01 GiB needed", "n2")
+    cluster.run_ok("n1", "qm", "set", str(vmid), "--scsi1", "local:9000,format=raw")
+    return ("not enough space", "local", "9000.01 GiB needed", "n2")
 
 
 def no_storage(cluster: Cluster, vmid: int) -> tuple[str, ...]:

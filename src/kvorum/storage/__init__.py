@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from kvorum.storage.half_made import IncompleteVolumes
     from kvorum.storage.images.direct_io import supports_guest_direct_io
     from kvorum.storage.images.inspection import check_importable, inspect
-    from kvorum.storage.images.operations import Progress, convert, make_durable
+    from kvorum.storage.images.operations import Progress, convert, make_durable, qcow2_copy_bytes
     from kvorum.storage.images.protocol import protocol_of
     from kvorum.storage.imports.ova import part
     from kvorum.storage.imports.ova import read as read_appliance
@@ -78,6 +78,7 @@ __all__ = [
     "make_durable",
     "part",
     "protocol_of",
+    "qcow2_copy_bytes",
     "rate_kib_s",
     "read_appliance",
     "read_records",
@@ -97,7 +98,7 @@ __getattr__ = lazy_getattr(
             "NoSpace NoVolume NotADiskImage NotAnAppliance StorageConfigError StorageError UnreadableImage"
         ),
         "half_made": "IncompleteVolumes",
-        "images.operations": "Progress convert make_durable",
+        "images.operations": "Progress convert make_durable qcow2_copy_bytes",
         "images.inspection": "check_importable inspect",
         "kind": "StorageKind",
         "model": "Capabilities Part SnapshotBy Source StorageStatus Verification Volume snapshot_name",

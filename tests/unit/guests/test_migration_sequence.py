@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -67,6 +68,24 @@ def test_the_steps_of_a_live_migration_with_local_disks() -> None:
 def test_only_local_disks_need_a_pause_before_the_last_memory_and_a_wait_at_the_end() -> None:
     names = [action.name for action in begin(online=True, local_disks=False).remaining]
     assert names == ["CHECK", "LOCK", "PREPARE", "SEND", "COMMIT", "RESUME_TARGET"]
+
+
+@pytest.mark.parametrize(
+    ("thin_size", "thin_storages", "fits"),
+    [(1 << 20, ["big"], True), (1 << 20, [], False), (None, ["big"], False), (3 << 29, ["big"], False)],
+)
+def test_a_disk_counts_with_its_data_only_if_its_copy_is_thin(
+    thin_size: int | None, thin_storages: list[str], fits: bool
+) -> None:
+    disk = DiskRequest(
+        key="scsi0", volid="big:100/a", storage="big", format="qcow2", size=2 << 30, shared=False,
+        thin_size=thin_size,
+    )  # fmt: skip
+    request = Request(vmid=100, source="n1", token="t", online=False, config="", disks=[disk])
+    facts = TargetFacts(
+        node=Node("n2"), storages={}, free_bytes={"big": 1 << 30}, thin_storages=thin_storages, owner="n1"
+    )
+    assert ("not enough space" not in str(problems(request, facts))) is fits
 
 
 def test_all_obstacles_are_reported_at_once() -> None:

@@ -26,11 +26,13 @@ from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.qemu.peripherals import TPM_BYTES
 from kvorum.guests.snapshots import tree
 from kvorum.interface import TaskLog
-from kvorum.storage import Storages
+from kvorum.storage import StorageError, Storages, qcow2_copy_bytes
 from kvorum.storage.names import owner
 from kvorum.storage.renames import stamp_of
 from kvorum.store.node_versions import node_versions
 
+MEASURED_FROM_BYTES = 1 << 30
+"""A smaller disk counts with its full size, which saves a run of qemu-img."""
 SIZE_DEADLINE_S = 60.0
 MAX_NAMED = 3
 MULTIFD_FROM_MIB = 8192
@@ -247,5 +249,13 @@ class Outgoing:
                 if disk.key == "tpmstate0":
                     size = max(size, TPM_BYTES)  # swtpm truncates its file to the needed size
                 disk = msgspec.structs.replace(disk, size=size)
+                if disk.format == "qcow2" and size >= MEASURED_FROM_BYTES and disk.key not in request.copies:
+                    disk = msgspec.structs.replace(disk, thin_size=await self._thin_size(volume))
             disks.append(disk)
         return msgspec.structs.replace(request, disks=disks)
+
+    async def _thin_size(self, volume: VolumeId) -> int | None:
+        try:
+            return await qcow2_copy_bytes(self._storages.of(volume).file(volume))
+        except StorageError:
+            return None  # the target then asks for the disk's full size

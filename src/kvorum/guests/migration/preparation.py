@@ -78,12 +78,18 @@ class Preparation:
             node=node,
             storages={entry.id: entry for entry in self._storages.config().entries},
             free_bytes={storage: size for storage, size in free.items() if not errors[storage]},
+            thin_storages=[storage for storage in free if not errors[storage] and self._is_thin(storage)],
             busy=self._manager.running(request.vmid) is not None or already_incoming,
             owner=self._manager.registry.owner(request.vmid),
             memory_free_mib=psutil.virtual_memory().available >> 20,
             addresses=network.own_addresses() if request.network else (),
         )
         return problems(request, facts)
+
+    def _is_thin(self, name: str) -> bool:
+        kind = self._storages.get(name)
+        preallocation = kind.entry.options.get("preallocation", "off")
+        return "qcow2" in kind.capabilities.formats and preallocation in ("off", "metadata")
 
     async def _check_storage(self, name: str) -> tuple[str, int]:
         """Check a storage on this node. Returns an error message (empty if it works) and the free bytes."""

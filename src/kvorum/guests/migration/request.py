@@ -35,6 +35,8 @@ class DiskRequest(msgspec.Struct, frozen=True, kw_only=True):
     """Whether the target can use the same volume, so that nothing is copied."""
     stamp: Stamp | None = None
     """Recognizes the source's volume, in case the target sees the same file. An older target ignores it."""
+    thin_size: int | None = None
+    """The space that a copy as qcow2 takes, if it was measured. An older target ignores it."""
 
 
 class Request(msgspec.Struct, frozen=True, kw_only=True):
@@ -153,6 +155,8 @@ class TargetFacts(msgspec.Struct, frozen=True, kw_only=True):
     """The cluster's storages by id."""
     free_bytes: Mapping[str, int]
     """The free space of each requested storage that works."""
+    thin_storages: Collection[str] = ()
+    """The requested storages on which a new qcow2 image takes space only for its data."""
     busy: bool = False
     """Whether the guest already has a QEMU process or another incoming migration on the target."""
     owner: str | None = None
@@ -176,7 +180,8 @@ def problems(request: Request, facts: TargetFacts) -> list[str]:
     needed: dict[str, int] = {}
     for disk in request.disks:
         if not disk.shared and disk.key not in request.copies:
-            needed[disk.storage] = needed.get(disk.storage, 0) + disk.size
+            thin_size = disk.thin_size if disk.storage in facts.thin_storages else None
+            needed[disk.storage] = needed.get(disk.storage, 0) + min(disk.size, thin_size or disk.size)
     for storage, size in sorted(needed.items()):
         if size > (free := facts.free_bytes.get(storage, size)):
             reasons.append(

@@ -7,6 +7,7 @@ functions.
 from __future__ import annotations
 
 import asyncio
+import json
 import os
 import re
 from collections.abc import Callable, Sequence
@@ -23,6 +24,8 @@ from kvorum.storage.model import Part
 CREATE_TIMEOUT_S = 120.0
 
 SNAPSHOT_TIMEOUT_S = 600.0
+
+MEASURE_TIMEOUT_S = 10.0
 
 Progress = Callable[[float], None]
 """A callback that receives the completed fraction, from 0 to 1."""
@@ -63,6 +66,20 @@ async def overlay(path: Path, base: str, base_format: str) -> None:
         )
     except qemu_img.Failed as error:
         raise StorageError(f"could not create '{path}' on '{base}': {error}") from None
+
+
+async def qcow2_copy_bytes(path: Path) -> int:
+    """Returns the space that a qcow2 copy of a qcow2 image takes, including its backing images' data.
+
+    A guest may be using the image. Raises ``StorageError``.
+    """
+    arguments = ["measure", "-U", "--output=json", "-f", "qcow2", "-O", "qcow2", "--", str(path)]
+    try:
+        required = int(json.loads(await qemu_img.run(arguments, MEASURE_TIMEOUT_S))["required"])
+        # qemu-img does not see the newest clusters until the guest's QEMU has flushed its tables.
+        return max(required, (await asyncio.to_thread(path.stat)).st_blocks * 512)
+    except (qemu_img.Failed, OSError) as error:
+        raise StorageError(f"could not measure '{path}': {error}") from None
 
 
 async def make_snapshot(path: Path, name: str) -> None:
