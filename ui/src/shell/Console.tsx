@@ -3,7 +3,7 @@
  * middle, the tasks at the bottom.
  */
 
-import { useEffect, useMemo, useState } from "react";
+import { useCallback, useEffect, useMemo, useState } from "react";
 import { Spinner } from "@patternfly/react-core";
 import { isUnanswered } from "../api/client";
 import { keepFresh, useClusterStatus, useResources, useTasks } from "../api/live";
@@ -37,7 +37,7 @@ export function Console({ user }: { user: string }) {
   useEffect(fetchWhenIdle, []);
   const rights = useGranted();
   const [treeOpen, setTreeOpen] = useState(false);
-  const closeTree = () => setTreeOpen(false);
+  const closeTree = useCallback(() => setTreeOpen(false), []);
   const status = useClusterStatus();
   const resources = useResources();
   const cluster = useMemo(

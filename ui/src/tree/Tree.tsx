@@ -12,6 +12,7 @@ import {
   DATACENTER_KEY,
   guestKey,
   isBranch,
+  looksSame,
   nodeKey,
   stepOnKey,
   storageKey,
@@ -47,12 +48,16 @@ export function Tree({ cluster, route, onChosen }: Props) {
   const tabStop =
     [focusedKey, selectedKey].find((key) => rows.some((row) => row.key === key)) ?? DATACENTER_KEY;
 
-  const toggle = (key: string, fold: boolean) => {
-    const next = new Set(folded);
-    if (fold) next.add(key);
-    else next.delete(key);
-    setFolded(next);
-  };
+  const toggle = useCallback((key: string, fold: boolean) => {
+    setFolded((before) => new Set(fold ? [...before, key] : [...before].filter((other) => other !== key)));
+  }, []);
+  const choose = useCallback(
+    (key: string) => {
+      setFocusedKey(key);
+      onChosen();
+    },
+    [onChosen],
+  );
   const onKeyDown = (event: React.KeyboardEvent) => {
     if (event.key === "Enter" || event.key === " ") {
       const row = rows.find(({ key }) => key === tabStop);
@@ -84,10 +89,7 @@ export function Tree({ cluster, route, onChosen }: Props) {
             tabStop={row.key === tabStop}
             onToggle={toggle}
             onMenu={setMenu}
-            onChoose={() => {
-              setFocusedKey(row.key);
-              onChosen();
-            }}
+            onChoose={choose}
           />
         ))}
       </ul>
@@ -108,7 +110,15 @@ interface RowProps {
   tabStop: boolean;
   onToggle: (key: string, fold: boolean) => void;
   onMenu: (anchor: MenuAnchor) => void;
-  onChoose: () => void;
+  onChoose: (key: string) => void;
+}
+
+/** New statistics arrive all the time, and must not redraw thousands of rows. */
+function isUnchanged({ row: before, ...old }: RowProps, { row, ...props }: RowProps): boolean {
+  return (
+    looksSame(before, row) &&
+    Object.entries(props).every(([key, value]) => old[key as keyof typeof old] === value)
+  );
 }
 
 const TreeRow = memo(function TreeRow({
@@ -152,12 +162,12 @@ const TreeRow = memo(function TreeRow({
           <AngleRightIcon />
         </span>
       )}
-      <a href={hrefOf(routeOf(row))} tabIndex={-1} onClick={onChoose}>
+      <a href={hrefOf(routeOf(row))} tabIndex={-1} onClick={() => onChoose(row.key)}>
         <RowLabel row={row} name={name} />
       </a>
     </li>
   );
-});
+}, isUnchanged);
 
 function RowLabel({ row, name }: { row: Row; name: string }) {
   const t = useText();

@@ -1,6 +1,6 @@
 import { describe, expect, test } from "vitest";
 import type { ClusterStatusRow, Resource } from "../api/types";
-import { DATACENTER_KEY, readCluster, stepOnKey, visibleRows } from "./model";
+import { DATACENTER_KEY, looksSame, readCluster, stepOnKey, visibleRows } from "./model";
 
 const status: ClusterStatusRow[] = [
   { type: "cluster", id: "cluster", name: "home", version: 2, nodes: 2, quorate: 1 },
@@ -26,6 +26,24 @@ const cluster = readCluster(status, [
 const keys = (folded: string[] = []) => visibleRows(cluster, new Set(folded)).map((row) => row.key);
 
 describe("the tree", () => {
+  test("redraws a guest for each change that it shows, but not for new statistics", () => {
+    const rowOf = (overrides: Partial<Resource>) =>
+      visibleRows(readCluster(status, [vm(100, "n2", overrides)]), new Set()).filter(
+        ({ kind }) => kind === "guest",
+      );
+    const isSame = (overrides: Partial<Resource>) =>
+      rowOf({}).every((before) => rowOf(overrides).every((after) => looksSame(before, after)));
+    expect(isSame({ cpu: 0.5, uptime: 7 })).toBe(true);
+    const shown: Partial<Resource>[] = [
+      { name: "web" },
+      { status: "stopped" },
+      { lock: "backup" },
+      { tags: "prod" },
+      { node: "n10" },
+    ];
+    expect(shown.filter(isSame)).toEqual([]);
+  });
+
   test("lists nodes in natural order, each followed by its guests by id and then its storages", () => {
     expect(keys()).toEqual([
       DATACENTER_KEY,

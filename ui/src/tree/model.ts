@@ -175,6 +175,19 @@ export function visibleRows(cluster: Cluster, folded: ReadonlySet<string>): Row[
   return rows;
 }
 
+/** Returns whether two rows are drawn alike. Only a guest's row is compared in detail, because few others exist. */
+export function looksSame(a: Row, b: Row): boolean {
+  if (a.kind !== "guest" || b.kind !== "guest") return a === b;
+  const [x, y] = [a.guest, b.guest];
+  return (
+    x.vmid === y.vmid &&
+    x.name === y.name &&
+    x.state === y.state &&
+    x.lock === y.lock &&
+    x.resource.tags === y.resource.tags
+  );
+}
+
 /** Returns each shared storage once, as a node reports it that can use it. */
 export function sharedStorages({ nodes }: Pick<Cluster, "nodes">): Storage[] {
   const byName = new Map<string, Storage>();
