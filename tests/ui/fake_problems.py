@@ -35,6 +35,12 @@ async def log(request: web.Request) -> web.Response:
     return data([source | {"id": f"{uid}:pve", "uid": uid, "msg": text} for uid, text in enumerate(messages)])
 
 
+async def failures(request: web.Request) -> web.Response:
+    vmid = request.query.get("vmid")
+    rows = [{"time": 1_773_435_604, **row} for row in request.app[WORLD].ha.failures]
+    return data([row for row in rows if vmid is None or int(vmid) in row["guests"]])
+
+
 async def create_bridge(request: web.Request) -> web.Response:
     world = request.app[WORLD]
     return data(world.begin(request.match_info["node"], "srvreload", "networking", [], lambda: None))
@@ -49,5 +55,6 @@ def add_routes(app: web.Application, api: str) -> None:
     app.router.add_get(f"{api}/cluster/problems", problems)
     app.router.add_post(f"{api}/cluster/problems", problems)
     app.router.add_get(f"{api}/cluster/log", log)
+    app.router.add_get(f"{api}/kvorum/cluster/failures", failures)
     app.router.add_get(f"{api}/version", version)
     app.router.add_post(f"{api}/kvorum/nodes/{{node}}/network/bridge", create_bridge)

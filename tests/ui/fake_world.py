@@ -109,6 +109,8 @@ class Ha:
     in_maintenance: set[str] = field(default_factory=set)
     log: list[str] = field(default_factory=list)
     """The messages in the cluster's log."""
+    failures: list[Json] = field(default_factory=list)
+    """The history of failures, newest first."""
 
     def state(self, sid: str) -> str | None:
         """Returns a guest's HA state, or ``None`` if HA does not manage it."""

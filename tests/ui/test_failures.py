@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 from fake_problems import problem
-from guest_steps import last_request, press, visit
+from guest_steps import last_request, open_section, press, visit
 from playwright.sync_api import Page, Route, expect
 
 pytestmark = pytest.mark.timeout(90)
@@ -125,18 +125,54 @@ def test_required_fencing_is_confirmed_from_any_view(page: Page, server: Any) ->
 
 
 def test_a_failover_stays_in_the_history_of_the_cluster_and_the_vm(page: Page, server: Any) -> None:
-    server.world.ha.log = [
-        "HA: vm:100 continues from its replica on pve, as it was at 2026-05-04 10:15:00: "
-        "the last 145 s before node pve2 failed are lost",
-        "HA: vm:1000 is recovered from pve2 to pve",
-        "starting task UPID:pve:",
+    replica = (
+        "vm:100 continues from its replica on pve, as it was at 2026-05-04 10:15:00: "
+        "the last 145 s before node pve2 failed are lost"
+    )
+    server.world.ha.failures = [
+        {"kind": "ha", "guests": [100], "message": replica},
+        {"kind": "ha", "guests": [1000], "message": "vm:1000 is recovered from pve2 to pve"},
+        {"kind": "lost", "guests": [100, 110], "node": "pve2", "message": ""},
+        *[{"kind": "back", "guests": [], "node": "pve3", "message": ""}] * 6,
     ]
-    server.world.ha.resources = {"vm:100": {"state": "started"}}
-    entries = page.get_by_role("region", name="Failures and failovers").locator("dd")
+    page.reload()
+    history = page.get_by_role("region", name="Failures and failovers")
+    entries = history.locator("dd")
     lost = "VM 100 started from its replica on pve. The last 2m 25s before pve2 failed are lost."
-    expect(entries).to_have_text([lost, "HA took VM 1000 from pve2 to pve."])
+    expect(entries).to_have_count(8)
+    history.get_by_role("button", name="Show older entries").click()
+    node = "Node pve2 was lost. VMs 100, 110 were running there."
+    expect(entries).to_have_text(
+        [lost, "HA took VM 1000 from pve2 to pve.", node, *["Node pve3 is back."] * 6]
+    )
     visit(page, "100")
-    expect(entries).to_have_text([lost])
+    expect(entries).to_have_text([lost, "Node pve2 was lost. VM 100 was running there."])
+    server.world.ha.log = [f"HA: {replica}"]
+    page.evaluate("location.hash = '#/datacenter/log'")
+    expect(page.get_by_role("row", name=lost)).to_be_visible()
+
+
+def test_the_forecast_includes_the_stopped_vms_that_ha_manages(page: Page, server: Any) -> None:
+    server.world.ha.resources = {f"vm:{vmid}": {"state": "stopped"} for vmid in (100, 101)}
+    stopped = [
+        {"vmid": 100, "target": "pve2"},
+        {"vmid": 101, "cause": "replica"},
+        {"vmid": 102, "cause": "unmanaged"},
+    ]
+    common = {"quorate": 1, "shutdown": "recover", "reboot": "wait", "guests": []}
+    rows = [{"node": "pve", "stopped": stopped, **common}, {"node": "pve2", **common}]
+    page.route("**/ha/outlook", lambda route: route.fulfill(json={"data": rows}))
+    page.reload()
+    texts = ("is off, and moves to pve2", "can't be started elsewhere: no other node has a complete replica")
+    for route, name in (("", "If a node fails"), ("node/pve", "If pve fails")):
+        page.evaluate(f"location.hash = '#/{route}'")
+        panel = page.get_by_role("region", name=name)
+        for text in texts:
+            expect(panel).to_contain_text(text)
+        expect(panel).not_to_contain_text("102")
+    open_section(page, "Protection")
+    for text in texts:
+        expect(page.get_by_role("region", name="Protection of each VM")).to_contain_text(text)
 
 
 def test_the_page_notices_that_its_node_has_died_without_closing_a_connection(page: Page) -> None:

@@ -10,7 +10,7 @@ from functools import partial
 from kvorum.core.entry_checks import Named
 from kvorum.core.plain_text import lines
 from kvorum.core.sections import Section, SectionFile
-from kvorum.ha import checks, closing, config, status_file
+from kvorum.ha import checks, closing, config, failures, status_file
 from kvorum.ha.changes import COMMANDS
 from kvorum.ha.config import FENCING, GROUPS, RESOURCES, RULES, HaFile
 from kvorum.ha.daemons import late_resets, records, waivers
@@ -157,4 +157,5 @@ FILES = (
     ClusterFile(late_resets.path("{node}")),
     ClusterFile(waivers.path("{node}")),
     ClusterFile(closing.record_path("{node}")),
+    ClusterFile(failures.FILE, remove_guest=failures.without_guest),
 )

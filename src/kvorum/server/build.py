@@ -103,6 +103,7 @@ from kvorum.ha.daemons.link import SOCKET as LRM_SOCKET
 from kvorum.ha.daemons.measurements import Measurements
 from kvorum.ha.daemons.node_guests import NodeGuests
 from kvorum.ha.daemons.node_shutdown import NodeShutdown
+from kvorum.ha.failures import FailureHistory
 from kvorum.ha.followers import Followers
 from kvorum.ha.gap_watch import GapWatch
 from kvorum.ha.managed import ManagedGuests
@@ -525,15 +526,21 @@ def _ha(
     services.checks.add("watchdog", partial(ha_problems.watchdog_problems, store))
     services.checks.add("fence-agents", partial(ha_problems.fence_problems, store), every_s=30)
     ha_notices.register(notifications.conditions, store)
+    history = FailureHistory(store)
+
+    def log_event(text: str, severity: Severity) -> None:
+        base.cluster_log.note(ROOT, text, severity)
+        history.note_ha(text)
+
     agent = GuestAgent(
         store,
         node_guests,
         base.tasks,
         base.paths.run / LRM_SOCKET,
         followers,
-        cluster_log=lambda text, severity: base.cluster_log.note(ROOT, text, severity),
+        cluster_log=log_event,
     )
-    return ha_service.running(services.add(GuestAgent, agent), gaps, shutdown)
+    return ha_service.running(services.add(GuestAgent, agent), gaps, shutdown, history)
 
 
 def _node(

@@ -66,7 +66,13 @@ priv/storage/{name}.pw priv/tfa.cfg priv/token.cfg priv/{name}.cred firewall/clu
 notification-templates/default/{name}.hbs
 """
 """The files that contain no names of nodes or guests."""
-RECORDS = ("renamed-nodes.json", "removed-nodes.json", "notification-state.json", "vzdump.cron")
+RECORDS = (
+    "renamed-nodes.json",
+    "removed-nodes.json",
+    "notification-state.json",
+    "vzdump.cron",
+    "failures.jsonl",
+)
 """The files that record the past, and therefore keep former names."""
 
 

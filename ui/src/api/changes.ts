@@ -107,6 +107,7 @@ const KEYS_BY_FILE = new Map<string, KeyPrefix[]>([
   ["datacenter.cfg", [["options"]]],
   ["storage.cfg", [["storage entries"], ["storages"]]],
   ["backup-state.json", [["last backups"]]],
+  ["failures.jsonl", [["failures"]]],
   ["jobs.cfg", [["backup jobs"], ["realm-sync"]]],
   ["replication.cfg", [["replication"]]],
   ["notifications.cfg", [["notifications"]]],

@@ -874,6 +874,16 @@ export interface Answers {
   };
   "GET /kvorum/cluster/clock": { data: number };
   "POST /kvorum/cluster/expected": { data: null };
+  "GET /kvorum/cluster/failures": {
+    data: Array<{
+      time: number;
+      kind: string;
+      message: string;
+      guests: Array<number>;
+      node?: string;
+      witness?: string;
+    }>;
+  };
   "GET /kvorum/cluster/fingerprint": { data: string };
   "GET /kvorum/cluster/ha": { data: Array<{ name: string; subdir: string }> };
   "POST /kvorum/cluster/ha/fence-confirm": { data: null };

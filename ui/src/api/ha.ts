@@ -82,15 +82,18 @@ const NO_RULES: HaRule[] = [];
 /** A row of GET /cluster/log. `time` is in Unix seconds. */
 export type LogEntry = Having<Row<"/cluster/log">, "id" | "time" | "msg">;
 
-/** Returns the newest entries of the cluster's log, where HA records failures. */
-export const useClusterLog = (enabled: boolean) =>
+export type PastFailure = Row<"/kvorum/cluster/failures">;
+
+/** Returns the newest entries in the history of failures: all of them, or those about one guest. */
+export const useFailures = (vmid: number | undefined, enabled: boolean) =>
   useQuery({
-    queryKey: ["ha", "log"],
-    queryFn: () => call("GET", "/cluster/log", { max: 1000 }),
+    queryKey: ["failures", vmid],
+    queryFn: () => call("GET", "/kvorum/cluster/failures", { vmid }),
     enabled,
-    refetchInterval: LOG_POLL_MS,
+    refetchInterval: FAILURES_POLL_MS,
   });
-const LOG_POLL_MS = 60_000;
+/** Events announce new entries. Polling is for a page that gets no events. */
+const FAILURES_POLL_MS = 60_000;
 
 /** Starts the HA services on some nodes, now and at every boot. Throws one error for all nodes that fail. */
 export async function enableHaOn(nodes: readonly string[]): Promise<void> {

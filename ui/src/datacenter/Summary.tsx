@@ -2,7 +2,6 @@
 
 import { useClusterStatus, useConfiguredNodes, useQuorum } from "../api/live";
 import { Failures } from "../ha/Failures";
-import { usesHa } from "../ha/model";
 import { OutlookTable } from "../ha/Outlook";
 import { useText } from "../i18n/text";
 import { ProblemsPanel } from "../problems/ProblemsPanel";
@@ -22,7 +21,7 @@ export function Summary({ cluster }: { cluster: Cluster }) {
       <ProblemsPanel cluster={cluster} />
       {cluster.guests.length <= 1 && <FirstSteps cluster={cluster} />}
       <OutlookTable cluster={cluster} />
-      <Failures enabled={usesHa(cluster)} />
+      <Failures />
       <NodesPanel cluster={cluster} />
       <StoragesPanel cluster={cluster} />
       <QuorumCard quorum={useCurrentQuorum()} cluster={cluster} />

@@ -170,7 +170,7 @@ function Summary({ guest, cluster, status, config, scope }: SummaryProps) {
       {guest.state !== "template" && !isOffline(cluster, guest.node) && (
         <Graphs kind="guest" path={guestPath(guest.node, guest.vmid)} />
       )}
-      <Failures vmid={guest.vmid} enabled={guest.resource.hastate !== undefined} />
+      <Failures vmid={guest.vmid} />
       <Panel title={t.guest.tasks}>
         {tasks && tasks.length > 0 && (
           <div className="kv-scroll">

@@ -8,7 +8,7 @@ import { useText } from "../i18n/text";
 import { Facts, Panel } from "../shell/parts";
 import { hrefOf } from "../shell/route";
 import { isOffline, labelsOf, type Cluster, type Guest, type Node } from "../tree/model";
-import { outcomeText, nameOf, remarksOf, withoutQuorumText } from "./model";
+import { fatesOf, outcomeText, nameOf, remarksOf, withoutQuorumText, type Fate } from "./model";
 import { useArmedNodes } from "./status";
 
 /** A table with a row for each node. Renders nothing if there is only one node. */
@@ -44,15 +44,12 @@ export function OutlookTable({ cluster }: { cluster: Cluster }) {
                 ) : (
                   <>
                     <td>
-                      <OutcomeList
-                        outcomes={row.guests.filter(({ target }) => target !== undefined)}
-                        guests={guests}
-                      />
+                      <OutcomeList outcomes={fatesOf(row).filter(startsElsewhere)} guests={guests} />
                     </td>
                     <td>
                       <NoMajority row={row} armed={armed} />
                       <OutcomeList
-                        outcomes={row.guests.filter(({ target }) => target === undefined)}
+                        outcomes={fatesOf(row).filter((fate) => !startsElsewhere(fate))}
                         quiet={!row.quorate}
                         guests={guests}
                       />
@@ -67,6 +64,8 @@ export function OutlookTable({ cluster }: { cluster: Cluster }) {
     </Panel>
   );
 }
+
+const startsElsewhere = ({ target }: Fate): boolean => target !== undefined;
 
 /** Says what happens to the other nodes if they lose their majority with the row's node. */
 function NoMajority({ row, armed }: { row: NodeOutlook; armed: readonly Node[] }) {
@@ -100,7 +99,7 @@ function OutcomeList({
   guests,
   quiet = false,
 }: {
-  outcomes: readonly GuestFate[];
+  outcomes: readonly Fate[];
   guests: readonly Guest[];
   quiet?: boolean;
 }) {
@@ -134,7 +133,7 @@ export function NodeOutlookPanel({ node, cluster }: { node: string; cluster: Clu
   return (
     <Panel title={t.ha.outlook.of(node)}>
       <NoMajority row={row} armed={armed} />
-      {row.guests.length === 0 ? (
+      {fatesOf(row).length === 0 ? (
         <p className="kv-quiet">{t.ha.outlook.empty}</p>
       ) : (
         <Facts facts={factsOf(row, guests, t)} />
@@ -146,7 +145,7 @@ export function NodeOutlookPanel({ node, cluster }: { node: string; cluster: Clu
 function factsOf(row: NodeOutlook, guests: readonly Guest[], t: ReturnType<typeof useText>) {
   const { then, shutdown, reboot } = t.ha.outlook;
   return [
-    ...row.guests.map(
+    ...fatesOf(row).map(
       (outcome) =>
         [
           nameOf(`vm:${outcome.vmid}`, guests),

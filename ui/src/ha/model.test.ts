@@ -122,7 +122,7 @@ describe("what a guest waits for", () => {
   });
 
   test.each([
-    ["started", { cause: "away" }, "n3 to return to the cluster"],
+    ["started", { cause: "away" }, "n3 to return, or else for HA to take over"],
     ["started", { cause: "retry", left: 9 }, "another try to move it, in 7s"],
     ["started", { cause: "retry", left: 1 }, "another try to move it, in 0s"],
     ["recovery", { cause: "replica" }, en.ha.waits.causes.replica],

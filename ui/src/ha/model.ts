@@ -2,7 +2,17 @@
  * Converts the HA status for display: the state of the daemons and guests, and the rules as sentences. Pure.
  */
 
-import type { Failover, Fencing, GuestFate, HaResource, HaRow, HaRule, LogEntry } from "../api/ha";
+import type {
+  Failover,
+  Fencing,
+  GuestFate,
+  HaResource,
+  HaRow,
+  HaRule,
+  LogEntry,
+  NodeOutlook,
+  PastFailure,
+} from "../api/ha";
 import type { Dictionary } from "../i18n/en";
 import { duration } from "../i18n/units";
 import { labelsOf, type Cluster, type Guest, type Node } from "../tree/model";
@@ -212,11 +222,26 @@ export function withoutQuorumText(armed: readonly Node[], t: Dictionary): string
 export const usesHa = ({ guests }: Pick<Cluster, "guests">): boolean =>
   guests.some(({ resource }) => resource.hastate !== undefined);
 
-/** Returns HA's entries in the cluster's log as sentences: all of them, or those about one guest. */
-export function failuresIn(log: readonly LogEntry[], t: Dictionary, vmid?: number): LogEntry[] {
+/** Returns HA's entries in the cluster's log as sentences. */
+export function failuresIn(log: readonly LogEntry[], t: Dictionary): LogEntry[] {
   return log
-    .filter(({ msg }) => msg.startsWith("HA: ") && (vmid === undefined || msg.includes(`vm:${vmid} `)))
+    .filter(({ msg }) => msg.startsWith("HA: "))
     .map((entry) => ({ ...entry, msg: logSentence(entry.msg.slice("HA: ".length), t) }));
+}
+
+const MAX_NAMED = 12;
+
+/** Returns an entry of the history of failures as a sentence. With `vmid`, it names no other guest. */
+export function failureText(entry: PastFailure, t: Dictionary, vmid?: number): string {
+  const { kind, message, node = "", witness = "" } = entry;
+  const { log } = t.outage;
+  if (kind === "back") return log.back(node);
+  if (kind !== "lost" && kind !== "cut-off") return logSentence(message, t);
+  const loss = kind === "lost" ? log.lost(node) : log.cutOff(witness, node);
+  const guests = vmid === undefined ? entry.guests : [vmid];
+  const more = guests.length > MAX_NAMED ? [`… (+${guests.length - MAX_NAMED})`] : [];
+  const named = [...guests.slice(0, MAX_NAMED), ...more].join(", ");
+  return guests.length === 0 ? loss : `${loss} ${log.ran(named, guests.length)}`;
 }
 
 /** Translates the common messages of HA's manager. Other messages stay as they are. */
@@ -247,8 +272,17 @@ function causeText(cause: string, t: Dictionary): string {
 export const remarksOf = ({ cause, reason, remarks = [] }: GuestFate): string[] =>
   cause === "fit" && reason ? [reason, ...remarks] : remarks;
 
+/** A guest's fate. `isOff` marks a guest that does not run, and so starts nowhere. */
+export type Fate = GuestFate & { isOff?: boolean };
+
+/** Returns the fates of a node's running guests, and then those of its stopped guests that HA manages. */
+export function fatesOf({ guests, stopped = [] }: NodeOutlook): Fate[] {
+  const managed = stopped.filter(({ cause }) => cause !== "unmanaged");
+  return [...guests, ...managed.map((fate) => ({ ...fate, isOff: true }))];
+}
+
 /** Returns a text that says what would happen to a guest if its node failed. */
-export function outcomeText({ target, cause = "", replica, immovable }: GuestFate, t: Dictionary): string {
+export function outcomeText({ target, cause = "", replica, immovable, isOff }: Fate, t: Dictionary): string {
   const reason = [
     causeText(cause, t),
     replica && !replica.complete && t.ha.outlook.loses(duration(replica.behind)),
@@ -256,7 +290,9 @@ export function outcomeText({ target, cause = "", replica, immovable }: GuestFat
   ]
     .filter(Boolean)
     .join("; ");
-  const placement = target === undefined ? t.ha.outlook.staysOff : t.ha.outlook.startsOn(target);
+  const { staysOff, startsOn, offStays, offMoves } = t.ha.outlook;
+  const [stays, moves] = isOff ? [offStays, offMoves] : [staysOff, startsOn];
+  const placement = target === undefined ? stays : moves(target);
   return reason ? `${placement}: ${reason}` : placement;
 }
 

@@ -180,8 +180,12 @@ export const deProblems: Shape<typeof enProblems> = {
     watched: "HA übernimmt, sobald der Knoten als ausgefallen gilt",
     waits: (reason) => `wartet auf ${reason}`,
     history: "Ausfälle und Failover",
+    older: "Ältere Einträge anzeigen",
     log: {
       lost: (node) => `Knoten ${node} ist ausgefallen.`,
+      cutOff: (witness, node) => `Knoten ${witness} hatte kein Quorum und keine Verbindung zu ${node}.`,
+      ran: (vmids, count) => (count === 1 ? `Dort lief VM ${vmids}.` : `Dort liefen die VMs ${vmids}.`),
+      back: (node) => `Knoten ${node} ist wieder online.`,
       fenced: (node) => `Fencing von ${node} abgeschlossen: Seine VMs durften anderswo starten.`,
       recovered: (vmid, from, to) => `HA hat VM ${vmid} von ${from} nach ${to} übernommen.`,
       replica: (vmid, node, lost, former) =>

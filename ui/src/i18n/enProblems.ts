@@ -41,8 +41,14 @@ export const enProblems = {
     watched: "under HA, which takes over once the node counts as lost",
     waits: (reason: string) => `waits for ${reason}`,
     history: "Failures and failovers",
+    older: "Show older entries",
     log: {
       lost: (node: string) => `Node ${node} was lost.`,
+      cutOff: (witness: string, node: string) =>
+        `Node ${witness} had no quorum, and no contact with ${node}.`,
+      ran: (vmids: string, count: number) =>
+        `${count === 1 ? `VM ${vmids} was` : `VMs ${vmids} were`} running there.`,
+      back: (node: string) => `Node ${node} is back.`,
       fenced: (node: string) => `Node ${node} was fenced, so its VMs could start elsewhere.`,
       recovered: (vmid: string, from: string, to: string) => `HA took VM ${vmid} from ${from} to ${to}.`,
       replica: (vmid: string, node: string, lost: string, former: string) =>

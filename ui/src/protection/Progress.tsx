@@ -8,7 +8,7 @@ import OutlinedCircleIcon from "@patternfly/react-icons/dist/esm/icons/outlined-
 import { useOutlook } from "../api/ha";
 import { useTasks } from "../api/live";
 import { useReplication, type ReplicationRow } from "../api/replication";
-import { outcomeText } from "../ha/model";
+import { fatesOf, outcomeText } from "../ha/model";
 import { useProtectionText } from "../i18n/protection";
 import { useText } from "../i18n/text";
 import { taskState } from "../tasks/model";
@@ -50,8 +50,9 @@ export function Progress({ guest, run: { steps, outcomes, jobsBefore } }: { gues
   const jobs = useReplication(guest.node, guest.vmid).data;
   const tasks = useTasks().data;
   const fate = useOutlook()
-    .data?.find(({ node }) => node === guest.node)
-    ?.guests.find(({ vmid }) => vmid === guest.vmid);
+    .data?.filter(({ node }) => node === guest.node)
+    .flatMap(fatesOf)
+    .find(({ vmid }) => vmid === guest.vmid);
   const stateOf = (step: Step, index: number): [State, error?: string | undefined] => {
     const outcome = outcomes[index];
     if (outcome === undefined) return [index === outcomes.length ? "running" : "waiting"];

@@ -3,10 +3,10 @@
 import type { Row } from "../api/answers";
 import type { BackupLocation, BackupRow, LastBackup } from "../api/backup";
 import type { BackupJob } from "../api/backupJobs";
-import type { GuestFate, NodeOutlook } from "../api/ha";
+import type { NodeOutlook } from "../api/ha";
 import type { ReplicationRow } from "../api/replication";
 import { covers } from "../backup/lastResult";
-import { outcomeText, stateLabel } from "../ha/model";
+import { fatesOf, outcomeText, stateLabel, type Fate } from "../ha/model";
 import type { Dictionary } from "../i18n/en";
 import type { ProtectionText } from "../i18n/protection";
 import { duration } from "../i18n/units";
@@ -50,7 +50,7 @@ export const needsUser = (level: Level): boolean => level === "gap" || level ===
 /** Returns a row for each guest but the templates. Failures come first, then the guests with the most gaps. */
 export function coverageOf(cluster: Cluster, sources: Sources, t: Dictionary, p: ProtectionText): Coverage[] {
   const backups = new Map(sources.lastBackups.map((row) => [row.vmid, row]));
-  const fates = new Map(sources.outlook.flatMap(({ guests }) => guests.map((fate) => [fate.vmid, fate])));
+  const fates = new Map(sources.outlook.flatMap(fatesOf).map((fate) => [fate.vmid, fate]));
   const jobs = new Map<number, ReplicationRow[]>();
   for (const job of sources.jobs)
     jobs.set(parseInt(job.id), [...(jobs.get(parseInt(job.id)) ?? []), { target: "", ...job }]);
@@ -110,14 +110,16 @@ function replicaFinding(
 
 function haFinding(
   { node, resource: { hastate } }: Guest,
-  fate: GuestFate | undefined,
+  fate: Fate | undefined,
   cluster: Cluster,
   t: Dictionary,
   { coverage: p }: ProtectionText,
 ): Finding {
   if (isOffline(cluster, node)) return { level: "broken", text: p.offline(node) };
   if (hastate === undefined) return { level: "gap", text: t.guest.notManaged };
-  if (fate) return { level: fate.target === undefined ? "broken" : "fine", text: outcomeText(fate, t) };
+  if (fate?.target !== undefined) return { level: "fine", text: outcomeText(fate, t) };
+  if (fate)
+    return { level: fate.isOff && hastate !== "error" ? "gap" : "broken", text: outcomeText(fate, t) };
   const level =
     hastate === "error" ? "broken" : ["ignored", "disabled"].includes(hastate) ? "gap" : "neutral";
   return { level, text: p.managed(stateLabel(hastate, t)) };

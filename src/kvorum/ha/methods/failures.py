@@ -1,0 +1,53 @@
+"""The API method that lists the lost nodes and the failovers of the past."""
+
+from __future__ import annotations
+
+from typing import NotRequired, TypedDict
+
+from pydantic import Field
+
+from kvorum.ha import failures
+from kvorum.ha.methods.models import AUDIT
+from kvorum.interface import Context, Parameters, Vmid, method
+
+
+class FailuresQuestion(Parameters):
+    vmid: Vmid | None = Field(None, description="List only the entries about this VM.")
+    limit: int = Field(100, ge=1, description="The greatest number of entries to list.")
+
+
+class PastFailure(TypedDict):
+    """An entry in the history of failures."""
+
+    time: int
+    """Unix seconds."""
+    kind: str
+    """``lost`` or ``back`` for a node, ``cut-off`` for a loss seen without quorum, ``ha`` for HA's steps."""
+    message: str
+    """The entry in English."""
+    guests: list[int]
+    """The VMs that were running on the lost node, or that HA's step is about."""
+    node: NotRequired[str]
+    """The node that was lost, or is back."""
+    witness: NotRequired[str]
+    """For ``cut-off``: the node that had no quorum, and so can't know which side has failed."""
+
+
+@method("GET", "/kvorum/cluster/failures", permission=AUDIT)
+async def past_failures(ctx: Context, p: FailuresQuestion) -> list[PastFailure]:
+    """List the nodes that were lost, their return, and HA's failovers, newest first.
+    A node that was shut down in order is not listed.
+    """
+    file = ctx.store.read(failures.FILE)
+    entries = failures.parse(file.text if file is not None else "")
+    matching = [entry for entry in reversed(entries) if p.vmid is None or p.vmid in entry.guests]
+    return [_row(entry) for entry in matching[: p.limit]]
+
+
+def _row(entry: failures.Entry) -> PastFailure:
+    row = PastFailure(time=int(entry.time), kind=entry.kind, message=entry.sentence, guests=[*entry.guests])
+    if entry.node:
+        row["node"] = entry.node
+    if entry.witness:
+        row["witness"] = entry.witness
+    return row
