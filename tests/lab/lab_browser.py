@@ -8,13 +8,13 @@ import select
 import socket
 import subprocess
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import chromium
 from chromium import DEADLINE_MS
 from lab_cluster import address
-from playwright.sync_api import Page, expect, sync_playwright
+from playwright.sync_api import Error, Page, expect, sync_playwright
 
 from kvorum.lab import Lab
 
@@ -58,12 +58,17 @@ class Relay:
 
 
 @contextlib.contextmanager
-def signed_in(lab: Lab, node: str) -> Iterator[Page]:
-    """Opens a node's page as root. Fails at the end if there was a script error or a CSP violation."""
-    relay, page_errors = Relay(lab, node), list[str]()
-    try:
-        with sync_playwright() as playwright:
-            browser = chromium.start(playwright)
+def browsing(lab: Lab) -> Iterator[Callable[[str], Page]]:
+    """Yields a function that opens a node's page as root, each time with a login of its own.
+
+    Fails at the end if there was a script error or a CSP violation.
+    """
+    page_errors: list[str] = []
+    with contextlib.ExitStack() as relays, sync_playwright() as playwright:
+        browser = chromium.start(playwright)
+
+        def open_page(node: str) -> Page:
+            relay = relays.enter_context(contextlib.closing(Relay(lab, node)))
             context = browser.new_context(ignore_https_errors=True, locale="en-US")
             context.set_default_timeout(DEADLINE_MS)
             page = context.new_page()
@@ -76,11 +81,25 @@ def signed_in(lab: Lab, node: str) -> Iterator[Page]:
             page.locator("#password").fill(lab.password)
             page.keyboard.press("Enter")
             expect(page.locator("#main h1")).to_be_visible()
-            yield page
-            browser.close()
-    finally:
-        relay.close()
+            return page
+
+        try:
+            yield open_page
+        except Exception:
+            for number, page in enumerate(page for context in browser.contexts for page in context.pages):
+                with contextlib.suppress(Error):
+                    print(f"{page.url} shows:", page.locator("body").inner_text(), sep="\n")
+                    save_screenshots(page, f"failed-{number}")
+            raise
+        browser.close()
     assert page_errors == []
+
+
+@contextlib.contextmanager
+def signed_in(lab: Lab, node: str) -> Iterator[Page]:
+    """Opens one node's page, like ``browsing``."""
+    with browsing(lab) as open_page:
+        yield open_page(node)
 
 
 def save_screenshots(page: Page, name: str) -> None:
