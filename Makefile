@@ -28,7 +28,7 @@ MACHINE_SCRIPTS := $(addprefix tests/lab/,held_guests.py nas_failover.py storage
 # A second lab beside the first: make lab LAB_DIR=/var/tmp/lab PAGE_PORT=8106
 PAGE_PORT ?= 8006
 LAB := $(BIN)/kvorum lab$(if $(LAB_DIR), --dir $(LAB_DIR))
-BENCHES := migration commands memory guests store cluster ha rights backup incremental replication replication_age
+BENCHES := migration commands memory guests store cluster ha rights backup incremental replication replication_age ui
 export KVORUM_LAB_DIR := $(LAB_DIR)
 
 .PHONY: help lab cluster one-node test test-unit test-page test-lab unit lint ci generate deb page bench soak soak-store soak-ha clean packages requirements
@@ -105,7 +105,7 @@ deb: $(DEB)
 page: $(PAGE)
 
 # In this order: the first forms the cluster that the others look at.
-bench: build/packages build/venv $(DEB)
+bench: build/packages build/venv $(PAGE) $(DEB)
 	@$(LAB) status >/dev/null 2>&1 || $(LAB) up --page-port $(PAGE_PORT)
 	@for name in $(BENCHES); do echo "bench/$$name.py" >&2; $(BIN)/python "bench/$$name.py"; done
 

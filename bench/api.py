@@ -69,7 +69,7 @@ async def serve_ours(port: int, root: Path) -> None:
     """Runs the nodes n01 and n02, and reads commands from stdin.
 
     The command ``news`` publishes new statistics for every node. The command ``changes`` writes to n01's
-    store continuously for ``EVENTS_S`` seconds.
+    store continuously for ``EVENTS_S`` seconds. The command ``create VMID`` adds a guest, and prints when.
     """
     from kvorum.access import GeneratedPassword
     from kvorum.cluster.node_files import ensure_node_files
@@ -108,6 +108,11 @@ async def serve_ours(port: int, root: Path) -> None:
                 for node in addresses:
                     await _publish(stores[0], node, list(addresses))
                 print("told", flush=True)
+                continue
+            if line.startswith("create "):
+                now = time.time()
+                await stores[0].write(f"nodes/n03/qemu-server/{int(line.split()[1])}.conf", b"memory: 64\n")
+                print(now, flush=True)
                 continue
             begin, done = time.monotonic(), 0
             while (passed := time.monotonic() - begin) < EVENTS_S:
@@ -286,13 +291,15 @@ async def listen(port: int, headers: str, ours: subprocess.Popen[str]) -> dict[s
     }
 
 
-def _free_port() -> int:
+def free_port() -> int:
+    """Returns a TCP port that is free on loopback."""
     with socket.create_server(("127.0.0.1", 0)) as sock:
         port: int = sock.getsockname()[1]
     return port
 
 
-def _start(*arguments: str) -> subprocess.Popen[str]:
+def start(*arguments: str) -> subprocess.Popen[str]:
+    """Starts one of the measured servers, and waits until it is ready."""
     process = subprocess.Popen(
         [sys.executable, __file__, *arguments], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
     )
@@ -305,9 +312,9 @@ async def measure(seconds: float, root: Path) -> None:
     from kvorum.server.daemon import allow_many_connections
 
     allow_many_connections()
-    port, bare_port = _free_port(), _free_port()
-    ours = _start("--ours", str(port), str(root))
-    bare = _start("--bare", str(bare_port), str(root / "certificate"))
+    port, bare_port = free_port(), free_port()
+    ours = start("--ours", str(port), str(root))
+    bare = start("--bare", str(bare_port), str(root / "certificate"))
     try:
         headers = await _login(port)
         rounds = []
