@@ -15,7 +15,7 @@ from collections import defaultdict
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 
-from kvorum.core import ids, sections
+from kvorum.core import ids, property_string, sections
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.plain_text import visible
 from kvorum.core.sections import Section, SectionFile
@@ -204,11 +204,19 @@ def _entry(section: Section) -> StorageEntry:
     except StorageConfigError as error:
         return replace(entry, error=str(error))
     notices = [
-        f"{FILE} line {section.line_of(key)}: '{key}' is ignored; {hint}"
-        for key, hint in _IGNORED_SETTINGS.items()
-        if section.flag(key, invalid=True)
+        f"{FILE} line {section.line_of(key)}: {message}"
+        for key, message in ignored_settings(section.options).items()
     ]
     return replace(entry, notice="; ".join(notices))
+
+
+def ignored_settings(options: Mapping[str, str]) -> dict[str, str]:
+    """Returns a message for each of these settings that has no effect, by its key."""
+    return {
+        key: f"'{key}' is ignored; {hint}"
+        for key, hint in _IGNORED_SETTINGS.items()
+        if property_string.flag(options.get(key), False, invalid=True)
+    }
 
 
 def _check_entry(entry: StorageEntry, lines: Mapping[str, int], header_line: int) -> None:

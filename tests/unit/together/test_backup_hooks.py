@@ -15,6 +15,7 @@ from three_nodes import ThreeNodes, until
 
 from kvorum.backup.jobs import watch
 from kvorum.core.errors import KvorumError
+from kvorum.interface import Identity
 from kvorum.notifications.notifier import Notifier
 from kvorum.tasks import TaskRunner, scheduler
 
@@ -128,3 +129,14 @@ async def test_a_scheduled_job_that_cannot_start_leaves_a_failed_task_and_a_noti
         (id, "error") for id in sorted(jobs)
     ]
     assert watch.last_backups(three_nodes.store)[100].last_failure
+
+
+async def test_a_storage_says_that_maxfiles_has_no_effect(three_nodes: ThreeNodes) -> None:
+    daemon, new = (
+        three_nodes["n1"].daemon,
+        {"storage": "usb", "type": "dir", "path": f"{three_nodes.root}/usb"},
+    )
+    for verb, path, values in (("POST", "/storage", new), ("PUT", "/storage/shared", {})):
+        fields = [*values.items(), ("maxfiles", "3")]
+        answer = await daemon.caller.answer(daemon.router.match(verb, path), Identity("root@pam"), fields)
+        assert "'maxfiles' is ignored; write 'prune-backups keep-last=N'" in "".join(answer.warnings)

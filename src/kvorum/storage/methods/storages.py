@@ -37,6 +37,7 @@ from kvorum.storage.config import (
     NUMBERS,
     OTHER_BOOLEANS,
     StorageConfig,
+    ignored_settings,
 )
 from kvorum.storage.entry import StorageEntry, is_on
 from kvorum.storage.errors import StorageError
@@ -237,8 +238,7 @@ async def create(ctx: Context, p: CreateParameters) -> Stored:
     if path := entry_of(p.type, p.storage, options).path:
         options.setdefault("path", path)
     entry, old = entry_of(p.type, p.storage, options), storages.config()
-    # This refuses invalid settings before the passwords are tried.
-    notice = old.add(entry).get(entry.id).notice
+    old.add(entry)  # refuses invalid settings before the passwords are tried
     secret_operations = _secret_operations(entry, p.secrets())
     if entry.kind.encrypted and not p.password:
         raise _missing_password_error(entry)
@@ -246,7 +246,7 @@ async def create(ctx: Context, p: CreateParameters) -> Stored:
     await storages.change(
         lambda config: config.add(entry), who=ctx.identity.name, extra_operations=lambda: secret_operations
     )
-    ctx.warnings.extend([notice] if notice else [])
+    ctx.warnings.extend(ignored_settings(options).values())
     return {"storage": p.storage, "type": p.type}
 
 
@@ -306,7 +306,7 @@ async def update(ctx: Context, p: UpdateParameters) -> Stored:
         digest=p.digest or "",
         extra_operations=lambda: [*drop_passwords(ctx.store, p.storage, *dropped_secrets), *new_secrets],
     )
-    ctx.warnings.extend([entry.notice] if entry.notice else [])
+    ctx.warnings.extend(ignored_settings(changes).values())
     return {"storage": p.storage, "type": entry.type}
 
 
