@@ -37,7 +37,7 @@ def tab(page: Page, name: str) -> None:
 
 
 def test_a_guest_is_created_started_viewed_changed_and_removed(cluster: Cluster, page: Page) -> None:
-    page.get_by_role("button", name="Create VM").click()
+    page.get_by_role("button", name="Create VM", exact=True).click()
     page.locator("#node").select_option("n2")
     expect(page.locator("#vmid")).not_to_have_value("")
     page.locator("#vmid").fill(VMID)
@@ -97,7 +97,8 @@ def test_a_guest_is_created_started_viewed_changed_and_removed(cluster: Cluster,
     expect(row(page, "before")).to_be_visible()
     assert "before" in cluster.run_ok("n2", "qm", "listsnapshot", VMID)
 
-    page.get_by_role("toolbar").get_by_role("button", name="Stop").click()
+    page.get_by_role("toolbar").get_by_role("button", name="More").click()
+    page.get_by_role("menuitem", name="Stop").click()
     press(page, "Stop")
     expect(page.locator("#main .kv-state").first).to_have_text("stopped")
     page.get_by_role("toolbar").get_by_role("button", name="More").click()

@@ -161,7 +161,8 @@ def test_hardware_is_added_and_disks_are_moved_by_clicks(cluster: Cluster, page:
     assert not {"lock", "vmstate"} & settings(cluster, VMID).keys()
     assert cluster.status("n2", VMID) == "running" and cluster.pid("n2", VMID) != pid
 
-    page.get_by_role("toolbar").get_by_role("button", name="Stop").click()
+    page.get_by_role("toolbar").get_by_role("button", name="More").click()
+    page.get_by_role("menuitem", name="Stop").click()
     press(page, "Stop")
     wait_for_task(page, f"Stop VM {VMID}")
     choose(page, "Disk scsi1", "Reassign to another VM")

@@ -63,6 +63,8 @@ async def remove(request: web.Request) -> web.Response:
 async def scan(request: web.Request) -> web.Response:
     if reason := request.app[WORLD].refuse_scans:
         return refuse(500, reason)
+    if request.match_info["kind"] == "zfs":
+        return data([] if request.match_info["node"] == "pve3" else [{"pool": "tank"}])
     if request.match_info["kind"] == "nfs":
         return data([{"path": "/volume1/vms", "options": "*"}, {"path": "/volume1/home", "options": "*"}])
     return data([{"share": "Data", "description": ""}])

@@ -105,8 +105,11 @@ def test_a_vm_on_a_dead_node_is_not_shown_as_running(page: Page, server: Any) ->
     world.online.discard("pve2")
     expect(state).to_have_text("unknown")
     expect(page.get_by_role("region", name="Status")).not_to_contain_text("running")
-    for name in ("Shutdown", "Reset", "Migrate"):
+    for name in ("Shutdown", "Reboot", "Migrate"):
         expect(page.get_by_role("toolbar").get_by_role("button", name=name)).to_be_disabled()
+    page.get_by_role("toolbar").get_by_role("button", name="More").click()
+    expect(page.get_by_role("menuitem", name="Reset")).to_be_disabled()
+    page.keyboard.press("Escape")
     banner = page.locator(".kv-outages")
     expect(banner).to_contain_text("102 mail: unavailable until pve2 is back")
     expect(banner).to_contain_text("starts elsewhere in")

@@ -197,7 +197,7 @@ class TestSnapshots:
         expect(row(page, "before")).to_contain_text("clean")
         form = {"snapname": "before", "description": "clean", "vmstate": "1"}
         assert ("POST", "/nodes/pve/qemu/100/snapshot", form) in server.world.requests
-        page.get_by_role("button", name="Describe before").click()
+        page.get_by_role("button", name="Edit before").click()
         page.locator("#description").fill("very clean")
         press(page, "OK")
         expect(row(page, "before")).to_contain_text("very clean")
@@ -324,7 +324,7 @@ class TestReplication:
         expect(job).to_contain_text("none yet")
         form = {"id": "100-0", "target": "pve2", "type": "local", "schedule": "*:*:0/30"}
         assert last_request(server) == ("POST", "/cluster/replication", form)
-        job.get_by_role("button", name="Replicate to pve2 now").click()
+        job.get_by_role("button", name="Run now: replication to pve2").click()
         expect(job).to_contain_text("ago")
         job.get_by_role("button", name="Disable replication to pve2").click()
         expect(job).to_contain_text("disabled")

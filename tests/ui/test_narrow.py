@@ -68,7 +68,9 @@ def test_the_title_of_a_dialog_is_not_cut(open_page: Any, logged_in: Any, server
     server.world.guests[100]["name"] = "a-very-long-name-" + "x" * 46
     page = logged_in(open_page(width, locale="de-DE"))
     page.evaluate("location.hash = '#/guest/100'")
-    page.get_by_role("button", name="Migrieren…").click()
+    if width < 760:
+        page.get_by_role("button", name="Mehr").click()
+    page.get_by_text("Migrieren…").click()
     title = page.get_by_role("dialog").get_by_role("heading")
     expect(title).to_contain_text("migrieren")
     assert title.evaluate(

@@ -23,7 +23,11 @@ def choose_guest(page: Page, name: str) -> None:
 
 
 def press(page: Page, name: str) -> None:
-    page.get_by_role("toolbar").get_by_role("button", name=name).click()
+    """Starts an action of the VM. Those that can destroy data are in the menu."""
+    in_menu = name in ("Stop", "Reset")
+    page.get_by_role("toolbar").get_by_role("button", name="More" if in_menu else name).click()
+    if in_menu:
+        page.get_by_role("menuitem", name=name).click()
 
 
 class TestLogin:
@@ -206,7 +210,7 @@ class TestDatacenter:
         expect(banner).to_contain_text("No quorum: this part of the cluster is read-only.")
         expect(banner).to_contain_text("1 of 3 votes are present, 2 are needed.")
         expect(banner).to_contain_text("Switch on: pve2 or pve3.")
-        button = page.get_by_role("toolbar").get_by_role("button", name="Stop")
+        button = page.get_by_role("toolbar").get_by_role("button", name="Shutdown")
         expect(button).to_have_attribute("aria-disabled", "true")
         button.hover()
         expect(page.get_by_role("tooltip")).to_contain_text("No quorum")
@@ -381,7 +385,8 @@ class TestLooks:
         expect(tree).to_be_hidden()
         expect(page.get_by_role("region", name="Configuration")).to_contain_text("scsi0")
         buttons = page.get_by_role("toolbar").get_by_role("button")
-        expect(buttons).to_have_text(["Shutdown", "Migrate…", "More"])
+        expect(buttons).to_have_text(["Shutdown", "More"])
+        expect(page.get_by_role("toolbar").get_by_role("link", name="Console")).to_be_visible()
         assert page.evaluate("document.documentElement.scrollWidth") <= 390
         assert page.evaluate("document.getElementById('main').scrollWidth") <= 390
 

@@ -107,12 +107,12 @@ def test_hardware_follows_the_right_of_each_part(vm_user: Page) -> None:
         expect(vm_user.get_by_role("button", name=f"Actions for {part}")).to_be_disabled()
 
 
-@pytest.mark.parametrize("guest", [100, 102])
-def test_an_auditor_finds_no_button_that_would_be_refused(auditor: Page, guest: int) -> None:
+@pytest.mark.parametrize(("guest", "count"), [(100, 4), (102, 3)])
+def test_an_auditor_finds_no_button_that_would_be_refused(auditor: Page, guest: int, count: int) -> None:
     visit(auditor, f"guest/{guest}")
     expect(auditor.locator("#main h1")).to_contain_text(str(guest))
     buttons = auditor.get_by_role("toolbar").get_by_role("button")
-    expect(buttons).to_have_count(7)
+    expect(buttons).to_have_count(count)
     for button in buttons.all():
         expect(button).to_be_disabled()
     auditor.get_by_role("toolbar").get_by_role("button", name="Migrate").hover()

@@ -232,3 +232,52 @@ def test_a_repository_is_added_with_a_repeated_password(page: Page, server: Any)
     }
     page.get_by_role("button", name="Remove vault").click()
     expect(page.get_by_role("dialog")).to_contain_text("the cluster forgets their password")
+
+
+def test_zfs_and_btrfs_become_storages_with_the_defaults(page: Page, server: Any) -> None:
+    def open_dialog(kind: str) -> None:
+        page.get_by_role("region", name="Storage").get_by_role("button", name="Add").click()
+        page.get_by_role("menuitem", name=kind).click()
+
+    page.evaluate("location.hash = '#/datacenter/storage'")
+    open_dialog("ZFS")
+    expect(page.get_by_role("dialog")).to_contain_text("the nodes that have it: pve, pve2")
+    press(page, "Add")
+    expect(page.get_by_role("row", name="tank")).to_contain_text("zfspool")
+    sent = server.world.storage_entries[-1]
+    assert (sent["pool"], sent["nodes"], sent["content"]) == ("tank", "pve,pve2", "images")
+    open_dialog("btrfs")
+    page.locator("#storage").fill("fast")
+    page.locator("#path").fill("/mnt/fast")
+    press(page, "Add")
+    expect(page.get_by_role("row", name="/mnt/fast")).to_contain_text("btrfs")
+
+
+def test_a_storages_retention_is_set_shown_to_jobs_and_removed(page: Page, server: Any) -> None:
+    def keep_daily(count: str) -> None:
+        page.evaluate("location.hash = '#/datacenter/storage'")
+        page.get_by_role("button", name="Edit local").click()
+        page.get_by_label("Daily").fill(count)
+        press(page, "Save")
+        expect(page.get_by_role("dialog")).to_have_count(0)
+
+    (entry,) = server.world.storage_entries
+    entry["content"] = "backup"
+    keep_daily("7")
+    assert entry["prune-backups"] == "keep-daily=7"
+    page.evaluate("location.hash = '#/datacenter/backups'")
+    page.get_by_role("region", name="Backup jobs").get_by_role("button", name="Add").click()
+    expect(page.get_by_role("dialog")).to_contain_text("local keeps: Daily 7")
+    press(page, "Cancel")
+    keep_daily("")
+    assert "prune-backups" not in entry
+
+
+def test_an_image_opens_the_wizard_with_itself_chosen(page: Page, server: Any) -> None:
+    server.world.storages = {"local": True}
+    page.evaluate("location.hash = '#/storage/pve/local'")
+    for file, step, field in (("iso/debian-13.iso", 1, "#image"), ("import/old.vmdk", 2, "#scsi0-import")):
+        page.get_by_role("button", name=f"Create VM from {file.partition('/')[2]}").click()
+        page.locator(".kv-steps button").nth(step).click()
+        expect(page.locator(field)).to_have_value(f"local:{file}")
+        press(page, "Cancel")

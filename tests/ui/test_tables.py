@@ -104,3 +104,33 @@ def test_the_search_finds_a_vm_by_its_address_and_opens_an_action(page: Page) ->
     search.fill("migrate web")
     search.press("Enter")
     expect(page.get_by_role("dialog")).to_contain_text("Migrate 100 web")
+
+
+def test_the_search_preselects_the_target_of_a_migration(page: Page) -> None:
+    for node in ("pve2", "pve3"):
+        page.get_by_role("combobox", name="Search").fill(f"migrate web to {node}")
+        page.keyboard.press("Enter")
+        expect(page.get_by_role("dialog").get_by_role("radio", name=node)).to_be_checked()
+        press(page, "Cancel")
+
+
+def test_the_tree_groups_by_tag_and_by_pool(page: Page, server: Any) -> None:
+    server.world.guests[100]["tags"] = "prod;www"
+    server.world.guests[101] |= {"tags": "prod", "pool": "web"}
+    others = ["Other VMs", "mail", "build", "archive"]
+    labels = page.get_by_role("tree").locator(".kv-label")
+    page.get_by_role("button", name="By tag").click()
+    expect(labels).to_have_text(["Datacenter", "prod", "web", "database", "www", "web", *others])
+    page.get_by_role("tree").get_by_text("prod", exact=True).first.click()
+    expect(labels).to_have_text(["Datacenter", "prod", "www", "web", *others])
+    page.get_by_role("button", name="By pool").click()
+    expect(labels).to_have_text(["Datacenter", "web", "database", others[0], "web", *others[1:]])
+
+
+def test_the_table_of_vms_shows_addresses_and_protection(page: Page, server: Any) -> None:
+    server.world.replication.append({"id": "100-0", "target": "pve2"})
+    server.world.ha.resources["vm:100"] = {"state": "started"}
+    page.evaluate("location.hash = '#/datacenter/guests'")
+    page.get_by_role("searchbox", name="Filter").fill("192.0.2.100")
+    expect(page.locator(".kv-guests tbody th a")).to_have_text(["running web"])
+    expect(page.locator(".kv-safeguards > span")).to_have_text(["Replication", "HA"])

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import re
 import time
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -61,3 +63,13 @@ def test_reduced_motion_stops_endless_animations(page: Page, server: Any) -> Non
     expect(page.get_by_role("main").locator("svg.pf-v6-c-spinner").first).to_be_visible()
     endless = "it => it.effect.getTiming().iterations === Infinity"
     assert page.evaluate(f"document.getAnimations().filter({endless}).length") == 0
+
+
+def test_every_type_of_task_has_a_title() -> None:
+    """The page would show the raw type otherwise. TypeScript checks that German has the same keys."""
+    root = Path(__file__).parents[2]
+    code = "".join(file.read_text() for file in (root / "src/kvorum").rglob("*.py"))
+    types = set(re.findall(r'\bWork\(\s*"([\w-]+)"', code))
+    titles = set(re.findall(r'^ {6}"?([\w-]+)"?: "', (root / "ui/src/i18n/en.ts").read_text(), re.MULTILINE))
+    assert "qmigrate" in types
+    assert types - titles == set()

@@ -3,7 +3,7 @@
  * shares.
  */
 
-import { useQuery } from "@tanstack/react-query";
+import { useQueries, useQuery } from "@tanstack/react-query";
 import type { Row } from "./answers";
 import { call, type Parameters } from "./client";
 import { callAndRefresh } from "./live";
@@ -26,6 +26,21 @@ export async function changeStorage(storage: string, settings: Parameters): Prom
 
 export async function removeStorage(storage: string): Promise<void> {
   await callAndRefresh("DELETE", entryPath(storage));
+}
+
+/** Returns each node's ZFS pools and datasets. A node without ZFS has none. */
+export function useZfsPools(nodes: readonly string[]) {
+  const answers = useQueries({
+    queries: nodes.map((node) => ({
+      queryKey: ["zfs pools", node],
+      queryFn: () => call("GET", `${nodePath(node)}/scan/zfs`),
+    })),
+  });
+  const poolsOf = (index: number) => answers[index]?.data?.map(({ pool }) => pool) ?? [];
+  return {
+    byNode: new Map(nodes.map((node, index) => [node, poolsOf(index)])),
+    isPending: answers.some(({ isPending }) => isPending),
+  };
 }
 
 /** Returns the paths that an NFS server exports, as a node sees them. */

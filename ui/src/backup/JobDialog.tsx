@@ -12,20 +12,22 @@ import { CheckField, plain, SelectField, toOptions } from "../shell/fields";
 import { Field, Help, useAttempt } from "../shell/form";
 import type { Cluster } from "../tree/model";
 import {
-  SELECTION_MODES,
+  activeRules,
   FLAGS,
   isComplete,
   NEW_JOB,
   printJob,
   readJob,
+  readRules,
   RETENTIONS,
-  RULES,
+  SELECTION_MODES,
   TEXTS,
-  type SelectionMode,
   type JobForm,
   type Retention,
+  type SelectionMode,
 } from "./jobForm";
 import { MoreSettings } from "./MoreSettings";
+import { RetentionFields } from "./RetentionFields";
 
 interface Props {
   cluster: Cluster;
@@ -51,6 +53,7 @@ export function JobDialog({ cluster, job, onClose }: Props) {
     ...FLAGS,
     ...TEXTS,
   );
+  const storageRetention = useStorageRetention(storage);
   const withDigest = useDigest(job && jobPath(job.id));
   const set = (changes: Partial<JobForm>) => setDraft({ ...form, ...changes });
   const submit = () =>
@@ -95,21 +98,11 @@ export function JobDialog({ cluster, job, onClose }: Props) {
         value={form.retention}
         options={RETENTIONS.map((value) => ({ value, label: t.retentions[value] }))}
         onChange={(retention) => set({ retention: retention as Retention })}
+        hint={form.retention === "storage" && storageRetention}
         error={errors["prune-backups"]}
       />
       {form.retention === "rules" && (
-        <div className="kv-rules">
-          {RULES.map((rule) => (
-            <Field
-              key={rule}
-              id={rule}
-              holds="whole"
-              label={t.rules[rule]}
-              value={form.rules[rule] ?? ""}
-              onChange={(count) => set({ rules: { ...form.rules, [rule]: count } })}
-            />
-          ))}
-        </div>
+        <RetentionFields rules={form.rules} onChange={(rules) => set({ rules })} />
       )}
       <CheckField {...flagProps("restore-test")} label={t.restoreTestLabel} description={t.restoreTestText} />
       <SelectField
@@ -131,6 +124,15 @@ export function JobDialog({ cluster, job, onClose }: Props) {
       </MoreSettings>
     </Dialog>
   );
+}
+
+/** Says how many backups a storage keeps by its own rules. */
+function useStorageRetention(storage: string): string | undefined {
+  const { backupJobs: t } = useText();
+  const entry = useStorageEntries().data?.find((row) => row.storage === storage);
+  const rules = readRules(entry?.["prune-backups"]);
+  const counts = activeRules(rules).map((rule) => `${t.rules[rule]} ${rules[rule]}`);
+  return entry && t.storageKeeps(storage, counts.join(", ") || t.retentions.all);
 }
 
 /** Returns the storages that accept backups; undefined until the server has answered. */

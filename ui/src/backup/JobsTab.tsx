@@ -9,9 +9,11 @@ import { useLanguage, useText } from "../i18n/text";
 import { dateAndTime } from "../i18n/units";
 import { Dialog } from "../shell/Dialog";
 import { Failure, useAttempt } from "../shell/form";
+import { Loading } from "../shell/Loading";
 import { Act, Panel } from "../shell/parts";
 import { hrefOf } from "../shell/route";
-import { Table, wide } from "../shell/Table";
+import { SortedTable } from "../shell/SortedTable";
+import { wide } from "../shell/Table";
 import { Trouble } from "../shell/Trouble";
 import { useTaskFocus } from "../tasks/focus";
 import { StateText } from "../tree/icons";
@@ -33,6 +35,7 @@ export function JobsTab({ cluster }: { cluster: Cluster }) {
   const { failure, working, attempt } = useAttempt();
   const { follow } = useTaskFocus();
   const refused = useRights()("/", "Sys.Modify") ? undefined : t.rights.lacks("Sys.Modify");
+  const selectionOf = (job: BackupJob) => selectionText(texts, job, (vmid) => nameOf(vmid, cluster.guests));
   const close = () => setDialog(undefined);
   const run = (job: BackupJob) =>
     attempt(async () => {
@@ -46,95 +49,92 @@ export function JobsTab({ cluster }: { cluster: Cluster }) {
       if (upid === undefined) throw new Error(texts.nothingToRun);
       follow(upid);
     });
-  if (!jobs.data) return jobs.error && <Alert isInline variant="warning" title={jobs.error.message} />;
+  if (!jobs.data) return <Loading error={jobs.error} />;
   return (
     <div className="kv-stack">
       <Panel
         title={texts.title}
-        aside={
-          <Act name={texts.add} primary refused={refused} onClick={() => setDialog({ action: "add" })} />
-        }
+        aside={<Act name={texts.add} refused={refused} onClick={() => setDialog({ action: "add" })} />}
       >
         <Failure text={failure} />
         {jobs.data.length === 0 && <p className="kv-quiet">{texts.none}</p>}
         {jobs.data.length > 0 && (
-          <Table
+          <SortedTable
+            rows={jobs.data}
             columns={[
-              texts.guests,
-              texts.schedule,
-              wide(texts.storage),
-              texts.lastResult,
-              wide(texts.nextRun),
-              wide(texts.restoreTest),
+              [texts.guests, selectionOf],
+              [texts.schedule, ({ schedule }) => schedule],
+              [wide(texts.storage), (job) => job.dumpdir ?? job.storage],
+              [texts.lastResult],
+              [wide(texts.nextRun), (job) => job["next-run"]],
+              [wide(texts.restoreTest)],
             ]}
           >
-            {jobs.data.map((job) => {
-              const name = selectionText(texts, job, (vmid) => nameOf(vmid, cluster.guests));
-              return (
-                <tr key={job.id}>
-                  <th scope="row">
-                    {name}
-                    {job.comment && <div className="kv-quiet">{job.comment}</div>}
-                    <Trouble of={job} />
-                  </th>
-                  <td>{scheduleLabels[job.schedule ?? ""] ?? job.schedule}</td>
-                  <td className="kv-wide">{job.dumpdir ?? job.storage}</td>
-                  <td>
-                    <Result job={job} guests={cluster.guests} />
-                  </td>
-                  <td className="kv-wide">
-                    {job.enabled ? (
-                      job["next-run"] !== undefined && dateAndTime(job["next-run"], language)
-                    ) : (
-                      <StateText state="stopped" text={texts.disabled} />
-                    )}
-                  </td>
-                  <td className="kv-wide">{job["restore-test"] ? texts.yes : texts.no}</td>
-                  <td className="kv-acts">
-                    <span>
-                      <Act
-                        name={texts.run}
-                        label={texts.runOf(name)}
-                        refused={refused ?? (working ? t.notifications.waits : undefined)}
-                        onClick={() => void run(job)}
-                      />
-                      <Act
-                        name={texts.edit}
-                        label={texts.editOf(name)}
-                        refused={refused}
-                        onClick={() => setDialog({ action: "edit", job })}
-                      />
-                      <Act
-                        name={job.enabled ? texts.disable : texts.enable}
-                        label={job.enabled ? texts.disableOf(name) : texts.enableOf(name)}
-                        refused={refused}
-                        onClick={() =>
-                          void attempt(() => changeJob(job.id, { enabled: job.enabled ? 0 : 1 }))
-                        }
-                      />
-                      <Act
-                        name={texts.remove}
-                        label={texts.removeOf(name)}
-                        refused={refused}
-                        onClick={() => setDialog({ action: "remove", job })}
-                      />
-                    </span>
-                  </td>
-                </tr>
-              );
-            })}
-          </Table>
+            {(shown) =>
+              shown.map((job) => {
+                const name = selectionOf(job);
+                return (
+                  <tr key={job.id}>
+                    <th scope="row">
+                      {name}
+                      {job.comment && <div className="kv-quiet">{job.comment}</div>}
+                      <Trouble of={job} />
+                    </th>
+                    <td>{scheduleLabels[job.schedule ?? ""] ?? job.schedule}</td>
+                    <td className="kv-wide">{job.dumpdir ?? job.storage}</td>
+                    <td>
+                      <Result job={job} guests={cluster.guests} />
+                    </td>
+                    <td className="kv-wide">
+                      {job.enabled ? (
+                        job["next-run"] !== undefined && dateAndTime(job["next-run"], language)
+                      ) : (
+                        <StateText state="stopped" text={texts.disabled} />
+                      )}
+                    </td>
+                    <td className="kv-wide">{job["restore-test"] ? texts.yes : texts.no}</td>
+                    <td className="kv-acts">
+                      <span>
+                        <Act
+                          name={texts.run}
+                          label={texts.runOf(name)}
+                          refused={refused ?? (working ? t.notifications.waits : undefined)}
+                          onClick={() => void run(job)}
+                        />
+                        <Act
+                          name={texts.edit}
+                          label={texts.editOf(name)}
+                          refused={refused}
+                          onClick={() => setDialog({ action: "edit", job })}
+                        />
+                        <Act
+                          name={job.enabled ? texts.disable : texts.enable}
+                          label={job.enabled ? texts.disableOf(name) : texts.enableOf(name)}
+                          refused={refused}
+                          onClick={() =>
+                            void attempt(() => changeJob(job.id, { enabled: job.enabled ? 0 : 1 }))
+                          }
+                        />
+                        <Act
+                          name={texts.remove}
+                          label={texts.removeOf(name)}
+                          refused={refused}
+                          onClick={() => setDialog({ action: "remove", job })}
+                        />
+                      </span>
+                    </td>
+                  </tr>
+                );
+              })
+            }
+          </SortedTable>
         )}
       </Panel>
       <UncoveredGuests />
       {dialog?.action === "add" && <JobDialog cluster={cluster} onClose={close} />}
       {dialog?.action === "edit" && <JobDialog cluster={cluster} job={dialog.job} onClose={close} />}
       {dialog?.action === "remove" && (
-        <RemoveDialog
-          job={dialog.job}
-          name={selectionText(texts, dialog.job, (vmid) => nameOf(vmid, cluster.guests))}
-          onClose={close}
-        />
+        <RemoveDialog job={dialog.job} name={selectionOf(dialog.job)} onClose={close} />
       )}
     </div>
   );

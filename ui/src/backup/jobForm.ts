@@ -61,12 +61,25 @@ export const NEW_JOB: JobForm = {
   },
 };
 
+/** How many backups each retention rule keeps, by the rule's name. */
+export type Rules = Readonly<Record<string, string>>;
+
+/** Parses the setting `prune-backups`. */
+export const readRules = (text: unknown): Rules =>
+  Object.fromEntries(splitList(text).map((rule) => rule.split("=") as [string, string]));
+
+/** Returns the rules that keep something. */
+export const activeRules = (rules: Rules) => RULES.filter((rule) => Number(rules[rule]) > 0);
+
+/** Returns the setting `prune-backups`. It is empty if no rule keeps anything. */
+export const printRules = (rules: Rules): string =>
+  activeRules(rules)
+    .map((rule) => `${rule}=${rules[rule]}`)
+    .join();
+
 export function readJob(job: BackupJob): JobForm {
   const vmids = splitList(job.exclude ?? job.vmid);
-  const pruneOptions = Object.fromEntries(
-    splitList(job["prune-backups"]).map((rule) => rule.split("=") as [string, string]),
-  );
-  const { "keep-all": keepAll, ...rules } = pruneOptions;
+  const { "keep-all": keepAll, ...rules } = readRules(job["prune-backups"]);
   const keepsAll = isOn(keepAll) || job.remove === 0;
   const texts = TEXTS.map((name) => [name, textOf(job[name])] as const);
   const flags = FLAGS.map((name) => [name, isOn(job[name]) ? "1" : ""] as const);
@@ -178,13 +191,12 @@ function selectionOf({ choice, vmids, pool }: JobForm): Parameters {
 }
 
 function settingsOf({ enabled, retention, rules, values }: JobForm): Record<string, string> {
-  const keepRules = RULES.filter((rule) => Number(rules[rule]) > 0).map((rule) => `${rule}=${rules[rule]}`);
   const { remove = "", ...others } = values;
   const settings = {
     ...others,
     enabled: enabled ? "" : "0",
     remove: retention === "all" ? remove : "",
-    "prune-backups": { storage: "", all: remove === "0" ? "" : "keep-all=1", rules: keepRules.join() }[
+    "prune-backups": { storage: "", all: remove === "0" ? "" : "keep-all=1", rules: printRules(rules) }[
       retention
     ],
   };

@@ -10,6 +10,7 @@ import { Setting, Settings, PendingValue } from "../options/Settings";
 import { Dialog } from "../shell/Dialog";
 import { CheckField, SelectField } from "../shell/fields";
 import { Failure, Field, Help, useAttempt } from "../shell/form";
+import { Loading } from "../shell/Loading";
 import { Panel } from "../shell/parts";
 import type { Guest } from "../tree/model";
 import {
@@ -31,7 +32,7 @@ export default function CloudInitTab({ guest, refused }: { guest: Guest; refused
   const { attempt, failure, working } = useAttempt();
   const error = pending.error ?? drive.error;
   if (pending.data === undefined || drive.data === undefined) {
-    return error && <Alert isInline variant="warning" title={error.message} />;
+    return <Loading error={error} />;
   }
   const settings = nextSettingsOf(pending.data);
   const hasDrive = hasCloudInit(pending.data);

@@ -5,10 +5,10 @@
 
 import { Button, Tooltip } from "@patternfly/react-core";
 import PencilIcon from "@patternfly/react-icons/dist/esm/icons/pencil-alt-icon";
-import TrashIcon from "@patternfly/react-icons/dist/esm/icons/trash-icon";
 import { useLinks } from "../api/live";
 import { useLanguage, useText } from "../i18n/text";
 import { decimal } from "../i18n/units";
+import { Act } from "../shell/parts";
 import { hrefOf } from "../shell/route";
 import { Table } from "../shell/Table";
 import { StateText } from "../tree/icons";
@@ -71,10 +71,10 @@ export function MembersTable({ members, refused, onVotes, onRemove }: Props) {
           <td className="kv-number kv-wide">
             <ClockNote ms={member.local ? undefined : clockAhead(linkReports, local, member.name)} />
           </td>
-          <td className="kv-number">
-            <IconButton
-              name={t.removal.open(member.name)}
-              icon={<TrashIcon />}
+          <td className="kv-acts">
+            <Act
+              name={t.account.remove}
+              label={t.removal.open(member.name)}
               refused={removalRefusal(member)}
               onClick={() => onRemove(member)}
             />

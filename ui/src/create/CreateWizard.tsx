@@ -7,7 +7,7 @@ import { useEffect, useState } from "react";
 import { Alert, Button, Form, Modal, ModalBody, ModalFooter, ModalHeader } from "@patternfly/react-core";
 import { createGuest, nextId } from "../api/guest";
 import { DeviceFacts } from "../hardware/DeviceFacts";
-import { diskValue, DEFAULT_DISK } from "../hardware/disk";
+import { DEFAULT_DISK, diskValue, isDiskImage } from "../hardware/disk";
 import { cdValue } from "../hardware/drives";
 import { DEFAULT_NIC } from "../hardware/fields";
 import { useText } from "../i18n/text";
@@ -43,17 +43,20 @@ const PARAMETERS = [
 export default function CreateWizard({
   cluster,
   node,
+  source,
   onClose,
 }: {
   cluster: Cluster;
   node: string;
+  /** The ISO image or disk image that the VM is made from. */
+  source?: string;
   onClose: () => void;
 }) {
   const t = useText();
   const { follow } = useTaskFocus();
   const [step, setStep] = useState<Step>("general");
   const [start, setStart] = useState(false);
-  const [draft, setDraft] = useState<Draft>(() => initialDraft(node));
+  const [draft, setDraft] = useState<Draft>(() => initialDraft(node, source));
   const { errors, attempt, failure, working } = useAttempt(...PARAMETERS);
   useEffect(() => {
     void nextId().then((vmid) => setDraft((before) => (before.vmid === "" ? { ...before, vmid } : before)));
@@ -181,18 +184,19 @@ export default function CreateWizard({
   );
 }
 
-function initialDraft(node: string): Draft {
+function initialDraft(node: string, source = ""): Draft {
+  const isDisk = isDiskImage(source);
   return {
     node,
     vmid: "",
     name: "",
     onboot: false,
     ostype: "l26",
-    cd: "",
+    cd: isDisk ? "" : source,
     drivers: "",
     agent: true,
     serial: false,
-    disks: [DEFAULT_DISK],
+    disks: [isDisk ? { ...DEFAULT_DISK, image: source } : DEFAULT_DISK],
     cpu: { sockets: "1", cores: "2", type: "", limit: "" },
     memory: "2048",
     balloon: "",

@@ -2,7 +2,7 @@
 
 import type { ReactNode } from "react";
 import { useRights } from "../api/rights";
-import { GuestsTable } from "../guest/GuestsTable";
+import { AllGuestsTable } from "../guest/GuestsTable";
 import { useText } from "../i18n/text";
 import { ProblemsPanel } from "../problems/ProblemsPanel";
 import { laterView } from "../shell/later";
@@ -44,7 +44,7 @@ export function Datacenter({ cluster, route }: { cluster: Cluster; route: Datace
   const guestsPanel = () => (
     <Panel title={t.guests}>
       {cluster.guests.length > 0 ? (
-        <GuestsTable guests={cluster.guests} cluster={cluster} showNode />
+        <AllGuestsTable cluster={cluster} />
       ) : (
         <p className="kv-quiet">{t.noGuests}</p>
       )}

@@ -1,11 +1,13 @@
 /** The toolbar with a guest's actions. A click on a button or menu item calls `begin` in GuestActions.tsx. */
 
 import { Button, DropdownItem, Tooltip } from "@patternfly/react-core";
+import { useRights } from "../api/rights";
 import { useText } from "../i18n/text";
 import { Menu } from "../shell/Menu";
 import { useIsPhone } from "../shell/phone";
+import { hrefOf } from "../shell/route";
 import type { Cluster, Guest } from "../tree/model";
-import { choicesFor, forPhone, type Choice } from "./choices";
+import { choicesFor, forPhone, isDangerous, type Choice } from "./choices";
 import { useGuestActions } from "./GuestActions";
 import { useRefusal, type Refusal } from "./refusal";
 
@@ -13,10 +15,16 @@ export function ActionButtons({ guest, cluster }: { guest: Guest; cluster: Clust
   const t = useText();
   const { begin } = useGuestActions();
   const refusal = useRefusal(guest, cluster);
+  const hasConsole = useRights()(`/vms/${guest.vmid}`, "VM.Console");
   const allChoices = choicesFor(guest, cluster);
   const choices = useIsPhone() ? forPhone(allChoices) : allChoices;
   return (
     <div className="kv-actions" role="toolbar" aria-label={t.guest.actions}>
+      {guest.state === "running" && hasConsole && (
+        <Button size="sm" component="a" href={hrefOf({ view: "guest", vmid: guest.vmid, tab: "console" })}>
+          {t.tab.console}
+        </Button>
+      )}
       {choices
         .filter(({ inMenu }) => !inMenu)
         .map((choice) => (
@@ -71,7 +79,7 @@ function MoreMenu({ guest, choices, refusal }: { guest: Guest; choices: Choice[]
           key={action}
           isDisabled={!possible || refusal(privilege) !== undefined}
           description={refusal(privilege)}
-          isDanger={action === "remove"}
+          isDanger={possible && isDangerous(action)}
           onClick={() => begin(guest, action)}
         >
           {t.guest[action]}

@@ -19,8 +19,8 @@ import { ConfirmPower } from "./ConfirmPower";
 
 export interface GuestActions {
   cluster: Cluster;
-  /** Handles a click on an action: runs the action, or opens its confirmation or dialog. */
-  begin: (guest: Guest, action: GuestAction) => void;
+  /** Handles a click on an action: runs the action, or opens its dialog. `to` proposes a migration's target. */
+  begin: (guest: Guest, action: GuestAction, to?: string) => void;
   /** An alert with the error of the last power action, if that action failed. */
   failureAlert: ReactNode;
 }
@@ -40,9 +40,9 @@ export function GuestActionsProvider({ cluster, children }: { cluster: Cluster; 
   const [dialog, setDialog] = useState<OpenDialog>();
   const [failure, setFailure] = useState<Failure>();
 
-  function begin(guest: Guest, action: GuestAction): void {
+  function begin(guest: Guest, action: GuestAction, to?: string): void {
     if (runsAtOnce(action)) void runPowerAction(guest, action);
-    else setDialog({ guest, action });
+    else setDialog({ guest, action, to });
   }
 
   async function runPowerAction(guest: Guest, action: PowerAction): Promise<void> {
@@ -103,6 +103,7 @@ function FailureAlert({ failure, onClose }: { failure: Failure; onClose: () => v
 interface OpenDialog {
   guest: Guest;
   action: Exclude<GuestAction, ImmediateAction>;
+  to: string | undefined;
 }
 
 interface ActionDialogProps {
@@ -126,13 +127,15 @@ function ActionDialog({ dialog, cluster, onConfirm, onClose }: ActionDialogProps
       />
     );
   }
+  if (action === "migrate")
+    return <MigrateDialog guest={guest} cluster={cluster} to={dialog.to} onClose={onClose} />;
   const Dialog = LAZY_DIALOGS[action];
   return <Dialog guest={guest} cluster={cluster} onClose={onClose} />;
 }
 
 /** The dialogs of the actions. Their code is not part of the page's first download. */
+const MigrateDialog = laterDialog(async () => (await import("./MigrateDialog")).MigrateDialog);
 const LAZY_DIALOGS = {
-  migrate: laterDialog(async () => (await import("./MigrateDialog")).MigrateDialog),
   protect: laterDialog(async () => (await import("../protection/ProtectDialog")).ProtectDialog),
   ha: laterDialog(async () => (await import("../ha/dialogs")).GuestDialog),
   clone: laterDialog(async () => (await import("./MoreDialogs")).CloneDialog),

@@ -78,6 +78,7 @@ export function GuestView({ guest: listedGuest, cluster, tab = "summary" }: Prop
   const scope = { nodes: nodeNames(false), offline: nodeNames(true), vmid: guest.vmid };
   const refusal = useRefusal(guest, cluster);
   const emptyText = useEmptyTasksText(guest.node);
+  const address = useKnownAddresses(guest, config.data).addresses?.[0];
   const privileges = EDIT_PRIVILEGES[tab] ?? [];
   const readOnly =
     cluster.quorate && reachable && privileges.length > 0 && refusal(...privileges) !== undefined;
@@ -102,6 +103,7 @@ export function GuestView({ guest: listedGuest, cluster, tab = "summary" }: Prop
         </h1>
         <StateText state={guest.state} text={guestState(guest, t)} />
         <a href={hrefOf({ view: "node", node: guest.node })}>{t.guest.onNode(guest.node)}</a>
+        {address && <span className="kv-mono">{address}</span>}
         <ActionButtons guest={guest} cluster={cluster} />
       </header>
       {status.error && reachable && <ReadFailure error={status.error} />}
@@ -196,15 +198,22 @@ function withLiveState(guest: Guest, status: GuestStatus | undefined): Guest {
   return { ...guest, state: stateOf(status) };
 }
 
+/** Asks a running guest's agent for its IP addresses, if the user may. */
+function useKnownAddresses(guest: Guest, config: GuestConfig | undefined) {
+  const mayAsk = useRights()(`/vms/${guest.vmid}`, "VM.GuestAgent.Audit", "VM.GuestAgent.Unrestricted");
+  const isShown = mayAsk && guest.state === "running" && config !== undefined;
+  const asks = isShown && hasAgent(config);
+  const { data, isError } = useAddresses(guest.node, guest.vmid, asks);
+  return { isShown, asks, isError, addresses: asks && !isError ? data : undefined };
+}
+
 /** Returns a running guest's IP addresses, or the reason why they are unknown. */
 function useAddressFact(guest: Guest, config: GuestConfig | undefined): ReactNode {
   const t = useText();
-  const mayAsk = useRights()(`/vms/${guest.vmid}`, "VM.GuestAgent.Audit", "VM.GuestAgent.Unrestricted");
-  const isShown = mayAsk && guest.state === "running" && config !== undefined;
-  const { data, isError } = useAddresses(guest.node, guest.vmid, isShown && hasAgent(config));
+  const { isShown, asks, isError, addresses: data } = useKnownAddresses(guest, config);
   const quiet = (text: string) => <span className="kv-quiet">{text}</span>;
   if (!isShown) return undefined;
-  if (!hasAgent(config)) return quiet(t.guest.noAgent);
+  if (!asks) return quiet(t.guest.noAgent);
   if (isError) return quiet(t.guest.agentSilent);
   if (data === undefined) return quiet(t.loading);
   return data.length === 0 ? (

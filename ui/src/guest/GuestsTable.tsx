@@ -1,8 +1,10 @@
 /** A table of guests, with their state and load. The user can select several, and act on all of them. */
 
 import { useState } from "react";
+import { useRights } from "../api/rights";
 import { useText } from "../i18n/text";
 import { duration } from "../i18n/units";
+import { useGuestAddresses } from "../search/useGuestAddresses";
 import { ByteUsage, CpuUsage } from "../shell/parts";
 import { hrefOf } from "../shell/route";
 import { SortedTable } from "../shell/SortedTable";
@@ -10,6 +12,7 @@ import { wide } from "../shell/Table";
 import { GuestIcon, StateText } from "../tree/icons";
 import { labelOf, type Cluster, type Guest } from "../tree/model";
 import { BulkButtons } from "./BulkButtons";
+import { Safeguards, useSafeguards } from "./Safeguards";
 import { Tags } from "./Tags";
 
 interface Props {
@@ -17,9 +20,29 @@ interface Props {
   cluster: Cluster;
   /** Adds a column for each guest's node. */
   showNode?: boolean;
+  /** Adds each guest's IP address and protection. */
+  details?: {
+    addressOf: (guest: Guest) => string | undefined;
+    safeguardsOf: ReturnType<typeof useSafeguards>;
+  };
 }
 
-export function GuestsTable({ guests, cluster, showNode = false }: Props) {
+/** Each address takes two requests, so a longer table shows none. */
+const MAX_ASKED = 50;
+
+/** The table of the section "Virtual machines". */
+export function AllGuestsTable({ cluster }: { cluster: Cluster }) {
+  const running = cluster.guests.filter(({ state }) => state === "running");
+  const { addresses } = useGuestAddresses(running, useRights(), running.length <= MAX_ASKED);
+  const addressOf = ({ vmid, state }: Guest) =>
+    state === "running" ? addresses.get(vmid)?.find((address) => !isMac(address)) : undefined;
+  const details = { addressOf, safeguardsOf: useSafeguards() };
+  return <GuestsTable guests={cluster.guests} cluster={cluster} showNode details={details} />;
+}
+
+const isMac = (address: string): boolean => /^\w\w(:\w\w){5}$/.test(address);
+
+export function GuestsTable({ guests, cluster, showNode = false, details }: Props) {
   const t = useText();
   const [ticked, setTicked] = useState<ReadonlySet<number>>(new Set());
   const tick = (changed: readonly Guest[], on: boolean) => {
@@ -46,13 +69,16 @@ export function GuestsTable({ guests, cluster, showNode = false }: Props) {
       look="kv-guests"
       hasActions={false}
       selection={selection}
-      keywords={({ resource }) => resource.tags ?? ""}
+      keywords={(guest) => [guest.resource.tags, details?.addressOf(guest)].join(" ")}
       columns={[
         [{ name: t.column.id, className: "kv-id" }, ({ vmid }) => String(vmid)],
         [t.column.name, ({ name }) => name],
         [t.column.state, ({ state }) => t.state[state]],
         ...(showNode ? [[t.column.node, ({ node }: Guest) => node] as const] : []),
         ...(hasPools ? [[wide(t.pools.pool), ({ resource }: Guest) => resource.pool] as const] : []),
+        ...(details
+          ? [[wide(t.guest.protection), (guest: Guest) => details.safeguardsOf(guest).length] as const]
+          : []),
         [wide(t.column.cpu), figure("cpu")],
         [wide(t.column.memory), figure("mem")],
         [wide(t.column.uptime), figure("uptime")],
@@ -74,6 +100,7 @@ export function GuestsTable({ guests, cluster, showNode = false }: Props) {
                 <GuestIcon guest={guest} /> {guest.name}
               </a>{" "}
               <Tags guest={guest} />
+              {details && <span className="kv-address">{details.addressOf(guest)}</span>}
             </th>
             <td>
               <StateText state={guest.state} text={t.state[guest.state]} />
@@ -84,6 +111,11 @@ export function GuestsTable({ guests, cluster, showNode = false }: Props) {
               </td>
             )}
             {hasPools && <td className="kv-wide">{guest.resource.pool}</td>}
+            {details && (
+              <td className="kv-wide">
+                <Safeguards list={details.safeguardsOf(guest)} />
+              </td>
+            )}
             <Load guest={guest} />
           </tr>
         ))

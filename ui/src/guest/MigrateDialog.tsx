@@ -23,10 +23,12 @@ import { findingText, hasOnlyLocalDisks, localCds, localDisks, targetsFor, type 
 interface Props {
   guest: Guest;
   cluster: Cluster;
+  /** The target to preselect, if it is possible. */
+  to?: string | undefined;
   onClose: () => void;
 }
 
-export function MigrateDialog({ guest, cluster, onClose }: Props) {
+export function MigrateDialog({ guest, cluster, to, onClose }: Props) {
   const { t, language } = useLanguage();
   const { follow } = useTaskFocus();
   const { data: check, isPending } = useMigrationCheck(guest.node, guest.vmid);
@@ -34,7 +36,7 @@ export function MigrateDialog({ guest, cluster, onClose }: Props) {
   const snapshots = (useSnapshots(guest.node, guest.vmid).data ?? []).filter(({ name }) => name !== CURRENT);
   const replicas = (useGuestJobs(guest) ?? []).filter((job) => job.last_sync).map((job) => job.target);
   const [initialNodes] = useState(cluster.nodes);
-  const [pickedName, setPickedName] = useState<string>();
+  const [pickedName, setPickedName] = useState(to);
   const { failure, working, attempt } = useAttempt();
   const targets = targetsFor(guest, cluster.nodes, check, t, initialNodes, useHaRules().data);
   const possibleTargets = targets.filter((target) => target.obstacle === undefined);

@@ -33,7 +33,7 @@ export function choicesFor(guest: Guest, cluster: Cluster): Choice[] {
     action,
     possible,
     primary: action === startAction && !running,
-    inMenu: MENU_ACTIONS.has(action),
+    inMenu: MENU_ACTIONS.has(action) || (!possible && action !== "migrate"),
     privilege: privilegeFor(action),
   });
   return [
@@ -52,10 +52,10 @@ export function choicesFor(guest: Guest, cluster: Cluster): Choice[] {
   ];
 }
 
-/** Moves actions into the menu until the buttons fit one row: the first possible power action, and Migrate. */
+/** Moves actions into the menu until the buttons fit one row. Only the first possible action stays. */
 export function forPhone(choices: readonly Choice[]): Choice[] {
   const first = choices.find(({ possible, inMenu }) => possible && !inMenu);
-  return choices.map((choice) => ({ ...choice, inMenu: choice !== first && choice.action !== "migrate" }));
+  return choices.map((choice) => ({ ...choice, inMenu: choice !== first }));
 }
 
 /** Returns whether the action runs without a confirmation or dialog. */
@@ -68,7 +68,12 @@ export function needsConfirmation(action: GuestAction): action is ConfirmedActio
   return CONFIRMED_ACTIONS.some((listed) => listed === action);
 }
 
+/** Returns whether the action can destroy data. */
+export const isDangerous = (action: GuestAction): boolean => ["stop", "reset", "remove"].includes(action);
+
 const MENU_ACTIONS: ReadonlySet<GuestAction> = new Set([
+  "stop",
+  "reset",
   "hibernate",
   "protect",
   "ha",

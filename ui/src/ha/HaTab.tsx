@@ -1,10 +1,10 @@
 /** Datacenter → HA: the state of the HA daemons, the guests under HA, and the rules. */
 
 import { useState } from "react";
-import { Alert, Spinner } from "@patternfly/react-core";
-import { useHaStatus, useHaResources } from "../api/ha";
+import { useHaResources, useHaStatus } from "../api/ha";
 import { useRights } from "../api/rights";
 import { useText } from "../i18n/text";
+import { Loading } from "../shell/Loading";
 import { Act, Facts, Panel } from "../shell/parts";
 import { hrefOf } from "../shell/route";
 import { SortedTable } from "../shell/SortedTable";
@@ -36,11 +36,7 @@ export function HaTab({ cluster }: { cluster: Cluster }) {
   const hasRight = useRights();
   const [dialog, setDialog] = useState<DialogState>();
   if (!status.data) {
-    return status.error ? (
-      <Alert isInline variant="warning" title={status.error.message} />
-    ) : (
-      <Spinner aria-label={t.loading} />
-    );
+    return <Loading error={status.error} />;
   }
   const ha = readHa(status.data, cluster.nodes);
   const managedIds = new Set(ha.managed.filter(({ request }) => request !== undefined).map(({ sid }) => sid));
@@ -58,7 +54,6 @@ export function HaTab({ cluster }: { cluster: Cluster }) {
         aside={
           <Act
             name={t.ha.add}
-            primary
             refused={refused ?? (unmanaged.length === 0 ? t.ha.allManaged : undefined)}
             onClick={() => setDialog({ action: "add" })}
           />

@@ -109,7 +109,10 @@ function OutcomeList({
     <>
       {outcomes.slice(0, MAX_LISTED).map((outcome) => (
         <div key={outcome.vmid}>
-          {nameOf(`vm:${outcome.vmid}`, guests)} <span className="kv-quiet">{outcomeText(outcome, t)}</span>
+          {nameOf(`vm:${outcome.vmid}`, guests)}{" "}
+          <span className={outcome.target === undefined ? "kv-late" : "kv-quiet"}>
+            {outcomeText(outcome, t)}
+          </span>
           <Remarks outcome={outcome} />
         </div>
       ))}

@@ -18,7 +18,7 @@ import { Dialog } from "../shell/Dialog";
 import { CheckField, SelectField } from "../shell/fields";
 import { Field, Help, useAttempt } from "../shell/form";
 import { Act, Panel } from "../shell/parts";
-import { Table } from "../shell/Table";
+import { SortedTable } from "../shell/SortedTable";
 import { Trouble } from "../shell/Trouble";
 import type { Cluster } from "../tree/model";
 import { nameOf, ruleText } from "./model";
@@ -60,40 +60,48 @@ export function Rules({ cluster, refused }: { cluster: Cluster; refused: string 
       {error && <ReadFailure error={error} />}
       {rules.data?.length === 0 && <p className="kv-quiet">{t.ha.noRules}</p>}
       {rules.data && rules.data.length > 0 && (
-        <Table columns={[t.column.name, t.ha.rule]}>
-          {rules.data.map((rule) => (
-            <tr key={rule.rule}>
-              <th scope="row">{rule.rule}</th>
-              <td>
-                {ruleText(rule, cluster.guests, t)}
-                {Boolean(rule.disable) && ` (${t.ha.ruleOff})`}
-                {rule.comment && <div className="kv-quiet">{rule.comment}</div>}
-                {rule["kvorum-group"] && (
-                  <div className="kv-quiet">{t.ha.ruleOfGroup(rule["kvorum-group"])}</div>
-                )}
-                <Trouble of={rule} />
-              </td>
-              <td className="kv-acts">
-                {rule["kvorum-group"] === undefined && (
-                  <span>
-                    <Act
-                      name={t.ha.edit}
-                      label={t.ha.ruleEdit(rule.rule)}
-                      refused={refused}
-                      onClick={() => setDialog({ action: "edit", rule })}
-                    />
-                    <Act
-                      name={t.account.remove}
-                      label={t.ha.ruleRemove(rule.rule)}
-                      refused={refused}
-                      onClick={() => setDialog({ action: "remove", rule })}
-                    />
-                  </span>
-                )}
-              </td>
-            </tr>
-          ))}
-        </Table>
+        <SortedTable
+          rows={rules.data}
+          columns={[
+            [t.column.name, ({ rule }) => rule],
+            [t.ha.rule, (rule) => ruleText(rule, cluster.guests, t)],
+          ]}
+        >
+          {(shown) =>
+            shown.map((rule) => (
+              <tr key={rule.rule}>
+                <th scope="row">{rule.rule}</th>
+                <td>
+                  {ruleText(rule, cluster.guests, t)}
+                  {Boolean(rule.disable) && ` (${t.ha.ruleOff})`}
+                  {rule.comment && <div className="kv-quiet">{rule.comment}</div>}
+                  {rule["kvorum-group"] && (
+                    <div className="kv-quiet">{t.ha.ruleOfGroup(rule["kvorum-group"])}</div>
+                  )}
+                  <Trouble of={rule} />
+                </td>
+                <td className="kv-acts">
+                  {rule["kvorum-group"] === undefined && (
+                    <span>
+                      <Act
+                        name={t.ha.edit}
+                        label={t.ha.ruleEdit(rule.rule)}
+                        refused={refused}
+                        onClick={() => setDialog({ action: "edit", rule })}
+                      />
+                      <Act
+                        name={t.account.remove}
+                        label={t.ha.ruleRemove(rule.rule)}
+                        refused={refused}
+                        onClick={() => setDialog({ action: "remove", rule })}
+                      />
+                    </span>
+                  )}
+                </td>
+              </tr>
+            ))
+          }
+        </SortedTable>
       )}
       {dialog?.action === "add" && <RuleDialog cluster={cluster} managed={sids} onClose={close} />}
       {dialog?.action === "edit" && (

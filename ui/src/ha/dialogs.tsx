@@ -1,7 +1,7 @@
 /** The dialogs that add a guest to HA, change its HA settings, or remove it from HA. */
 
 import { useState } from "react";
-import { Alert, FormGroup, Spinner } from "@patternfly/react-core";
+import { Alert, FormGroup } from "@patternfly/react-core";
 import { useDigest } from "../api/digest";
 import {
   addResource,
@@ -18,6 +18,7 @@ import { useText } from "../i18n/text";
 import { Dialog } from "../shell/Dialog";
 import { CheckField, SelectField } from "../shell/fields";
 import { Field, Help, useAttempt } from "../shell/form";
+import { Loading } from "../shell/Loading";
 import { Act } from "../shell/parts";
 import { hrefOf } from "../shell/route";
 import type { Cluster, Guest } from "../tree/model";
@@ -60,7 +61,7 @@ export function GuestDialog({
         attempt={{ failure: resources.error?.message, working: false }}
         onClose={onClose}
       >
-        {resources.isPending && <Spinner aria-label={t.loading} />}
+        {resources.isPending && <Loading />}
       </Dialog>
     );
   }

@@ -7,11 +7,13 @@ import { Failure } from "../errors/Failure";
 import { rightFor, type Refusal } from "../guest/refusal";
 import { useText } from "../i18n/text";
 import { Settings } from "../options/Settings";
+import { Loading } from "../shell/Loading";
 import { Menu } from "../shell/Menu";
-import { Panel } from "../shell/parts";
+import { Act, Panel } from "../shell/parts";
 import type { Guest } from "../tree/model";
 import { describe, nameOf } from "./describe";
 import { DeviceDialog, type DeviceRequest } from "./DeviceDialog";
+import { DeviceIcon } from "./DeviceIcon";
 import { MakeDialog, type SpecialKind } from "./MakeDialog";
 import {
   hasCloudInit,
@@ -41,8 +43,7 @@ export default function HardwareTab({ guest, refusal }: { guest: Guest; refusal:
   const [specialKind, setSpecialKind] = useState<SpecialKind>();
   const [move, setMove] = useState<{ disk: string; toGuest: boolean }>();
   const [failure, setFailure] = useState<Error>();
-  if (pending.data === undefined)
-    return pending.error && <Alert isInline variant="warning" title={pending.error.message} />;
+  if (pending.data === undefined) return <Loading error={pending.error} />;
   const rows: PendingRow[] = pending.data;
   const devices = devicesOf(rows);
   const readOnly = guest.state === "template";
@@ -126,6 +127,7 @@ function Row({ device, refused, readOnly, onRequest, onMove, onRevert }: RowProp
   return (
     <tr data-waits={hasPendingChanges(device)}>
       <th scope="row">
+        <DeviceIcon kind={kind} />
         {name} {REMOVABLE_KINDS.has(kind) && <span className="kv-vmid">{shownKey}</span>}
       </th>
       <td>
@@ -182,23 +184,33 @@ function DeviceMenu({ device, refused, label, onRequest, onMove }: DeviceMenuPro
   else if (kind === "unused") items.push(["attach", t.hardware.attach], ["remove", t.hardware.destroy]);
   else if (REMOVABLE_KINDS.has(kind)) items.push(["remove", t.hardware.remove]);
   return (
-    <Menu look="dots" label={t.guest.actionsOf(label)} isDisabled={refused !== undefined}>
-      {items.map(([action, text]) => (
-        <DropdownItem
-          key={action}
-          onClick={() => onRequest({ action, kind, device })}
-          isDanger={action === "remove" && kind === "unused"}
-        >
-          {text}
-        </DropdownItem>
-      ))}
-      {(isMovable(device) || kind === "unused") && (
-        <DropdownItem onClick={() => onMove(false)}>{t.parts.move}</DropdownItem>
-      )}
-      {(kind === "disk" || kind === "unused") && (
-        <DropdownItem onClick={() => onMove(true)}>{t.parts.give}</DropdownItem>
-      )}
-    </Menu>
+    <>
+      {hasDialog(kind) && (
+        <Act
+          name={t.hardware.edit}
+          label={t.options.editOf(label)}
+          refused={refused}
+          onClick={() => onRequest({ action: "edit", kind, device })}
+        />
+      )}{" "}
+      <Menu look="dots" label={t.guest.actionsOf(label)} isDisabled={refused !== undefined}>
+        {items.map(([action, text]) => (
+          <DropdownItem
+            key={action}
+            onClick={() => onRequest({ action, kind, device })}
+            isDanger={action === "remove" && kind === "unused"}
+          >
+            {text}
+          </DropdownItem>
+        ))}
+        {(isMovable(device) || kind === "unused") && (
+          <DropdownItem onClick={() => onMove(false)}>{t.parts.move}</DropdownItem>
+        )}
+        {(kind === "disk" || kind === "unused") && (
+          <DropdownItem onClick={() => onMove(true)}>{t.parts.give}</DropdownItem>
+        )}
+      </Menu>
+    </>
   );
 }
 
@@ -216,7 +228,6 @@ function AddMenu({ refusal, specialKinds, onAdd, onAddSpecial }: AddMenuProps) {
     isRefused(kind === "import" || kind === "cloudinit" ? "disk" : "other");
   return (
     <Menu
-      look="secondary"
       label={t.hardware.add}
       isDisabled={COMMON_KINDS.every(isRefused) && specialKinds.every(isSpecialRefused)}
     >

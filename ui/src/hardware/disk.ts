@@ -37,6 +37,10 @@ export const DEFAULT_DISK: DiskForm = {
   options: { discard: "on", ssd: "1" },
 };
 
+/** Returns whether a volume is a disk image that can be imported. */
+export const isDiskImage = (volid: string): boolean =>
+  /:import\/.*\.(qcow2|raw|vmdk|img|vdi|vhdx)$/.test(volid);
+
 export function readDisk(text: string): DiskForm {
   const { file = "", ...options } = readProperties(text, "file");
   return { file, storage: "", gib: "", format: "", options };

@@ -7,7 +7,7 @@ import { bytes } from "../i18n/units";
 import { CheckField, plain, SelectField, type Option } from "../shell/fields";
 import { Field } from "../shell/form";
 import { fileName } from "../storage/model";
-import { defaultFormatOn, storagesFor, type DiskForm } from "./disk";
+import { defaultFormatOn, isDiskImage, storagesFor, type DiskForm } from "./disk";
 import { IsoUpload } from "./IsoUpload";
 
 export const BUSES: readonly Option[] = [
@@ -246,7 +246,7 @@ export function ImportField({
   const [storage, setStorage] = useState("");
   const selected = storage === "" ? (storages[0]?.storage ?? "") : storage;
   const images = (useVolumes(node, selected || "local", "import").data ?? []).filter(({ volid }) =>
-    /\.(qcow2|raw|vmdk|img|vdi|vhdx)$/.test(volid),
+    isDiskImage(volid),
   );
   return (
     <>

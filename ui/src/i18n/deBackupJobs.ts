@@ -67,6 +67,7 @@ export const deBackupJobs: Shape<typeof enBackupJobs> = {
     compress: "Komprimierung",
     compressions: { zstd: "zstd (empfohlen)", gzip: "gzip", lzo: "lzo", "0": "keine" },
     retention: "Aufzubewahrende Sicherungen je VM",
+    storageKeeps: (storage, counts) => `${storage} behält: ${counts}`,
     retentions: { storage: "wie beim Storage festgelegt", all: "alle", rules: "nach Anzahl" },
     rules: {
       "keep-last": "Letzte",

@@ -122,6 +122,7 @@ export const deGuest: Shape<typeof enGuest> = {
     cableOut: "Kabel gezogen",
   },
   options: {
+    groups: { general: "Allgemein", start: "Start", system: "Gastsystem" },
     yes: "ja",
     no: "nein",
     editOf: (name) => `Bearbeiten: ${name}`,

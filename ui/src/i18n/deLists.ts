@@ -3,6 +3,7 @@ import type { enLists } from "./enLists";
 
 export const deLists: Shape<typeof enLists> = {
   lists: {
+    failing: (name) => `${name}: Problem`,
     filter: "Filter",
     matching: (count, all) => `${count} von ${all}`,
     more: (count) => `Mehr anzeigen (noch ${count})`,
@@ -19,10 +20,11 @@ export const deLists: Shape<typeof enLists> = {
     results: "Ergebnisse",
     noMatch: (text) => `Nichts passt zu „${text}“.`,
     asking: (count) => `VMs werden nach ihren Adressen gefragt (noch ${count})…`,
+    to: "nach",
     keywords: {
       summary: "probleme",
       cluster: "herunterfahren beitreten quorum stimmen qdevice links corosync",
-      storage: "speicher nfs smb cifs verzeichnis restic",
+      storage: "speicher nfs smb cifs zfs btrfs verzeichnis restic",
       coverage: "absicherung schutz lücken gelöscht wiederherstellen",
       backups: "backup jobs zeitplan aufbewahrung",
       ha: "hochverfügbarkeit regeln gruppen failover",

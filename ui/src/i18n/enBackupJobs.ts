@@ -64,6 +64,7 @@ export const enBackupJobs = {
     compress: "Compression",
     compressions: { zstd: "zstd (recommended)", gzip: "gzip", lzo: "lzo", "0": "none" },
     retention: "Backups to keep of each VM",
+    storageKeeps: (storage: string, counts: string) => `${storage} keeps: ${counts}`,
     retentions: { storage: "as set for the storage", all: "all", rules: "by number" },
     rules: {
       "keep-last": "Last",

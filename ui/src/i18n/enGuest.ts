@@ -118,6 +118,7 @@ export const enGuest = {
     cableOut: "Cable unplugged",
   },
   options: {
+    groups: { general: "General", start: "Start", system: "Guest system" },
     yes: "yes",
     no: "no",
     editOf: (name: string) => `Edit: ${name}`,
@@ -264,7 +265,7 @@ export const enGuest = {
     testText:
       "The new VM gets a copy of these disks and no network. This VM and its replication continue. Delete the new VM after the test.",
     run: "Run now",
-    runOf: (target: string) => `Replicate to ${target} now`,
+    runOf: (target: string) => `Run now: replication to ${target}`,
     enable: "Enable",
     enableOf: (target: string) => `Enable replication to ${target}`,
     disable: "Disable",
@@ -296,7 +297,7 @@ export const enGuest = {
     words: { rollback: "Roll back", describe: "Edit", delete: "Delete" },
     does: {
       rollback: (name: string) => `Roll back to ${name}`,
-      describe: (name: string) => `Describe ${name}`,
+      describe: (name: string) => `Edit ${name}`,
       delete: (name: string) => `Delete ${name}`,
     },
   },

@@ -1,6 +1,7 @@
 /** Tables, the search, the actions on many VMs, and pools, in English. */
 export const enLists = {
   lists: {
+    failing: (name: string) => `${name}: problem`,
     filter: "Filter",
     matching: (count: number, all: number) => `${count} of ${all}`,
     more: (count: number) => `Show more (${count} left)`,
@@ -17,11 +18,13 @@ export const enLists = {
     results: "Results",
     noMatch: (text: string) => `Nothing matches “${text}”.`,
     asking: (count: number) => `Asking VMs for their addresses (${count} left)…`,
+    /** The word before a migration's target, as in "migrate web to n2". */
+    to: "to",
     /** More words under which the search finds a tab of the datacenter, or the wizard. */
     keywords: {
       summary: "problems overview",
       cluster: "shutdown join quorum votes qdevice links corosync",
-      storage: "nfs smb cifs directory restic",
+      storage: "nfs smb cifs zfs btrfs directory restic",
       coverage: "protection gaps deleted restore",
       backups: "jobs schedule retention",
       ha: "high availability rules groups failover",

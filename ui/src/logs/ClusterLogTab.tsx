@@ -1,6 +1,5 @@
 /** Activity → Cluster log: what users and HA did on all nodes. */
 
-import { Spinner } from "@patternfly/react-core";
 import { useClusterLogRows } from "../api/logs";
 import { useRights } from "../api/rights";
 import { ReadFailure } from "../errors/Failure";
@@ -8,6 +7,7 @@ import { failuresIn } from "../ha/model";
 import { useAdminText } from "../i18n/admin";
 import { useLanguage } from "../i18n/text";
 import { moment } from "../i18n/units";
+import { Loading } from "../shell/Loading";
 import { Panel } from "../shell/parts";
 import { SortedTable } from "../shell/SortedTable";
 import { wide } from "../shell/Table";
@@ -25,7 +25,7 @@ export function ClusterLogTab() {
     <Panel title={t.tab.log}>
       {error && <ReadFailure error={error} />}
       {!seesAll && <p className="kv-quiet">{logs.onlyOwn}</p>}
-      {isPending && <Spinner aria-label={t.loading} />}
+      {isPending && <Loading />}
       {rows?.length === 0 && <p className="kv-quiet">{logs.empty}</p>}
       {rows && rows.length > 0 && (
         <SortedTable

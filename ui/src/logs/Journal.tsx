@@ -1,7 +1,7 @@
 /** A node's system log, with the newest line first. */
 
 import { useState } from "react";
-import { Button, Spinner } from "@patternfly/react-core";
+import { Button } from "@patternfly/react-core";
 import { MAX_JOURNAL_LINES, useJournal } from "../api/logs";
 import { useRights } from "../api/rights";
 import { ReadFailure } from "../errors/Failure";
@@ -10,6 +10,7 @@ import { useText } from "../i18n/text";
 import { ForNode } from "../node/ForNode";
 import { CheckField } from "../shell/fields";
 import { filterRows } from "../shell/listing";
+import { Loading } from "../shell/Loading";
 import { Panel } from "../shell/parts";
 import type { Cluster } from "../tree/model";
 
@@ -53,7 +54,7 @@ export function Journal({ node }: { node: string }) {
           {filter !== "" && lines && t.lists.matching(matching.length, lines.length)}
         </span>
       </div>
-      {isPending && <Spinner aria-label={t.loading} />}
+      {isPending && <Loading />}
       {lines?.length === 0 && <p className="kv-quiet">{logs.empty}</p>}
       {matching.length > 0 && (
         <div

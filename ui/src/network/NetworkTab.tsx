@@ -1,7 +1,7 @@
 /** A node's interfaces with all pending changes, and the buttons to apply or revert these. */
 
 import { useState } from "react";
-import { Alert, Button, DropdownItem, Spinner } from "@patternfly/react-core";
+import { Alert, Button, DropdownItem } from "@patternfly/react-core";
 import {
   applyNetwork,
   confirmNetwork,
@@ -13,11 +13,13 @@ import {
 import { useRights } from "../api/rights";
 import { ReadFailure } from "../errors/Failure";
 import { useText } from "../i18n/text";
-import { Table, wide } from "../shell/Table";
+import { Loading } from "../shell/Loading";
+import { SortedTable } from "../shell/SortedTable";
+import { wide } from "../shell/Table";
 import { Dialog } from "../shell/Dialog";
 import { Failure, useAttempt } from "../shell/form";
 import { Menu } from "../shell/Menu";
-import { Panel } from "../shell/parts";
+import { Act, Panel } from "../shell/parts";
 import { useTaskFocus } from "../tasks/focus";
 import { InterfaceDialog } from "./InterfaceDialog";
 import { addressesOf, diffLines, isOn, CREATABLE_TYPES, componentsText, type CreatableType } from "./model";
@@ -34,8 +36,7 @@ export default function NetworkTab({ node }: { node: string }) {
   const [dialog, setDialog] = useState<DialogState>();
   const close = () => setDialog(undefined);
   if (network.data === undefined) {
-    if (network.error) return <ReadFailure error={network.error} />;
-    return <Spinner aria-label={t.loading} />;
+    return <Loading error={network.error} />;
   }
   const { data: rows, changes } = network.data;
   return (
@@ -125,63 +126,73 @@ function Interfaces({ rows, allowed, onOpen }: InterfacesProps) {
   const { columns, types } = t.network;
   const yesOrNo = (flag: unknown) => (isOn(flag) ? t.options.yes : t.options.no);
   return (
-    <Table
+    <SortedTable
+      rows={rows}
       look="kv-interfaces"
       columns={[
-        columns.name,
-        columns.type,
-        columns.up,
-        wide(columns.boot),
-        wide(columns.made),
-        columns.addresses,
-        wide(columns.gateway),
-        wide(columns.comment),
+        [columns.name, ({ iface }) => iface],
+        [columns.type, ({ type }) => type],
+        [columns.up, ({ active }) => yesOrNo(active)],
+        [wide(columns.boot)],
+        [wide(columns.made), componentsText],
+        [columns.addresses, (row) => addressesOf(row).join(" ")],
+        [wide(columns.gateway)],
+        [wide(columns.comment), ({ comments }) => comments],
       ]}
     >
-      {rows.map((row) => (
-        <tr key={row.iface}>
-          <th scope="row" className="kv-mono">
-            {row.iface}
-          </th>
-          <td>{(types as Record<string, string>)[row.type] ?? row.type}</td>
-          <td>{yesOrNo(row.active)}</td>
-          <td className="kv-wide">{yesOrNo(row.autostart)}</td>
-          <td className="kv-wide">
-            {componentsText(row)}
-            {isOn(row.bridge_vlan_aware) && <span className="kv-quiet"> {t.network.vlanAware}</span>}
-          </td>
-          <td>
-            {addressesOf(row).map((address) => (
-              <div key={address}>{address}</div>
-            ))}
-          </td>
-          <td className="kv-wide">
-            {[row.gateway, row.gateway6].filter(Boolean).map((gateway) => (
-              <div key={gateway}>{gateway}</div>
-            ))}
-          </td>
-          <td className="kv-wide">{row.comments}</td>
-          <td className="kv-acts">{allowed && <InterfaceMenu row={row} onOpen={onOpen} />}</td>
-        </tr>
-      ))}
-    </Table>
+      {(shown) =>
+        shown.map((row) => (
+          <tr key={row.iface}>
+            <th scope="row" className="kv-mono">
+              {row.iface}
+            </th>
+            <td>{(types as Record<string, string>)[row.type] ?? row.type}</td>
+            <td>{yesOrNo(row.active)}</td>
+            <td className="kv-wide">{yesOrNo(row.autostart)}</td>
+            <td className="kv-wide">
+              {componentsText(row)}
+              {isOn(row.bridge_vlan_aware) && <span className="kv-quiet"> {t.network.vlanAware}</span>}
+            </td>
+            <td>
+              {addressesOf(row).map((address) => (
+                <div key={address}>{address}</div>
+              ))}
+            </td>
+            <td className="kv-wide">
+              {[row.gateway, row.gateway6].filter(Boolean).map((gateway) => (
+                <div key={gateway}>{gateway}</div>
+              ))}
+            </td>
+            <td className="kv-wide">{row.comments}</td>
+            <td className="kv-acts">{allowed && <InterfaceMenu row={row} onOpen={onOpen} />}</td>
+          </tr>
+        ))
+      }
+    </SortedTable>
   );
 }
 
 function InterfaceMenu({ row, onOpen }: { row: InterfaceRow; onOpen: (dialog: DialogState) => void }) {
   const t = useText();
   return (
-    <Menu look="dots" label={t.network.actionsOf(row.iface)}>
-      <DropdownItem onClick={() => onOpen({ action: "edit", row })}>{t.network.edit}</DropdownItem>
-      <DropdownItem onClick={() => onOpen({ action: "remove", row })}>{t.network.remove}</DropdownItem>
-    </Menu>
+    <span>
+      <Act
+        name={t.network.edit}
+        label={t.options.editOf(row.iface)}
+        onClick={() => onOpen({ action: "edit", row })}
+      />{" "}
+      <Menu look="dots" label={t.network.actionsOf(row.iface)}>
+        <DropdownItem onClick={() => onOpen({ action: "edit", row })}>{t.network.edit}</DropdownItem>
+        <DropdownItem onClick={() => onOpen({ action: "remove", row })}>{t.network.remove}</DropdownItem>
+      </Menu>
+    </span>
   );
 }
 
 function CreateMenu({ allowed, onCreate }: { allowed: boolean; onCreate: (type: CreatableType) => void }) {
   const t = useText();
   return (
-    <Menu look="secondary" label={t.network.create} isDisabled={!allowed}>
+    <Menu label={t.network.create} isDisabled={!allowed}>
       {CREATABLE_TYPES.map((type) => (
         <DropdownItem key={type} onClick={() => onCreate(type)}>
           {t.network.types[type]}

@@ -126,6 +126,7 @@ function StatusFacts({ node, status }: { node: Node; status: NodeStatus | undefi
   const kernel = status?.["current-kernel"];
   return (
     <Facts
+      isWide
       facts={[
         [
           t.fact.cpu,
@@ -138,7 +139,7 @@ function StatusFacts({ node, status }: { node: Node; status: NodeStatus | undefi
             <ByteUsage name={t.fact.disk} used={status.rootfs.used} total={status.rootfs.total} />
           ),
         ],
-        [t.fact.load, status?.loadavg?.map((load) => decimal(Number(load), 2, language)).join("  ")],
+        [t.fact.load, status?.loadavg?.map((load) => decimal(Number(load), 2, language)).join(" · ")],
         [t.fact.uptime, uptime === undefined ? undefined : duration(uptime)],
         [t.column.address, node.address],
         [t.fact.processor, status?.cpuinfo?.model],

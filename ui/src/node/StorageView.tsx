@@ -35,6 +35,7 @@ export function StorageView({ storage, cluster }: { storage: Storage; cluster: C
         <ProblemsOf object={{ type: "storage", id: name }} cluster={cluster} />
         <Panel title={t.nodeView.status}>
           <Facts
+            isWide
             facts={[
               [
                 t.fact.room,
@@ -65,7 +66,7 @@ export function StorageView({ storage, cluster }: { storage: Storage; cluster: C
             ]}
           />
         </Panel>
-        {available && <Content key={`${node}/${name}`} storage={storage} nodes={nodes} />}
+        {available && <Content key={`${node}/${name}`} storage={storage} cluster={cluster} />}
         {available && <Graphs key={path} kind="storage" path={path} />}
       </div>
     </>

@@ -73,9 +73,7 @@ export function NotificationsTab() {
     <div className="kv-stack">
       <Panel
         title={t.targets}
-        aside={
-          <Act name={t.addTarget} primary refused={refused} onClick={() => setDialog({ action: "target" })} />
-        }
+        aside={<Act name={t.addTarget} refused={refused} onClick={() => setDialog({ action: "target" })} />}
       >
         <Failure text={failure} />
         {testedTarget && <Alert isInline variant="success" title={t.sent(testedTarget)} />}

@@ -4,17 +4,28 @@
  */
 
 import { useState, type ReactNode } from "react";
-import { Alert, Button, Checkbox, FormGroup, TextArea } from "@patternfly/react-core";
+import { Button, Checkbox, FormGroup, TextArea } from "@patternfly/react-core";
 import { setOptions, usePending, type PendingRow } from "../api/guest";
 import { Edited } from "../guest/Edited";
+import { splitTags } from "../guest/tagList";
 import { nextSettingsOf } from "../hardware/model";
 import { useText } from "../i18n/text";
 import { Dialog } from "../shell/Dialog";
 import { CheckField, plain, SelectField } from "../shell/fields";
 import { Field, Help, useAttempt } from "../shell/form";
+import { Loading } from "../shell/Loading";
 import { Panel } from "../shell/parts";
 import type { Guest } from "../tree/model";
-import { bootDevices, bootOrder, isOn, OPTIONS, withFlag, type OptionKey, type OptionRow } from "./model";
+import {
+  bootDevices,
+  bootOrder,
+  isOn,
+  OPTION_GROUPS,
+  OPTIONS,
+  withFlag,
+  type OptionKey,
+  type OptionRow,
+} from "./model";
 import { Setting, Settings, PendingValue } from "./Settings";
 import { systemName, systemNames } from "./systems";
 
@@ -22,24 +33,30 @@ export default function OptionsTab({ guest, refused }: { guest: Guest; refused: 
   const t = useText();
   const pending = usePending(guest.node, guest.vmid);
   const [editedKey, setEditedKey] = useState<OptionKey>();
-  if (pending.data === undefined)
-    return pending.error && <Alert isInline variant="warning" title={pending.error.message} />;
+  if (pending.data === undefined) return <Loading error={pending.error} />;
   const rows = new Map(pending.data.map((row) => [row.key, row]));
   const nextSettings = nextSettingsOf(pending.data);
   return (
     <Panel title={t.tab.options}>
-      <Settings>
-        {OPTIONS.map((option) => (
-          <Setting
-            key={option.key}
-            name={t.options.names[option.key]}
-            isDisabled={refused !== undefined}
-            onEdit={() => setEditedKey(option.key)}
-          >
-            <Value option={option} row={rows.get(option.key)} settings={nextSettings} />
-          </Setting>
+      <div className="kv-groups">
+        {OPTION_GROUPS.map((group) => (
+          <div key={group}>
+            <h3>{t.options.groups[group]}</h3>
+            <Settings>
+              {OPTIONS.filter((option) => option.group === group).map((option) => (
+                <Setting
+                  key={option.key}
+                  name={t.options.names[option.key]}
+                  isDisabled={refused !== undefined}
+                  onEdit={() => setEditedKey(option.key)}
+                >
+                  <Value option={option} row={rows.get(option.key)} settings={nextSettings} />
+                </Setting>
+              ))}
+            </Settings>
+          </div>
         ))}
-      </Settings>
+      </div>
       {editedKey && (
         <OptionDialog
           guest={guest}
@@ -71,6 +88,7 @@ function Value({ option, row, settings }: ValueProps) {
           .filter(Boolean)
           .join(", ") || "–"
       );
+    if (option.key === "tags") return splitTags(text).join(", ") || "–";
     if (option.key === "ostype" && text !== undefined) return systemName(text, t);
     return text === undefined || text.trim() === "" ? "–" : text.trim();
   };
@@ -88,7 +106,11 @@ interface DialogProps {
 
 function OptionDialog({ guest, name, settings, onClose }: DialogProps) {
   const t = useText();
-  const option: OptionRow = OPTIONS.find(({ key }) => key === name) ?? { key: name, kind: "text" };
+  const option: OptionRow = OPTIONS.find(({ key }) => key === name) ?? {
+    key: name,
+    group: "system",
+    kind: "text",
+  };
   const label = t.options.names[name];
   const before = settings[name];
   const [value, setValue] = useState(before ?? "");

@@ -2,8 +2,11 @@
 
 export type OptionKind = "text" | "flag" | "choice" | "boot" | "notes";
 
+export const OPTION_GROUPS = ["general", "start", "system"] as const;
+
 export interface OptionRow {
   key: string;
+  group: (typeof OPTION_GROUPS)[number];
   kind: OptionKind;
   /** The default value of a flag. */
   defaultValue?: "0" | "1";
@@ -11,13 +14,14 @@ export interface OptionRow {
 }
 
 export const OPTIONS = [
-  { key: "name", kind: "text" },
-  { key: "description", kind: "notes" },
-  { key: "tags", kind: "text" },
-  { key: "onboot", kind: "flag", defaultValue: "0" },
-  { key: "startup", kind: "text" },
+  { key: "name", group: "general", kind: "text" },
+  { key: "description", group: "general", kind: "notes" },
+  { key: "tags", group: "general", kind: "text" },
+  { key: "onboot", group: "start", kind: "flag", defaultValue: "0" },
+  { key: "startup", group: "start", kind: "text" },
   {
     key: "ostype",
+    group: "system",
     kind: "choice",
     choices: [
       "l26",
@@ -35,14 +39,14 @@ export const OPTIONS = [
       "other",
     ],
   },
-  { key: "boot", kind: "boot" },
-  { key: "agent", kind: "flag", defaultValue: "0" },
-  { key: "protection", kind: "flag", defaultValue: "0" },
-  { key: "hotplug", kind: "text" },
-  { key: "acpi", kind: "flag", defaultValue: "1" },
-  { key: "tablet", kind: "flag", defaultValue: "1" },
-  { key: "localtime", kind: "flag", defaultValue: "0" },
-  { key: "reboot", kind: "flag", defaultValue: "1" },
+  { key: "boot", group: "start", kind: "boot" },
+  { key: "agent", group: "system", kind: "flag", defaultValue: "0" },
+  { key: "protection", group: "general", kind: "flag", defaultValue: "0" },
+  { key: "hotplug", group: "system", kind: "text" },
+  { key: "acpi", group: "system", kind: "flag", defaultValue: "1" },
+  { key: "tablet", group: "system", kind: "flag", defaultValue: "1" },
+  { key: "localtime", group: "system", kind: "flag", defaultValue: "0" },
+  { key: "reboot", group: "start", kind: "flag", defaultValue: "1" },
 ] as const satisfies readonly OptionRow[];
 
 export type OptionKey = (typeof OPTIONS)[number]["key"];

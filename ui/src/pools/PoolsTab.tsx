@@ -1,12 +1,12 @@
 /** Settings → Pools: the pools with their guests. The table of guests puts guests into a pool. */
 
 import { useState } from "react";
-import { Alert } from "@patternfly/react-core";
 import { addPool, changePool, removePool, usePools, type Pool } from "../api/pools";
 import { useRights } from "../api/rights";
 import { useText } from "../i18n/text";
 import { Dialog } from "../shell/Dialog";
 import { Field, useAttempt } from "../shell/form";
+import { Loading } from "../shell/Loading";
 import { Act, Panel } from "../shell/parts";
 import { SortedTable } from "../shell/SortedTable";
 import { wide } from "../shell/Table";
@@ -21,7 +21,7 @@ export function PoolsTab({ cluster }: { cluster: Cluster }) {
   const pools = usePools();
   const [dialog, setDialog] = useState<DialogState>();
   const close = () => setDialog(undefined);
-  if (!pools.data) return pools.error && <Alert isInline variant="warning" title={pools.error.message} />;
+  if (!pools.data) return <Loading error={pools.error} />;
   const refusal = (path: string) => {
     if (!cluster.quorate) return t.quorum.actionRefused;
     return may(path, "Pool.Allocate") ? undefined : t.rights.lacks("Pool.Allocate");
@@ -30,14 +30,7 @@ export function PoolsTab({ cluster }: { cluster: Cluster }) {
   return (
     <Panel
       title={t.tab.pools}
-      aside={
-        <Act
-          name={t.ha.add}
-          primary
-          refused={refusal("/pool")}
-          onClick={() => setDialog({ action: "add" })}
-        />
-      }
+      aside={<Act name={t.ha.add} refused={refusal("/pool")} onClick={() => setDialog({ action: "add" })} />}
     >
       <p className="kv-quiet">{t.pools.text}</p>
       {pools.data.length > 0 && (

@@ -1,7 +1,6 @@
 /** Protection → Summary: every guest's backup, replica and HA, the backup jobs, and deleted guests' backups. */
 
 import { useState } from "react";
-import { Spinner } from "@patternfly/react-core";
 import { useBackups, useLastBackups, type BackupRow } from "../api/backup";
 import { useJobs, type BackupJob } from "../api/backupJobs";
 import { useOutlook } from "../api/ha";
@@ -18,6 +17,7 @@ import { useProtectionText } from "../i18n/protection";
 import { useLanguage, useText } from "../i18n/text";
 import { dateAndTime } from "../i18n/units";
 import { useChangeRefusal } from "../shell/ListPanel";
+import { Loading } from "../shell/Loading";
 import { Act, Panel } from "../shell/parts";
 import { hrefOf } from "../shell/route";
 import { SortedTable } from "../shell/SortedTable";
@@ -59,7 +59,7 @@ export function CoverageTab({ cluster }: { cluster: Cluster }) {
     !outlook.data ||
     (isPending && states.size === 0)
   )
-    return <Spinner aria-label={t.loading} />;
+    return <Loading />;
   const answers = {
     backupJobs: backupJobs.data,
     lastBackups: lastBackups.data,

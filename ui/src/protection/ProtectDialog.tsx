@@ -1,7 +1,7 @@
 /** "Protect this VM": gives a guest a replica, HA and backups, whichever of them it lacks. */
 
 import { useState, type ReactNode } from "react";
-import { Alert, Checkbox, Spinner } from "@patternfly/react-core";
+import { Alert, Checkbox } from "@patternfly/react-core";
 import { takesBackups, useLastBackups } from "../api/backup";
 import { useJobs } from "../api/backupJobs";
 import { useStorages } from "../api/guest";
@@ -15,6 +15,7 @@ import { useText } from "../i18n/text";
 import { Dialog } from "../shell/Dialog";
 import { plain, SelectField, toOptions } from "../shell/fields";
 import { useAttempt } from "../shell/form";
+import { Loading } from "../shell/Loading";
 import { hrefOf } from "../shell/route";
 import { labelOf, type Cluster, type Guest } from "../tree/model";
 import { PARTS, planFor, type Choices, type Facts, type Obstacle, type Part, type Plan } from "./plan";
@@ -29,7 +30,6 @@ interface Props {
 }
 
 export function ProtectDialog({ guest, cluster, onClose }: Props) {
-  const t = useText();
   const p = useProtectionText();
   const { facts, error } = useFacts(guest, cluster);
   const [choices, setChoices] = useState<Choices>({ wanted: {}, schedule: "*/5" });
@@ -46,7 +46,7 @@ export function ProtectDialog({ guest, cluster, onClose }: Props) {
   if (!facts) {
     return (
       <Dialog title={title} attempt={{ failure: error?.message, working }} onClose={onClose}>
-        {!error && <Spinner aria-label={t.loading} />}
+        {!error && <Loading />}
       </Dialog>
     );
   }

@@ -1,13 +1,13 @@
 /** Protection → Replication: the jobs of all VMs. Each row leads to the VM's tab, which changes the job. */
 
 import { useState } from "react";
-import { Spinner } from "@patternfly/react-core";
 import { useAllJobs, useJobStates } from "../api/replication";
 import { useRights } from "../api/rights";
 import { ReadFailure } from "../errors/Failure";
 import { useText } from "../i18n/text";
 import { Dialog } from "../shell/Dialog";
 import { SelectField } from "../shell/fields";
+import { Loading } from "../shell/Loading";
 import { Act, Panel } from "../shell/parts";
 import { goTo, hrefOf } from "../shell/route";
 import { SortedTable } from "../shell/SortedTable";
@@ -39,10 +39,10 @@ export function JobsOverview({ cluster }: { cluster: Cluster }) {
   return (
     <Panel
       title={t.tab.replication}
-      aside={<Act name={t.replication.add} primary refused={refusal()} onClick={() => setAdding(true)} />}
+      aside={<Act name={t.replication.add} refused={refusal()} onClick={() => setAdding(true)} />}
     >
       {jobs.error && <ReadFailure error={jobs.error} />}
-      {jobs.isPending && <Spinner aria-label={t.loading} />}
+      {jobs.isPending && <Loading />}
       {jobs.data && rows.length === 0 && <p className="kv-quiet">{t.allReplication.none}</p>}
       {rows.length > 0 && (
         <SortedTable

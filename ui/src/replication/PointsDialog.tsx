@@ -12,7 +12,8 @@ import { useLanguage, useText } from "../i18n/text";
 import { bytes, duration, moment } from "../i18n/units";
 import { Dialog } from "../shell/Dialog";
 import { Field, useAttempt } from "../shell/form";
-import { Table, wide } from "../shell/Table";
+import { SortedTable } from "../shell/SortedTable";
+import { wide } from "../shell/Table";
 import { useTaskFocus } from "../tasks/focus";
 import type { Guest } from "../tree/model";
 
@@ -45,42 +46,53 @@ export function PointsDialog({ guest, job, refusal, onClose }: Props) {
     >
       {points.data?.length === 0 && <p className="kv-quiet">{t.replication.never}</p>}
       {points.data !== undefined && points.data.length > 0 && (
-        <Table columns={[t.replication.made, t.replication.age, wide(t.replication.space)]}>
-          {points.data.map((row) => {
-            const created = moment(row.time, language, now);
-            return (
-              <tr key={row.point}>
-                <th scope="row">{created}</th>
-                <td>{duration(now.getTime() / 1000 - row.time)}</td>
-                <td className="kv-wide">{bytes(row.size, language)}</td>
-                <td className="kv-acts">
-                  <span>
-                    <Button
-                      variant="link"
-                      isInline
-                      isDisabled={refusal("VM.Snapshot", "VM.Snapshot.Rollback") !== undefined}
-                      aria-label={t.replication.rollbackOf(created)}
-                      onClick={() => setDialog({ action: "rollback", row })}
-                    >
-                      {t.replication.rollback}
-                    </Button>
-                    <Button
-                      variant="link"
-                      isInline
-                      isDisabled={refusal("VM.Clone") !== undefined}
-                      aria-label={t.replication.testOf(created)}
-                      onClick={() =>
-                        void attempt(async () => setDialog({ action: "test", row, freeVmid: await nextId() }))
-                      }
-                    >
-                      {t.replication.test}
-                    </Button>
-                  </span>
-                </td>
-              </tr>
-            );
-          })}
-        </Table>
+        <SortedTable
+          rows={points.data}
+          columns={[
+            [t.replication.made, ({ time }) => time],
+            [t.replication.age],
+            [wide(t.replication.space), ({ size }) => size],
+          ]}
+        >
+          {(shown) =>
+            shown.map((row) => {
+              const created = moment(row.time, language, now);
+              return (
+                <tr key={row.point}>
+                  <th scope="row">{created}</th>
+                  <td>{duration(now.getTime() / 1000 - row.time)}</td>
+                  <td className="kv-wide">{bytes(row.size, language)}</td>
+                  <td className="kv-acts">
+                    <span>
+                      <Button
+                        variant="link"
+                        isInline
+                        isDisabled={refusal("VM.Snapshot", "VM.Snapshot.Rollback") !== undefined}
+                        aria-label={t.replication.rollbackOf(created)}
+                        onClick={() => setDialog({ action: "rollback", row })}
+                      >
+                        {t.replication.rollback}
+                      </Button>
+                      <Button
+                        variant="link"
+                        isInline
+                        isDisabled={refusal("VM.Clone") !== undefined}
+                        aria-label={t.replication.testOf(created)}
+                        onClick={() =>
+                          void attempt(async () =>
+                            setDialog({ action: "test", row, freeVmid: await nextId() }),
+                          )
+                        }
+                      >
+                        {t.replication.test}
+                      </Button>
+                    </span>
+                  </td>
+                </tr>
+              );
+            })
+          }
+        </SortedTable>
       )}
     </Dialog>
   );

@@ -1,7 +1,7 @@
 /** A guest's replication jobs, with the age of the newest restore points and the actions for each job. */
 
 import { useState } from "react";
-import { Alert, Button } from "@patternfly/react-core";
+import { Button } from "@patternfly/react-core";
 import { useDigest } from "../api/digest";
 import {
   addJob,
@@ -19,6 +19,7 @@ import { duration } from "../i18n/units";
 import { Dialog } from "../shell/Dialog";
 import { plain, SelectField, toOptions } from "../shell/fields";
 import { Failure, Field, useAttempt } from "../shell/form";
+import { Loading } from "../shell/Loading";
 import { Act, Panel } from "../shell/parts";
 import { Table, wide } from "../shell/Table";
 import { Trouble } from "../shell/Trouble";
@@ -43,8 +44,7 @@ export default function ReplicationTab({ guest, cluster, refusal }: Props) {
   const [pointsJob, setPointsJob] = useState<ReplicationRow>();
   const { failure, attempt } = useAttempt();
   const refused = refusal("VM.Replicate");
-  if (jobs.data === undefined)
-    return jobs.error && <Alert isInline variant="warning" title={jobs.error.message} />;
+  if (jobs.data === undefined) return <Loading error={jobs.error} />;
   const now = Math.max(jobs.dataUpdatedAt, jobs.errorUpdatedAt) / 1000;
   const scheduleLabels: Readonly<Partial<Record<string, string>>> = t.replication.schedules;
   const actionButton = (text: string, name: string, action: () => unknown) => (

@@ -38,7 +38,7 @@ export function Search({ cluster, onCreate }: { cluster: Cluster; onCreate: (() 
     setOpen(false);
     input.current?.blur();
     if ("route" in target) goTo(target.route);
-    else if ("guest" in target) begin(target.guest, target.action);
+    else if ("guest" in target) begin(target.guest, target.action, target.to);
     else if ("node" in target) beginNodeAction(target.node.name, target.action);
     else onCreate?.();
   };

@@ -67,3 +67,9 @@ test("the search speaks the user's language, and the limit shortens the list", (
 test.each(["start web", "reboot n2", "ldap", "console db", "new vm"])("%j needs a privilege", (text) => {
   expect(search(text, { may: () => false, mayCreate: false })).toEqual([]);
 });
+
+test("a migration can name its target, which is never the VM's own node", () => {
+  expect(search("migrate web to n2")).toEqual(["Migrate…|100 web to n2"]);
+  expect(search("db nach n1 migrieren", { t: de })).toEqual(["Migrieren…|1000 db nach n1"]);
+  expect(search("migrate db to n2")).toEqual([]);
+});

@@ -12,7 +12,7 @@ import { labelOf, sharedStorages, type Cluster, type Guest, type Node, type Stor
 /** What the choice of a result does. */
 export type Target =
   | { route: Route }
-  | { guest: Guest; action: GuestAction }
+  | { guest: Guest; action: GuestAction; to?: string }
   | { node: Node; action: NodeAction }
   | { create: true };
 
@@ -46,7 +46,7 @@ export function find(text: string, scope: Scope, limit: number): Result[] {
   const words = wordsOf(text);
   const results: Result[] = [];
   if (words.length === 0) return results;
-  for (const finder of [nodes, guests, storages, settings, guestTasks, nodeTasks]) {
+  for (const finder of [nodes, guests, storages, settings, migrations, guestTasks, nodeTasks]) {
     for (const result of finder(words, scope)) if (results.push(result) >= limit) return results;
   }
   return results;
@@ -119,6 +119,22 @@ function withoutName(words: readonly string[], name: string, shortest = SHORTEST
   const names = (word: string) =>
     parts.some((part) => part === word || (word.length >= shortest && part.startsWith(word)));
   return words.some(names) ? words.filter((word) => !names(word)) : undefined;
+}
+
+/** Finds migrations with a target, as in "migrate web to n2". */
+function* migrations(words: string[], scope: Scope): Iterable<Result> {
+  const { cluster, t } = scope;
+  const at = words.indexOf(t.search.to);
+  if (at < 0) return;
+  const targets = cluster.nodes.filter(
+    ({ name, state }) => state === "online" && has(words.slice(at + 1, at + 2), name),
+  );
+  for (const result of guestTasks([...words.slice(0, at), ...words.slice(at + 2)], scope)) {
+    const { target } = result;
+    if (!("guest" in target) || target.action !== "migrate") continue;
+    for (const { name } of targets.filter((node) => node.name !== target.guest.node))
+      yield { ...result, detail: `${result.detail} ${t.search.to} ${name}`, target: { ...target, to: name } };
+  }
 }
 
 /** Finds the actions and tabs of guests, as in "migrate web". Only what the user can do now is offered. */

@@ -1,4 +1,4 @@
-/** Collects the addresses of all guests while the user searches for an address. */
+/** Collects the addresses of many guests, for the search and for the table of VMs. */
 
 import { useEffect, useEffectEvent, useState } from "react";
 import { askAddresses, hasAgent } from "../api/addresses";
@@ -26,16 +26,17 @@ export function useGuestAddresses(guests: readonly Guest[], may: May, isWanted: 
     };
     for (let worker = 0; worker < WORKERS; worker += 1) void work();
   });
+  const places = isWanted ? reachable.map(({ vmid, node, state }) => `${vmid} ${node} ${state}`).join() : "";
   useEffect(() => {
-    if (!isWanted) return;
+    if (places === "") return;
     const queue: Guest[] = [];
     collect(queue);
     return () => void (queue.length = 0);
-  }, [isWanted]);
+  }, [places]);
   return { addresses, unasked: isWanted ? reachable.filter(({ vmid }) => !addresses.has(vmid)).length : 0 };
 }
 
-/** Returns a guest's MAC addresses, the IP addresses of its cloud-init settings, and those that its agent reports. */
+/** Returns the IP addresses that a guest's agent reports, its MAC addresses, and the IP addresses for cloud-init. */
 async function addressesOf({ node, vmid, state }: Guest, may: May): Promise<string[]> {
   const cached = <T>(key: string, queryFn: () => Promise<T>) =>
     liveData.query({ queryKey: [key, vmid, node], queryFn, staleTime: KEEP_MS }).catch(() => undefined);
@@ -51,5 +52,5 @@ async function addressesOf({ node, vmid, state }: Guest, may: May): Promise<stri
     hasAgent(config) &&
     may(`/vms/${vmid}`, "VM.GuestAgent.Audit", "VM.GuestAgent.Unrestricted");
   const reported = asksAgent ? await cached("addresses", () => askAddresses(node, vmid)) : undefined;
-  return [...configured, ...(reported ?? [])];
+  return [...(reported ?? []), ...configured];
 }

@@ -1,6 +1,6 @@
 /** Settings → Certificates: the certificates of a node's page, and the cluster's CA. */
 
-import { Alert, Button, Spinner } from "@patternfly/react-core";
+import { Button } from "@patternfly/react-core";
 import { useOwnId } from "../access/parts";
 import { ROOT } from "../api/access";
 import {
@@ -16,6 +16,7 @@ import { dateAndTime } from "../i18n/units";
 import { ForNode } from "../node/ForNode";
 import { ConfirmDialog, FormDialog } from "../shell/FormDialog";
 import { useChangeRefusal, useDialog } from "../shell/ListPanel";
+import { Loading } from "../shell/Loading";
 import { Act, Facts, Panel } from "../shell/parts";
 import { filled } from "../shell/values";
 import { StateText } from "../tree/icons";
@@ -45,12 +46,7 @@ function Certificates({ node, cluster }: { node: string; cluster: Cluster }) {
   const refused = useChangeRefusal(cluster)(`/nodes/${node}`, "Sys.Modify");
   const { data, error, dataUpdatedAt } = useCertificates(node);
   const { dialog, open, close } = useDialog();
-  if (!data)
-    return error ? (
-      <Alert isInline variant="warning" title={error.message} />
-    ) : (
-      <Spinner aria-label={t.loading} />
-    );
+  if (!data) return <Loading error={error} />;
   const [custom, former, generated, ca] = Object.values(FILES).map((name) =>
     data.find(({ filename }) => filename === name),
   );
@@ -113,7 +109,7 @@ function Certificates({ node, cluster }: { node: string; cluster: Cluster }) {
         aside={
           <span className="kv-actions">
             {custom && <Act name={t.account.remove} refused={refused} onClick={remove} />}
-            <Act name={custom ? c.replace : c.install} primary refused={refused} onClick={install} />
+            <Act name={custom ? c.replace : c.install} refused={refused} onClick={install} />
           </span>
         }
       >

@@ -1,12 +1,12 @@
 /** Settings → Options: the options of datacenter.cfg that have an effect. */
 
-import { Alert, Spinner } from "@patternfly/react-core";
 import { changeOptions, readOptions, useOptions } from "../api/settings";
 import { useAdminText, type AdminText } from "../i18n/admin";
 import { useText } from "../i18n/text";
 import { toOptions } from "../shell/fields";
 import { FormDialog, type FieldSpec } from "../shell/FormDialog";
 import { useChangeRefusal, useDialog } from "../shell/ListPanel";
+import { Loading } from "../shell/Loading";
 import { Act, Facts, Panel } from "../shell/parts";
 import { changed, type Values } from "../shell/values";
 import type { Cluster } from "../tree/model";
@@ -89,12 +89,7 @@ export function ClusterOptionsTab({ cluster }: { cluster: Cluster }) {
   const refused = useChangeRefusal(cluster)("/", "Sys.Modify");
   const { data, error } = useOptions();
   const { dialog, open, close } = useDialog();
-  if (!data)
-    return error ? (
-      <Alert isInline variant="warning" title={error.message} />
-    ) : (
-      <Spinner aria-label={t.loading} />
-    );
+  if (!data) return <Loading error={error} />;
   const values = flatten(data);
   // The options are read again, because somebody else may have changed another property meanwhile.
   const save = async (next: Values) =>

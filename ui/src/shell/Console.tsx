@@ -4,7 +4,6 @@
  */
 
 import { useCallback, useEffect, useMemo, useState } from "react";
-import { Spinner } from "@patternfly/react-core";
 import { isUnanswered } from "../api/client";
 import { keepFresh, useClusterStatus, useResources, useTasks } from "../api/live";
 import { useGranted } from "../api/rights";
@@ -26,6 +25,7 @@ import { Tree } from "../tree/Tree";
 import { Banners } from "./Banners";
 import { Boundary } from "./Boundary";
 import { fetchWhenIdle } from "./later";
+import { Loading } from "./Loading";
 import { Masthead } from "./Masthead";
 import { BottomBar, Navigation } from "./Navigation";
 import { hrefOf, sectionOf, useRoute, type Route } from "./route";
@@ -79,7 +79,7 @@ export function Console({ user }: { user: string }) {
                   <CurrentView route={route} cluster={cluster} />
                 </Boundary>
               ) : (
-                !failure && <Spinner aria-label={t.loading} />
+                !failure && <Loading />
               )}
             </main>
             <TaskDrawer />
@@ -139,7 +139,7 @@ function MissingGuest({ vmid }: { vmid: number }) {
   const { upid = "" } = useTaskFocus();
   const task = useTasks().data?.find((listed) => listed.upid === upid) ?? readUpid(upid);
   const isComing = task?.type === "qmcreate" && task.id === String(vmid) && taskState(task) !== "failed";
-  return isComing ? <Spinner aria-label={t.loading} /> : <p>{t.gone.guest(vmid)}</p>;
+  return isComing ? <Loading /> : <p>{t.gone.guest(vmid)}</p>;
 }
 
 /**

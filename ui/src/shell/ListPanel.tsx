@@ -1,12 +1,12 @@
 /** A panel that lists objects of one kind, with a button to add one and a menu in each row. */
 
 import { useState, type ReactNode } from "react";
-import { Spinner } from "@patternfly/react-core";
 import { useRights } from "../api/rights";
 import { ReadFailure } from "../errors/Failure";
 import { useText } from "../i18n/text";
 import type { Cluster } from "../tree/model";
 import type { Value } from "./listing";
+import { Loading } from "./Loading";
 import { RowMenu, type RowAction } from "./Menu";
 import { Act, Panel } from "./parts";
 import { SortedTable } from "./SortedTable";
@@ -54,10 +54,10 @@ export function ListPanel<Row extends object>({
     </tr>
   );
   return (
-    <Panel title={title} aside={<Act name={t.ha.add} primary refused={add.refused} onClick={add.run} />}>
+    <Panel title={title} aside={<Act name={t.ha.add} refused={add.refused} onClick={add.run} />}>
       {list.error && <ReadFailure error={list.error} />}
       {text && <p className="kv-quiet">{text}</p>}
-      {!list.data && !list.error && <Spinner aria-label={t.loading} />}
+      {!list.data && !list.error && <Loading />}
       {list.data?.length === 0 && <p className="kv-spaced">{empty}</p>}
       {list.data && list.data.length > 0 && (
         <SortedTable

@@ -5,16 +5,14 @@ import { Button, Tooltip } from "@patternfly/react-core";
 import PlusIcon from "@patternfly/react-icons/dist/esm/icons/plus-icon";
 import BarsIcon from "@patternfly/react-icons/dist/esm/icons/bars-icon";
 import { isGrantedWithin, useGranted } from "../api/rights";
+import { Wizard } from "../create/Wizard";
 import { useText } from "../i18n/text";
 import { ProblemCount } from "../problems/ProblemsPanel";
 import { Search } from "../search/Search";
 import type { Cluster } from "../tree/model";
-import { laterDialog } from "./later";
 import { Logo } from "./Logo";
 import { hrefOf, useRoute } from "./route";
 import { UserMenu } from "./UserMenu";
-
-const CreateWizard = laterDialog(async () => (await import("../create/CreateWizard")).default);
 
 interface Props {
   user: string;
@@ -53,7 +51,7 @@ export function Masthead({ user, cluster, treeOpen, onToggleTree }: Props) {
       <ProblemCount cluster={cluster} />
       <CreateButton onCreate={onCreate} />
       {creating && node !== undefined && (
-        <CreateWizard cluster={cluster} node={node} onClose={() => setCreating(false)} />
+        <Wizard cluster={cluster} node={node} onClose={() => setCreating(false)} />
       )}
       <UserMenu user={user} />
     </header>

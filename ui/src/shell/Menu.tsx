@@ -4,10 +4,11 @@ import { useState, type ReactNode } from "react";
 import { Dropdown, DropdownItem, DropdownList, MenuToggle } from "@patternfly/react-core";
 import EllipsisIcon from "@patternfly/react-icons/dist/esm/icons/ellipsis-v-icon";
 import { useText } from "../i18n/text";
+import { Act } from "./parts";
 
 interface MenuProps {
   label: string;
-  look?: "default" | "secondary" | "dots";
+  look?: "secondary" | "dots";
   isDisabled?: boolean;
   /** If true, the menu is placed next to its button in the DOM, instead of at the end of the body. */
   isInline?: boolean;
@@ -15,7 +16,13 @@ interface MenuProps {
   children: ReactNode;
 }
 
-export function Menu({ label, look = "default", isDisabled = false, isInline = false, children }: MenuProps) {
+export function Menu({
+  label,
+  look = "secondary",
+  isDisabled = false,
+  isInline = false,
+  children,
+}: MenuProps) {
   const [open, setOpen] = useState(false);
   const toggleProps = { size: "sm", isExpanded: open, isDisabled, onClick: () => setOpen(!open) } as const;
   return (
@@ -46,18 +53,27 @@ export interface RowAction {
   run: () => void;
 }
 
-/** The last cell of a table's row, with the actions for the object `name`. A disabled action says why. */
+/**
+ * The last cell of a table's row, with the actions for the object `name`. A disabled action says why.
+ * "Edit" also stands beside the menu, as in every other table.
+ */
 export function RowMenu({ name, actions }: { name: string; actions: readonly RowAction[] }) {
   const t = useText();
+  const edit = actions.find((action) => action.name === t.ha.edit);
   return (
     <td className="kv-acts">
-      <Menu label={t.guest.actionsOf(name)} look="dots">
-        {actions.map(({ name: label, refused, run }) => (
-          <DropdownItem key={label} isDisabled={refused !== undefined} description={refused} onClick={run}>
-            {label}
-          </DropdownItem>
-        ))}
-      </Menu>
+      <span>
+        {edit && (
+          <Act name={edit.name} label={t.options.editOf(name)} refused={edit.refused} onClick={edit.run} />
+        )}
+        <Menu label={t.guest.actionsOf(name)} look="dots">
+          {actions.map(({ name: label, refused, run }) => (
+            <DropdownItem key={label} isDisabled={refused !== undefined} description={refused} onClick={run}>
+              {label}
+            </DropdownItem>
+          ))}
+        </Menu>
+      </span>
     </td>
   );
 }

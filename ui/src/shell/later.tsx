@@ -4,9 +4,8 @@
  */
 
 import { lazy, Suspense, useState, type ComponentType } from "react";
-import { Spinner } from "@patternfly/react-core";
-import { useText } from "../i18n/text";
 import { Boundary, NotLoaded } from "./Boundary";
+import { Loading } from "./Loading";
 
 type Load<P> = () => Promise<ComponentType<P>>;
 
@@ -15,16 +14,15 @@ const IDLE_MS = 2000;
 
 /**
  * Returns a lazily loaded view.
- * It shows a spinner while it loads, and an error with a reload button if loading fails.
+ * It shows a placeholder while it loads, and an error with a reload button if loading fails.
  */
 export function laterView<P extends object>(load: Load<P>): ComponentType<P> {
   const getComponent = registerLazy(load);
   return function Later(props: P) {
-    const t = useText();
     const [Part] = useState(getComponent);
     return (
       <Boundary>
-        <Suspense fallback={<Spinner aria-label={t.loading} />}>
+        <Suspense fallback={<Loading />}>
           <Part {...props} />
         </Suspense>
       </Boundary>

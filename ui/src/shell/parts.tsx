@@ -20,10 +20,10 @@ export function Panel({ title, aside, children }: { title: string; aside?: React
 
 export type Fact = readonly [name: string, value: ReactNode];
 
-/** A list of names and values. Facts without a value are left out. */
-export function Facts({ facts }: { facts: Fact[] }) {
+/** A list of names and values. Facts without a value are left out. `isWide` allows two columns. */
+export function Facts({ facts, isWide = false }: { facts: Fact[]; isWide?: boolean }) {
   return (
-    <dl className="kv-facts">
+    <dl className="kv-facts" data-wide={isWide}>
       {facts
         .filter(([, value]) => value !== undefined && value !== null && value !== "")
         .map(([name, value]) => (

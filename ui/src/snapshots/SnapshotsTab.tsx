@@ -20,6 +20,7 @@ import { dateAndTime } from "../i18n/units";
 import { Dialog } from "../shell/Dialog";
 import { CheckField } from "../shell/fields";
 import { Field, useAttempt } from "../shell/form";
+import { Loading } from "../shell/Loading";
 import { Panel } from "../shell/parts";
 import { Table, wide } from "../shell/Table";
 import { useTaskFocus } from "../tasks/focus";
@@ -32,8 +33,7 @@ export default function SnapshotsTab({ guest, refusal }: { guest: Guest; refusal
   const { t, language } = useLanguage();
   const snapshots = useSnapshots(guest.node, guest.vmid);
   const [dialog, setDialog] = useState<DialogState>();
-  if (snapshots.data === undefined)
-    return snapshots.error && <Alert isInline variant="warning" title={snapshots.error.message} />;
+  if (snapshots.data === undefined) return <Loading error={snapshots.error} />;
   if (snapshots.data === null) return <p className="kv-quiet">{t.snapshots.absent}</p>;
   const branches = treeOf(snapshots.data);
   const close = () => setDialog(undefined);

@@ -1,7 +1,7 @@
 /** The content of a storage, with buttons to upload, download, restore, import and delete files. */
 
 import { useState, type DragEvent } from "react";
-import { Alert, Button, Spinner, Tooltip } from "@patternfly/react-core";
+import { Alert, Button, Tooltip } from "@patternfly/react-core";
 import type { BackupVolume } from "../api/backup";
 import type { VolumeRow } from "../api/guest";
 import { isGrantedWithin, useGranted, useRights } from "../api/rights";
@@ -9,16 +9,19 @@ import { deleteVolume, useContent } from "../api/storage";
 import { endUpload, repeatUpload, useUploads, type Upload } from "../api/uploads";
 import { lastTestText } from "../backup/lastTest";
 import { RestoreDialog } from "../backup/RestoreDialog";
+import { Wizard } from "../create/Wizard";
 import { ReadFailure } from "../errors/Failure";
+import { isDiskImage } from "../hardware/disk";
 import { useLanguage, useText } from "../i18n/text";
 import { bytes, percent } from "../i18n/units";
 import { Dialog } from "../shell/Dialog";
 import { useAttempt } from "../shell/form";
-import { Panel } from "../shell/parts";
+import { Loading } from "../shell/Loading";
+import { Act, Panel } from "../shell/parts";
 import { SortedTable } from "../shell/SortedTable";
 import { wide } from "../shell/Table";
 import { useTaskFocus } from "../tasks/focus";
-import type { Node, Storage } from "../tree/model";
+import type { Cluster, Storage } from "../tree/model";
 import { isAppliance } from "./appliance";
 import { DownloadDialog } from "./DownloadDialog";
 import { ImportDialog } from "./ImportDialog";
@@ -28,9 +31,9 @@ import { UploadDialog } from "./UploadDialog";
 type DialogState =
   | { action: "upload"; file?: File }
   | { action: "download" }
-  | { action: "delete" | "restore" | "import"; volume: VolumeRow };
+  | { action: "delete" | "restore" | "import" | "create"; volume: VolumeRow };
 
-export default function Content({ storage, nodes }: { storage: Storage; nodes: Node[] }) {
+export default function Content({ storage, cluster }: { storage: Storage; cluster: Cluster }) {
   const t = useText();
   const { name, node, resource } = storage;
   const content = useContent(node, name);
@@ -45,7 +48,7 @@ export default function Content({ storage, nodes }: { storage: Storage; nodes: N
   const granted = useGranted().data;
   const canRestore = ["VM.Allocate", "VM.Backup"].some((right) => isGrantedWithin(granted, "/vms", right));
   const canImport = hasRight("/vms/*", "VM.Allocate");
-  const guests = nodes.flatMap((entry) => entry.guests);
+  const { guests } = cluster;
   const [dialog, setDialog] = useState<DialogState>();
   const close = () => setDialog(undefined);
   const dialogProps = { node, storage: name, contentTypes, onClose: close };
@@ -78,7 +81,7 @@ export default function Content({ storage, nodes }: { storage: Storage; nodes: N
       >
         <Uploads node={node} storage={name} />
         {content.error && <ReadFailure error={content.error} />}
-        {content.isPending && <Spinner aria-label={t.loading} />}
+        {content.isPending && <Loading />}
         {content.data?.length === 0 && <p className="kv-quiet">{t.files.none}</p>}
         {content.data && content.data.length > 0 && (
           <Volumes
@@ -87,6 +90,7 @@ export default function Content({ storage, nodes }: { storage: Storage; nodes: N
             guests={guests.map(({ vmid }) => vmid)}
             onRestore={canRestore ? (volume) => setDialog({ action: "restore", volume }) : undefined}
             onImport={canImport ? (volume) => setDialog({ action: "import", volume }) : undefined}
+            onCreate={canImport ? (volume) => setDialog({ action: "create", volume }) : undefined}
             onDelete={
               hasRight(path, "Datastore.Allocate")
                 ? (volume) => setDialog({ action: "delete", volume })
@@ -104,6 +108,9 @@ export default function Content({ storage, nodes }: { storage: Storage; nodes: N
       )}
       {dialog?.action === "import" && (
         <ImportDialog node={node} storage={name} volid={dialog.volume.volid} onClose={close} />
+      )}
+      {dialog?.action === "create" && (
+        <Wizard cluster={cluster} node={node} source={dialog.volume.volid} onClose={close} />
       )}
       {dialog?.action === "delete" && (
         <DeleteDialog node={node} storage={name} volume={dialog.volume} onClose={close} />
@@ -185,10 +192,11 @@ interface VolumesProps {
   guests: readonly number[];
   onRestore: ((volume: VolumeRow) => void) | undefined;
   onImport: ((volume: VolumeRow) => void) | undefined;
+  onCreate: ((volume: VolumeRow) => void) | undefined;
   onDelete: ((volume: VolumeRow) => void) | undefined;
 }
 
-function Volumes({ rows, now, guests, onRestore, onImport, onDelete }: VolumesProps) {
+function Volumes({ rows, now, guests, onRestore, onImport, onCreate, onDelete }: VolumesProps) {
   const { t, language } = useLanguage();
   const types = t.files.types as Readonly<Record<string, string>>;
   return (
@@ -240,6 +248,13 @@ function Volumes({ rows, now, guests, onRestore, onImport, onDelete }: VolumesPr
                       {t.files.import}
                     </Button>
                   )}
+                  {(content === "iso" || isDiskImage(volid)) && onCreate && (
+                    <Act
+                      name={t.wizard.open}
+                      label={t.files.createFrom(fileName(volid))}
+                      onClick={() => onCreate(row)}
+                    />
+                  )}
                   {owner !== undefined ? (
                     <span className="kv-quiet" title={t.files.ofGuest(owner)}>
                       VM {owner}
@@ -250,7 +265,6 @@ function Volumes({ rows, now, guests, onRestore, onImport, onDelete }: VolumesPr
                       <Button
                         variant="link"
                         isInline
-                        isDanger
                         aria-label={t.files.deleteOf(fileName(volid))}
                         onClick={() => onDelete(row)}
                       >

@@ -1,4 +1,4 @@
-/** Adds a directory as a storage. It can be on one node, separate on each node, or shared by all nodes. */
+/** Adds a directory, plain or on btrfs, as a storage of one node or of all nodes. */
 
 import { useState } from "react";
 import { addStorage } from "../api/storages";
@@ -8,7 +8,13 @@ import { CheckField, plain, SelectField } from "../shell/fields";
 import { Field, useAttempt } from "../shell/form";
 import { ContentField, DEFAULT_CONTENT } from "./fields";
 
-export function DirectoryDialog({ nodes, onClose }: { nodes: readonly string[]; onClose: () => void }) {
+interface Props {
+  type: "dir" | "btrfs";
+  nodes: readonly string[];
+  onClose: () => void;
+}
+
+export function DirectoryDialog({ type, nodes, onClose }: Props) {
   const t = useText();
   const [storage, setStorage] = useState("");
   const [path, setPath] = useState("");
@@ -19,12 +25,12 @@ export function DirectoryDialog({ nodes, onClose }: { nodes: readonly string[]; 
   const submit = () =>
     attempt(async () => {
       const scope = node === "" ? { shared: shared ? 1 : undefined } : { nodes: node };
-      await addStorage({ type: "dir", storage, path, content: content.join(","), ...scope });
+      await addStorage({ type, storage, path, content: content.join(","), ...scope });
       onClose();
     });
   return (
     <Dialog
-      title={t.storageEntries.addDirectory}
+      title={type === "dir" ? t.storageEntries.addDirectory : t.storageEntries.addOf(type)}
       attempt={state}
       submit={t.storageEntries.add}
       ready={storage !== "" && path !== "" && content.length > 0}
@@ -55,7 +61,7 @@ export function DirectoryDialog({ nodes, onClose }: { nodes: readonly string[]; 
         onChange={setNode}
         error={errors.nodes}
       />
-      {node === "" && nodes.length > 1 && (
+      {type === "dir" && node === "" && nodes.length > 1 && (
         <CheckField
           id="shared"
           label={t.storageEntries.shared}

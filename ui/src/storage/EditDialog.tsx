@@ -4,10 +4,12 @@ import { useState } from "react";
 import { FormGroup } from "@patternfly/react-core";
 import { useDigest } from "../api/digest";
 import { changeStorage, entryPath, type StorageEntry } from "../api/storages";
+import { printRules, readRules } from "../backup/jobForm";
+import { RetentionFields } from "../backup/RetentionFields";
 import { useText } from "../i18n/text";
 import { Dialog } from "../shell/Dialog";
 import { CheckField } from "../shell/fields";
-import { Field, useAttempt } from "../shell/form";
+import { Field, Help, useAttempt } from "../shell/form";
 import { ContentField } from "./fields";
 
 /** The types of storage that hold only one type of content. */
@@ -29,16 +31,21 @@ export function EditDialog({ entry, nodes, onClose }: Props) {
   const [shared, setShared] = useState(Boolean(entry.shared));
   const [enabled, setEnabled] = useState(!entry.disable);
   const [password, setPassword] = useState("");
-  const { errors, attempt, ...state } = useAttempt("password");
+  const [oldRules] = useState(readRules(entry["prune-backups"]));
+  const [rules, setRules] = useState(oldRules);
+  const { errors, attempt, ...state } = useAttempt("password", "prune-backups");
   const withDigest = useDigest(entryPath(entry.storage));
   const submit = () =>
     attempt(async () => {
       const everywhere = nodes.every((node) => chosen.includes(node));
       const nodesChanged = chosen !== oldNodes;
+      const retention = printRules(rules) === printRules(oldRules) ? undefined : printRules(rules);
+      const emptied = [nodesChanged && everywhere && "nodes", retention === "" && "prune-backups"];
       const settings = {
         content: content.join(),
         nodes: nodesChanged && !everywhere ? chosen.join() : undefined,
-        delete: nodesChanged && everywhere ? "nodes" : undefined,
+        "prune-backups": retention || undefined,
+        delete: emptied.filter(Boolean).join() || undefined,
         shared: shared === Boolean(entry.shared) ? undefined : Number(shared),
         disable: enabled === !entry.disable ? undefined : Number(!enabled),
         password: password || undefined,
@@ -100,6 +107,12 @@ export function EditDialog({ entry, nodes, onClose }: Props) {
         />
       )}
       {!FIXED_CONTENT.has(entry.type) && <ContentField value={content} onChange={setContent} />}
+      {content.includes("backup") && (
+        <FormGroup role="group" label={t.backupJobs.retention} fieldId="retention">
+          <RetentionFields rules={rules} onChange={setRules} />
+          <Help id="retention" hint={t.storageEntries.retentionText} error={errors["prune-backups"]} />
+        </FormGroup>
+      )}
     </Dialog>
   );
 }

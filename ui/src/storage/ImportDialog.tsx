@@ -1,6 +1,6 @@
 /** Creates a VM from an OVA or OVF file on a storage. */
 
-import { Alert, Spinner } from "@patternfly/react-core";
+import { Alert } from "@patternfly/react-core";
 import { useQuery } from "@tanstack/react-query";
 import { createGuest, nextId, useBridges, useStorages } from "../api/guest";
 import { useAppliance } from "../api/storage";
@@ -11,6 +11,7 @@ import { bytes } from "../i18n/units";
 import { Dialog } from "../shell/Dialog";
 import { plain } from "../shell/fields";
 import { FormDialog } from "../shell/FormDialog";
+import { Loading } from "../shell/Loading";
 import { goTo } from "../shell/route";
 import type { Values } from "../shell/values";
 import { useTaskFocus } from "../tasks/focus";
@@ -37,7 +38,7 @@ export function ImportDialog({ node, storage, volid, onClose }: Props) {
   if (!appliance)
     return (
       <Dialog title={title} attempt={{ failure: error?.message, working: false }} onClose={onClose}>
-        {!error && <Spinner aria-label={t.loading} />}
+        {!error && <Loading />}
       </Dialog>
     );
   const { name = "", cores = 1, sockets = 1, memory = 0 } = appliance["create-args"];

@@ -1,14 +1,15 @@
 /** The section Storage: the storages of all nodes. Adds directories, file servers and repositories. */
 
 import { useState } from "react";
-import { Alert, Button, DropdownItem, Spinner } from "@patternfly/react-core";
+import { Button, DropdownItem } from "@patternfly/react-core";
 import { useRights } from "../api/rights";
 import { removeStorage, useStorageEntries, type StorageEntry } from "../api/storages";
 import { useText } from "../i18n/text";
 import { Dialog } from "../shell/Dialog";
 import { useAttempt } from "../shell/form";
+import { Loading } from "../shell/Loading";
 import { Menu } from "../shell/Menu";
-import { Panel } from "../shell/parts";
+import { ByteUsage, Panel } from "../shell/parts";
 import { hrefOf } from "../shell/route";
 import { SortedTable } from "../shell/SortedTable";
 import { wide } from "../shell/Table";
@@ -20,27 +21,26 @@ import { EditDialog } from "./EditDialog";
 import { contentText } from "./model";
 import { ResticDialog } from "./ResticDialog";
 import { ServerDialog } from "./ServerDialog";
+import { ZfsDialog } from "./ZfsDialog";
 
 export function StoragesTab({ cluster }: { cluster: Cluster }) {
   const t = useText();
   const entries = useStorageEntries();
   const canEdit = useRights()("/storage", "Datastore.Allocate") && cluster.quorate;
-  const [typeToAdd, setTypeToAdd] = useState<"dir" | "nfs" | "cifs" | "restic">();
+  const [typeToAdd, setTypeToAdd] = useState<"dir" | "btrfs" | "zfspool" | "nfs" | "cifs" | "restic">();
   const [entryToEdit, setEntryToEdit] = useState<StorageEntry>();
   const [entryToRemove, setEntryToRemove] = useState<StorageEntry>();
   if (!entries.data) {
-    return entries.error ? (
-      <Alert isInline variant="warning" title={entries.error.message} />
-    ) : (
-      <Spinner aria-label={t.loading} />
-    );
+    return <Loading error={entries.error} />;
   }
   return (
     <Panel
       title={t.tab.storage}
       aside={
-        <Menu label={t.storageEntries.add} look="secondary" isDisabled={!canEdit}>
+        <Menu label={t.storageEntries.add} isDisabled={!canEdit}>
           <DropdownItem onClick={() => setTypeToAdd("dir")}>{t.storageEntries.directory}</DropdownItem>
+          <DropdownItem onClick={() => setTypeToAdd("btrfs")}>btrfs</DropdownItem>
+          <DropdownItem onClick={() => setTypeToAdd("zfspool")}>ZFS</DropdownItem>
           <DropdownItem onClick={() => setTypeToAdd("nfs")}>NFS</DropdownItem>
           <DropdownItem onClick={() => setTypeToAdd("cifs")}>SMB/CIFS</DropdownItem>
           <DropdownItem onClick={() => setTypeToAdd("restic")}>{t.restic.choice}</DropdownItem>
@@ -54,6 +54,7 @@ export function StoragesTab({ cluster }: { cluster: Cluster }) {
           columns={[
             [t.column.storage, ({ storage }) => storage],
             [t.column.state],
+            [wide(t.fact.room), ({ storage }) => usageOf(storage, cluster).used],
             [wide(t.fact.kind), ({ type }) => type],
             [t.storageEntries.place, locationOf],
             [wide(t.fact.content), ({ content }) => contentText(content, t.files.types)],
@@ -68,6 +69,9 @@ export function StoragesTab({ cluster }: { cluster: Cluster }) {
                 </th>
                 <td>
                   <State entry={entry} cluster={cluster} />
+                </td>
+                <td className="kv-wide">
+                  <ByteUsage name={t.fact.room} {...usageOf(entry.storage, cluster)} />
                 </td>
                 <td className="kv-wide">{entry.type}</td>
                 <td className="kv-mono kv-notes">{locationOf(entry)}</td>
@@ -99,8 +103,15 @@ export function StoragesTab({ cluster }: { cluster: Cluster }) {
           }
         </SortedTable>
       )}
-      {typeToAdd === "dir" && (
+      {typeToAdd === "zfspool" && (
+        <ZfsDialog
+          nodes={cluster.nodes.filter(({ state }) => state === "online").map(({ name }) => name)}
+          onClose={() => setTypeToAdd(undefined)}
+        />
+      )}
+      {(typeToAdd === "dir" || typeToAdd === "btrfs") && (
         <DirectoryDialog
+          type={typeToAdd}
           nodes={cluster.nodes.map(({ name }) => name)}
           onClose={() => setTypeToAdd(undefined)}
         />
@@ -136,6 +147,17 @@ function Name({ name, cluster }: { name: string; cluster: Cluster }) {
   return node === undefined ? name : <a href={hrefOf({ view: "storage", node, storage: name })}>{name}</a>;
 }
 
+/** Returns a storage's used and total bytes. Those of a local storage are the sums of all nodes. */
+function usageOf(name: string, cluster: Cluster): { used: number; total: number } {
+  const reports = cluster.nodes
+    .flatMap(({ storages }) => storages)
+    .filter((storage) => storage.name === name && storage.available)
+    .map(({ resource }) => resource);
+  const counted = reports[0]?.shared ? reports.slice(0, 1) : reports;
+  const sum = (key: "disk" | "maxdisk") => counted.reduce((total, report) => total + (report[key] ?? 0), 0);
+  return { used: sum("disk"), total: sum("maxdisk") };
+}
+
 /** Says whether the online nodes can use a storage. */
 function State({ entry, cluster }: { entry: StorageEntry; cluster: Cluster }) {
   const t = useText();
@@ -150,9 +172,9 @@ function State({ entry, cluster }: { entry: StorageEntry; cluster: Cluster }) {
   return <StateText state={state} text={t.state[state]} />;
 }
 
-/** Returns where a storage keeps its data: an export or share on a server, a repository, or a directory. */
-function locationOf({ server, export: exported, share, path, repository }: StorageEntry): string {
-  if (server === undefined) return repository ?? path ?? "";
+/** Returns where a storage keeps its data: an export or share on a server, a repository, a pool or a directory. */
+function locationOf({ server, export: exported, share, path, pool, repository }: StorageEntry): string {
+  if (server === undefined) return repository ?? pool ?? path ?? "";
   return share === undefined ? `${server}:${exported ?? ""}` : `//${server}/${share}`;
 }
 

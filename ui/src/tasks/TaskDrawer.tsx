@@ -7,13 +7,15 @@ import AngleUpIcon from "@patternfly/react-icons/dist/esm/icons/angle-up-icon";
 import { useTasks } from "../api/live";
 import { useText } from "../i18n/text";
 import { useTaskFocus } from "./focus";
-import { isConsole, readUpid, sortTasks, taskState, taskTitle } from "./model";
+import { isConsole, readUpid, sortTasks, taskState } from "./model";
 import { TaskList } from "./TaskList";
 import { TaskLog } from "./TaskLog";
 import { StateMark } from "./StateMark";
+import { useTaskTitle } from "./useTaskTitle";
 
 export function TaskDrawer() {
   const t = useText();
+  const titleOf = useTaskTitle();
   const { upid, open, isBrief, setOpen } = useTaskFocus();
   const tasks = sortTasks((useTasks().data ?? []).filter((task) => !isConsole(task)));
   const runningCount = tasks.filter((task) => taskState(task) === "running").length;
@@ -45,7 +47,7 @@ export function TaskDrawer() {
         {runningCount > 0 && <span className="kv-running">{t.tasks.running(runningCount)}</span>}
         {!open && latest && (
           <span className="kv-latest">
-            <StateMark task={latest} /> {taskTitle(latest, t)}
+            <StateMark task={latest} /> {titleOf(latest)}
           </span>
         )}
       </header>

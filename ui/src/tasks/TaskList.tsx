@@ -4,8 +4,8 @@ import type { TaskRow } from "../api/types";
 import { useLanguage } from "../i18n/text";
 import { moment } from "../i18n/units";
 import { useTaskFocus } from "./focus";
-import { taskTitle } from "./model";
 import { StateMark } from "./StateMark";
+import { useTaskTitle } from "./useTaskTitle";
 
 export function TaskList({ tasks, compact = false }: { tasks: TaskRow[]; compact?: boolean }) {
   const { t } = useLanguage();
@@ -39,14 +39,15 @@ export function TaskList({ tasks, compact = false }: { tasks: TaskRow[]; compact
 }
 
 export function TaskRows({ tasks, compact = false }: { tasks: readonly TaskRow[]; compact?: boolean }) {
-  const { t, language } = useLanguage();
+  const { language } = useLanguage();
+  const titleOf = useTaskTitle();
   const { upid, show } = useTaskFocus();
   const now = new Date();
   return tasks.map((task) => (
     <tr key={task.upid} aria-selected={task.upid === upid} onClick={() => show(task.upid)}>
       <th scope="row">
         <button type="button" className="kv-link">
-          {taskTitle(task, t)}
+          {titleOf(task)}
         </button>
       </th>
       <td className="kv-result">

@@ -12,13 +12,15 @@ import { TaskFailure } from "../errors/Failure";
 import { useSentence } from "../errors/sentences";
 import { useText } from "../i18n/text";
 import { useTaskFocus } from "./focus";
-import { lineTone, outcomeIn, progressOf, taskTitle } from "./model";
+import { lineTone, outcomeIn, progressOf } from "./model";
 import { StateMark } from "./StateMark";
+import { useTaskTitle } from "./useTaskTitle";
 
 const NEAR_END_PX = 40;
 
 export function TaskLog({ task }: { task: TaskRow }) {
   const t = useText();
+  const titleOf = useTaskTitle();
   const { closeLog } = useTaskFocus();
   const session = useSession();
   const isOwnTask = session.state === "in" && session.user === task.user;
@@ -46,7 +48,7 @@ export function TaskLog({ task }: { task: TaskRow }) {
   return (
     <section className="kv-log" aria-label={t.tasks.log}>
       <header>
-        <h3>{taskTitle(task, t)}</h3>
+        <h3>{titleOf(task)}</h3>
         <StateMark task={result} showLabel />
         {progress !== undefined && (
           <>

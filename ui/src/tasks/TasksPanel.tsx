@@ -1,21 +1,24 @@
 /** Lists the newest tasks of a node or guest. The user can load older ones, or show only failed ones. */
 
 import { useState } from "react";
-import { Alert, Button, Spinner } from "@patternfly/react-core";
+import { Alert, Button } from "@patternfly/react-core";
 import { useHistory, type TaskScope } from "../api/history";
 import { ReadFailure } from "../errors/Failure";
 import { useText } from "../i18n/text";
 import { CheckField } from "../shell/fields";
+import { Loading } from "../shell/Loading";
 import { Panel } from "../shell/parts";
 import { SortedTable } from "../shell/SortedTable";
 import { wide } from "../shell/Table";
-import { sortTasks, taskTitle } from "./model";
+import { sortTasks } from "./model";
 import { TaskRows } from "./TaskList";
+import { useTaskTitle } from "./useTaskTitle";
 
 const PAGE_SIZE = 50;
 
 export function TasksPanel({ scope, emptyText }: { scope: TaskScope; emptyText: string }) {
   const t = useText();
+  const titleOf = useTaskTitle();
   const [count, setCount] = useState(PAGE_SIZE);
   const [onlyFailed, setOnlyFailed] = useState(false);
   const { tasks, hasOlder, unreachableNodes, error } = useHistory(scope, count, onlyFailed);
@@ -30,14 +33,14 @@ export function TasksPanel({ scope, emptyText }: { scope: TaskScope; emptyText: 
       {unreachableNodes.length > 0 && (
         <Alert isInline variant="warning" title={t.tasks.silent(unreachableNodes.join(", "))} />
       )}
-      {tasks === undefined && <Spinner aria-label={t.loading} />}
+      {tasks === undefined && <Loading />}
       {tasks && tasks.length > 0 && (
         <SortedTable
           rows={sortTasks(tasks)}
           look="kv-dense"
           hasActions={false}
           columns={[
-            [t.column.task, (task) => taskTitle(task, t)],
+            [t.column.task, titleOf],
             [t.column.result, ({ status }) => status],
             [t.column.start, ({ starttime }) => starttime],
             [wide(t.column.end), ({ endtime }) => endtime],

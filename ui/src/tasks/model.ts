@@ -27,12 +27,20 @@ export function sortTasks(tasks: TaskRow[]): TaskRow[] {
   );
 }
 
-/** Returns a name such as "Migrate VM 100". The id comes last, unless the text has "{id}". An unknown type is shown as it is. */
-export function taskTitle(task: Pick<TaskRow, "type" | "id">, t: Dictionary): string {
+/**
+ * Returns a name such as "Migrate VM 100 (web)". The id comes last, unless the text has "{id}".
+ * An unknown type is shown as it is. `names` has the guests' names by their ids.
+ */
+export function taskTitle(
+  task: Pick<TaskRow, "type" | "id">,
+  t: Dictionary,
+  names?: ReadonlyMap<string, string>,
+): string {
   const titles = t.tasks.types as Readonly<Record<string, string>>;
   const name = Object.hasOwn(titles, task.type) ? titles[task.type] : task.type;
   const pattern = name?.includes("{id}") ? name : `${name ?? ""} {id}`;
-  return pattern.replace(" {id}", () => (task.id ? ` ${task.id}` : ""));
+  const guest = names?.get(task.id ?? "");
+  return pattern.replace(" {id}", () => (task.id ? ` ${task.id}${guest ? ` (${guest})` : ""}` : ""));
 }
 
 /** Parses a UPID, `UPID:node:pid:pstart:starttime:type:id:user:`; undefined if it is invalid. */

@@ -10,6 +10,7 @@ import { GuestIcon, NodeIcon, StorageIcon } from "./icons";
 import { GuestMenu, NodeMenu, type MenuAnchor } from "./menus";
 import {
   DATACENTER_KEY,
+  GROUPINGS,
   guestKey,
   isBranch,
   looksSame,
@@ -18,6 +19,7 @@ import {
   storageKey,
   visibleRows,
   type Cluster,
+  type Grouping,
   type Row,
 } from "./model";
 
@@ -31,7 +33,10 @@ export function Tree({ cluster, route, onChosen }: Props) {
   const t = useText();
   const list = useRef<HTMLUListElement>(null);
   const [folded, setFolded] = useState<ReadonlySet<string>>(new Set());
-  const rows = useMemo(() => visibleRows(cluster, folded), [cluster, folded]);
+  const [grouping, setGrouping] = useState<Grouping>("node");
+  const hasGroups =
+    grouping !== "node" || cluster.guests.some(({ resource }) => resource.pool ?? resource.tags);
+  const rows = useMemo(() => visibleRows(cluster, folded, grouping), [cluster, folded, grouping]);
   const selectedKey = keyOf(route, cluster);
   const [focusedKey, setFocusedKey] = useState<string>();
   const [menu, setMenu] = useState<MenuAnchor>();
@@ -61,8 +66,11 @@ export function Tree({ cluster, route, onChosen }: Props) {
   const onKeyDown = (event: React.KeyboardEvent) => {
     if (event.key === "Enter" || event.key === " ") {
       const row = rows.find(({ key }) => key === tabStop);
-      if (row) goTo(routeOf(row));
-      onChosen();
+      if (row?.kind === "group") toggle(row.key, row.expanded);
+      else {
+        if (row) goTo(routeOf(row));
+        onChosen();
+      }
       event.preventDefault();
       return;
     }
@@ -79,6 +87,15 @@ export function Tree({ cluster, route, onChosen }: Props) {
   };
   return (
     <>
+      {hasGroups && (
+        <div className="kv-grouping" role="group" aria-label={t.tree.groupBy}>
+          {GROUPINGS.map((by) => (
+            <button key={by} type="button" aria-pressed={by === grouping} onClick={() => setGrouping(by)}>
+              {t.tree.by[by]}
+            </button>
+          ))}
+        </div>
+      )}
       <ul className="kv-tree" role="tree" aria-label={t.tree.label} ref={list} onKeyDown={onKeyDown}>
         {rows.map((row) => (
           <TreeRow
@@ -162,9 +179,15 @@ const TreeRow = memo(function TreeRow({
           <AngleRightIcon />
         </span>
       )}
-      <a href={hrefOf(routeOf(row))} tabIndex={-1} onClick={() => onChoose(row.key)}>
-        <RowLabel row={row} name={name} />
-      </a>
+      {row.kind === "group" ? (
+        <span className="kv-group" onClick={() => onToggle(row.key, row.expanded)}>
+          <RowLabel row={row} name={name} />
+        </span>
+      ) : (
+        <a href={hrefOf(routeOf(row))} tabIndex={-1} onClick={() => onChoose(row.key)}>
+          <RowLabel row={row} name={name} />
+        </a>
+      )}
     </li>
   );
 }, isUnchanged);
@@ -188,6 +211,14 @@ function RowLabel({ row, name }: { row: Row; name: string }) {
         <NodeIcon node={row.node} />
         <span className="kv-label">{row.node.name}</span>
         {row.node.guests.length > 0 && <span className="kv-count">{row.node.guests.length}</span>}
+      </>
+    );
+  }
+  if (row.kind === "group") {
+    return (
+      <>
+        <span className="kv-label">{row.name || t.tree.others}</span>
+        <span className="kv-count">{row.count}</span>
       </>
     );
   }

@@ -1,6 +1,7 @@
 /** The tree of the cluster (datacenter, nodes, guests), as the list of rows that are visible. */
 
 import type { ClusterStatusRow, Resource } from "../api/types";
+import { splitTags } from "../guest/tagList";
 
 export type GuestState = "running" | "stopped" | "paused" | "suspended" | "template" | "unknown";
 export type NodeState = "online" | "offline" | "unknown";
@@ -49,6 +50,7 @@ export interface Cluster {
 export type Row =
   | { kind: "datacenter"; key: string; level: 1; expanded: boolean }
   | { kind: "node"; key: string; level: 2; expanded: boolean; node: Node }
+  | { kind: "group"; key: string; level: 2; expanded: boolean; name: string; count: number }
   | { kind: "guest"; key: string; level: 3; guest: Guest }
   | { kind: "storage"; key: string; level: 2 | 3; storage: Storage };
 
@@ -152,11 +154,15 @@ function guestState(resource: Pick<Resource, "status" | "template">): GuestState
   return GUEST_STATES.has(status) ? (status as GuestState) : "unknown";
 }
 
+export const GROUPINGS = ["node", "pool", "tag"] as const;
+export type Grouping = (typeof GROUPINGS)[number];
+
 /** Returns the visible rows. Shared storages follow the nodes. `folded` has the keys of the collapsed rows. */
-export function visibleRows(cluster: Cluster, folded: ReadonlySet<string>): Row[] {
+export function visibleRows(cluster: Cluster, folded: ReadonlySet<string>, by: Grouping = "node"): Row[] {
   const expanded = !folded.has(DATACENTER_KEY);
   const rows: Row[] = [{ kind: "datacenter", key: DATACENTER_KEY, level: 1, expanded }];
   if (!expanded) return rows;
+  if (by !== "node") return [...rows, ...groupedRows(cluster.guests, folded, by)];
   for (const node of cluster.nodes) {
     const key = nodeKey(node.name);
     const open = !folded.has(key);
@@ -186,6 +192,33 @@ export function looksSame(a: Row, b: Row): boolean {
     x.lock === y.lock &&
     x.resource.tags === y.resource.tags
   );
+}
+
+/**
+ * Returns each pool or tag with its guests, and last the group "" with all other guests.
+ * A guest's first row has the guest's usual key.
+ */
+function groupedRows(guests: readonly Guest[], folded: ReadonlySet<string>, by: "pool" | "tag"): Row[] {
+  const groups = new Map<string, Guest[]>();
+  for (const guest of guests) {
+    const names = splitTags(by === "tag" ? guest.resource.tags : guest.resource.pool);
+    for (const name of names.length > 0 ? names : [""])
+      groups.set(name, [...(groups.get(name) ?? []), guest]);
+  }
+  const rows: Row[] = [];
+  const listed = new Set<number>();
+  for (const [name, members] of [...groups].sort(
+    ([a], [b]) => Number(!a) - Number(!b) || a.localeCompare(b),
+  )) {
+    const key = `${by}/${name}`;
+    rows.push({ kind: "group", key, level: 2, expanded: !folded.has(key), name, count: members.length });
+    for (const guest of folded.has(key) ? [] : members) {
+      const suffix = listed.has(guest.vmid) ? `/${name}` : "";
+      rows.push({ kind: "guest", key: guestKey(guest.vmid) + suffix, level: 3, guest });
+      listed.add(guest.vmid);
+    }
+  }
+  return rows;
 }
 
 /** Returns each shared storage once, as a node reports it that can use it. */
