@@ -6,6 +6,7 @@
 ## make test       the tests (more with CI=1); its three parts are test-unit, test-page and test-lab
 ## make bench      measurements, each with its baseline
 ## make generate   commands, API description and their pages, from the declarations
+## make screenshots  the pictures in docs/images, from a small cluster in one process
 ## make clean      remove what was built
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
@@ -31,7 +32,7 @@ LAB := $(BIN)/kvorum lab$(if $(LAB_DIR), --dir $(LAB_DIR))
 BENCHES := migration commands memory guests store cluster ha rights backup incremental replication replication_age ui
 export KVORUM_LAB_DIR := $(LAB_DIR)
 
-.PHONY: help lab cluster one-node test test-unit test-page test-lab unit lint ci generate deb page bench soak soak-store soak-ha clean packages requirements
+.PHONY: help lab cluster one-node test test-unit test-page test-lab unit lint ci generate deb page screenshots bench soak soak-store soak-ha clean packages requirements
 .DEFAULT_GOAL := help
 
 help:
@@ -104,6 +105,9 @@ deb: $(DEB)
 
 page: $(PAGE)
 
+screenshots: build/venv $(PAGE)
+	PYTHONPATH=tests/shared $(BIN)/python tests/ui/screenshots.py docs/images
+
 # In this order: the first forms the cluster that the others look at.
 bench: build/packages build/venv $(PAGE) $(DEB)
 	@$(LAB) status >/dev/null 2>&1 || $(LAB) up --page-port $(PAGE_PORT)
@@ -111,7 +115,7 @@ bench: build/packages build/venv $(PAGE) $(DEB)
 
 CROSSING_WALK := tests/unit/together/test_crossing_walk.py
 soak: build/packages build/venv $(PAGE) $(DEB)
-	KVORUM_SOAK=1 $(BIN)/pytest tests/sim tests/lab tests/unit/described $(CROSSING_WALK) --timeout=14400
+	KVORUM_SOAK=1 $(BIN)/pytest tests/sim tests/lab tests/ui/test_accessibility.py tests/unit/described $(CROSSING_WALK) --timeout=14400
 
 # The store alone: its simulation (SEEDS=, FIRST=), then real nodes (KVORUM_FAULTS_SEED= replays a walk).
 SEEDS ?= 100000

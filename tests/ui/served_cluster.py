@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import threading
-from collections.abc import Coroutine, Iterator
+from collections.abc import Callable, Coroutine, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, TypeVar
@@ -25,6 +25,8 @@ from kvorum.server.page import BuiltPage
 
 T = TypeVar("T")
 TICKET = "PVE:root@pam:5F000000::unchecked"
+Retouch = Callable[[str, dict[str, Any], Any], Any]
+"""Gets a request's path, its parameters and the daemon's answer. Returns the answer for the page."""
 
 
 @dataclass(frozen=True)
@@ -46,7 +48,7 @@ async def _parameters(request: web.Request) -> dict[str, Any]:
     return {name: values if len(values) > 1 else values[0] for name, values in fields.items()}
 
 
-def _application(nodes: ThreeNodes) -> web.Application:
+def _application(nodes: ThreeNodes, retouch: Retouch) -> web.Application:
     async def ticket(request: web.Request) -> web.StreamResponse:
         login = {"ticket": TICKET, "CSRFPreventionToken": "unchecked", "username": "root@pam"}
         return replies.reply({"data": login})
@@ -62,6 +64,7 @@ def _application(nodes: ThreeNodes) -> web.Application:
             warnings: list[str] = []
             node, root = nodes.node_for(request.method, path), Identity("root@pam")
             answer = await node.answer(root, request.method, path, parameters, DEADLINE_S, warnings)
+            answer = retouch(path, parameters, answer)
             return replies.reply({"data": answer} | ({"warnings": warnings} if warnings else {}))
         except KvorumError as error:
             return replies.failure(error, "json")
@@ -75,14 +78,16 @@ def _application(nodes: ThreeNodes) -> web.Application:
 
 
 @contextlib.contextmanager
-def running(root: Path) -> Iterator[ServedCluster]:
+def running(
+    root: Path, retouch: Retouch = lambda path, parameters, answer: answer
+) -> Iterator[ServedCluster]:
     """Yields a cluster in the folder ``root``, whose path must be short enough for sockets."""
     loop, stack = asyncio.new_event_loop(), contextlib.AsyncExitStack()
     thread = threading.Thread(target=loop.run_forever, daemon=True)
 
     async def start() -> ServedCluster:
         nodes = await stack.enter_async_context(running_cluster(root))
-        runner = web.AppRunner(_application(nodes), access_log=None, shutdown_timeout=1)
+        runner = web.AppRunner(_application(nodes, retouch), access_log=None, shutdown_timeout=1)
         await runner.setup()
         stack.push_async_callback(runner.cleanup)
         await web.TCPSite(runner, "127.0.0.1", 0).start()

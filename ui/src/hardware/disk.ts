@@ -54,9 +54,7 @@ export function diskValue({ file, storage, gib, image, format, options }: DiskFo
 
 /** Returns the storages of a node that accept this content. */
 export function storagesFor(rows: readonly StorageRow[] | undefined, content: string): StorageRow[] {
-  return (rows ?? []).filter(
-    (row) => row.active !== 0 && row.content.split(",").includes(content),
-  );
+  return (rows ?? []).filter((row) => row.active !== 0 && row.content.split(",").includes(content));
 }
 
 /** Returns the interfaces that a guest's network card can be connected to. */

@@ -1,0 +1,69 @@
+"""Takes the screenshots of the README and the manual. Run it with ``make screenshots``."""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+
+import chromium
+import sample_cluster
+from every_view import settle, show
+from playwright.sync_api import Browser, Page, expect, sync_playwright
+from served_cluster import TICKET, ServedCluster
+from three_nodes import DEADLINE_S, until
+
+WIDTH = 1280
+
+
+def open_page(browser: Browser, cluster: ServedCluster, height: int) -> Page:
+    page = browser.new_page(
+        viewport={"width": WIDTH, "height": height}, locale="en-GB", reduced_motion="reduce"
+    )
+    page.set_default_timeout(DEADLINE_S * 1000)
+    page.context.add_cookies([{"name": "PVEAuthCookie", "value": TICKET, "url": cluster.url}])
+    page.goto(cluster.url)
+    page.locator("#main h1").wait_for()
+    return page
+
+
+def take_all(page: Page, cluster: ServedCluster, folder: Path) -> None:
+    """Writes the pictures. The last one cuts the power of a node."""
+    expect(page.get_by_role("region", name="Problems")).to_contain_text("All is well")
+    expect(page.get_by_role("region", name="If a node fails")).to_contain_text("starts on")
+    settle(page)
+    page.screenshot(path=folder / "page.png")
+
+    show(page, "#/datacenter/guests")
+    table = page.get_by_role("region", name="VMs")
+    expect(table).to_contain_text("192.0.2.110")
+    table.screenshot(path=folder / "vms.png")
+
+    show(page, "#/guest/110")
+    page.get_by_role("button", name="Protect this VM").click()
+    dialog = page.get_by_role("dialog")
+    expect(dialog.get_by_role("button", name="Protect", exact=True)).to_be_enabled()
+    settle(page)
+    dialog.screenshot(path=folder / "protect.png")
+    page.keyboard.press("Escape")
+
+    cluster.run(cluster.nodes["n3"].kill())
+    cluster.run(until(lambda: cluster.nodes.runs_on(102) == "n1"))
+    show(page, "#/")
+    page.reload()
+    expect(page.locator(".kv-outages").first).to_contain_text("110 build")
+    settle(page)
+    page.screenshot(path=folder / "failure.png", clip={"x": 0, "y": 0, "width": WIDTH, "height": 480})
+
+
+def main(folder: Path) -> None:
+    with sample_cluster.running() as cluster, sync_playwright() as playwright:
+        for step in sample_cluster.STEPS:
+            cluster.run(step(cluster.nodes))
+        browser = chromium.start(playwright)
+        expect.set_options(timeout=DEADLINE_S * 1000)
+        take_all(open_page(browser, cluster, 860), cluster, folder)
+        browser.close()
+
+
+if __name__ == "__main__":
+    main(Path(sys.argv[1]))
