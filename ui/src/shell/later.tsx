@@ -5,7 +5,7 @@
 
 import { lazy, Suspense, useState, type ComponentType } from "react";
 import { Boundary, NotLoaded } from "./Boundary";
-import { Loading } from "./Loading";
+import { Placeholder } from "./Placeholder";
 
 type Load<P> = () => Promise<ComponentType<P>>;
 
@@ -22,7 +22,7 @@ export function laterView<P extends object>(load: Load<P>): ComponentType<P> {
     const [Part] = useState(getComponent);
     return (
       <Boundary>
-        <Suspense fallback={<Loading />}>
+        <Suspense fallback={<Placeholder />}>
           <Part {...props} />
         </Suspense>
       </Boundary>
