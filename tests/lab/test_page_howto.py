@@ -217,9 +217,10 @@ def test_three_standalone_nodes_become_a_cluster_whose_vm_survives_its_node(
             save_screenshots(page, f"howto-history-{name.lower()}")
 
 
-def wait_until_off(lab: Lab) -> None:
+def wait_until_running(lab: Lab, count: int) -> None:
+    """Waits until this many machines run. A node joins the cluster before its boot has ended."""
     deadline = time.monotonic() + LONG_MS / 1000
-    while any(machine["state"] == "running" for machine in lab.status()["machines"]):  # there is no event
+    while sum(m["state"] == "running" for m in lab.status()["machines"]) != count:  # there is no event
         assert time.monotonic() < deadline, lab.status()
         time.sleep(0.2)
 
@@ -271,6 +272,7 @@ def test_a_protected_vm_outlasts_a_maintenance_a_reboot_and_the_clusters_shutdow
         act_on_node(page, "n2", "Reboot", "Reboot")
         expect(banner).to_contain_text("Node n2 is offline", timeout=LONG_MS)
         expect(banner).to_have_count(0, timeout=LONG_MS)
+        wait_until_running(lab, len(NODES))
         cluster.settled(timeout_s=120)
         act_on_node(page, "n2", "End maintenance", "End maintenance")
         expect_running(page, "n2")
@@ -278,7 +280,7 @@ def test_a_protected_vm_outlasts_a_maintenance_a_reboot_and_the_clusters_shutdow
         open_section(page, "Settings", "Cluster")
         click(page.get_by_role("toolbar"), "Shut down cluster")
         confirm(page, "Shut down cluster")
-        wait_until_off(lab)
+        wait_until_running(lab, 0)
         expect(page.locator(".kv-banners")).to_contain_text("The server does not answer")
         save_screenshots(page, "cluster-off")
         for node in NODES:
