@@ -5,7 +5,7 @@
  * without a sign of life, the page sends one small request, the probe, with a short deadline.
  */
 
-export const QUIET_MS = 6_000;
+export const QUIET_MS = 5_000;
 export const PROBE_MS = 3_000;
 /** The pause between two probes while the node is silent. */
 const RETRY_MS = 2_000;
