@@ -3,6 +3,7 @@
 import { useQuery } from "@tanstack/react-query";
 import { isConsole, newest } from "../tasks/model";
 import { call, isSilent } from "./client";
+import { inTurns } from "./inTurns";
 import { useTasks } from "./live";
 import { nodePath } from "./paths";
 import type { TaskRow } from "./types";
@@ -38,9 +39,7 @@ export function useHistory(
     queryKey: ["history", vmid ?? "", nodes.join(), count, onlyFailed],
     queryFn: async () => {
       const parameters = { vmid, limit: count, source: "all", errors: onlyFailed ? 1 : undefined };
-      const answers = await Promise.allSettled(
-        nodes.map((node) => call("GET", `${nodePath(node)}/tasks`, parameters)),
-      );
+      const answers = await inTurns(nodes, (node) => call("GET", `${nodePath(node)}/tasks`, parameters));
       const taskLists = answers.flatMap((answer) => (answer.status === "fulfilled" ? [answer.value] : []));
       const rejection = answers.find((answer) => answer.status === "rejected");
       if (taskLists.length === 0 && rejection) throw rejection.reason as Error;
