@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import conformance
+import pyotp
 import pytest
 import served_node
 import slapd
@@ -243,6 +244,34 @@ def test_the_other_realms_work_with_their_defaults(root: Page, kind: str, values
     finish(root, "Add")
     expect(row(root, "other")).to_contain_text(kind)
     remove(root, "other")
+
+
+def test_a_realm_demands_a_second_factor_and_its_user_sets_one_up(
+    root: Page, browser: Browser, node: Served, api: Api
+) -> None:
+    def demand(option: str) -> None:
+        choose(root, "pve", "Edit")
+        root.get_by_role("dialog").get_by_label("Second factor").select_option(option)
+        finish(root, "Save")
+
+    api("POST", "/access/users", userid="new@pve", password=PASSWORD)
+    open_section(root, "Settings", "Realms")
+    demand("Required for all users")
+    with browser.new_page(ignore_https_errors=True, locale="en-US") as page:
+        page.set_default_timeout(DEADLINE_MS)
+        page.goto(node.url)
+        page.locator("#username").fill("new@pve")
+        page.locator("#password").fill(PASSWORD)
+        page.keyboard.press("Enter")
+        expect(page.get_by_role("img", name="QR code")).to_be_visible()
+        page.screenshot(path="/var/tmp/setup.png")
+        page.locator("#proof").fill(pyotp.TOTP(page.locator(".kv-mono").inner_text().replace(" ", "")).now())
+        page.keyboard.press("Enter")
+        expect(page.locator("#main h1")).to_be_visible()
+    demand("Each user decides")
+    assert "tfa" not in api("GET", "/access/domains/pve")
+    assert [factor["type"] for factor in api("GET", "/access/tfa/new@pve")] == ["totp"]
+    api("DELETE", "/access/users/new@pve")
 
 
 def test_an_option_is_set_and_reset_and_keeps_other_properties(root: Page, api: Api) -> None:

@@ -11,8 +11,10 @@ from dataclasses import replace
 
 import pyotp
 
-from kvorum.access.changes import Draft, change, read_factors
+from kvorum.access.changes import Draft, change, read_factors, read_realms, read_users
 from kvorum.access.files.tfa_cfg import Recovery, TotpFactor, UserFactors
+from kvorum.access.files.user_cfg import UserConfig
+from kvorum.access.realm_factor import RealmFactor
 from kvorum.access.signing import Clock, wall_clock
 from kvorum.access.webauthn import RelyingParty, request_options, verify_assertion
 from kvorum.core.errors import AuthenticationError, NoQuorum
@@ -45,10 +47,16 @@ class SecondFactor:
 
         Raises ``KvorumError`` if tfa.cfg is invalid. This keeps a damaged file from allowing logins with the
         password alone.
+
+        If the realm demands a second factor and the user has none, ``setup`` in the challenge is the URI of a
+        new generator. The user answers with its code, and has that generator from then on.
         """
         factors = read_factors(self._store).of(user)
         if not factors.is_required:
-            return None
+            if (demanded := self._demanded(user)) is None:
+                return None
+            setup = {} if self._imported(user) else {"setup": demanded.new_uri(user, self._issuer)}
+            return json.dumps({"totp": not factors.locked, **setup}, separators=(",", ":"))
         challenge: dict[str, object] = {"totp": any(f.enable for f in factors.totp) and not factors.locked}
         if unused := factors.recovery_left:
             challenge["recovery"] = "low" if unused <= _LOW_RECOVERY_KEYS else "available"
@@ -56,6 +64,23 @@ class SecondFactor:
         if party is not None and (options := request_options(party, factors.webauthn)) is not None:
             challenge["webauthn"] = options
         return json.dumps(challenge, separators=(",", ":"))
+
+    def is_missing(self, user: str) -> bool:
+        """Returns whether the user's realm demands a second factor that the user has yet to use."""
+        return self._demanded(user) is not None and not read_factors(self._store).of(user).is_required
+
+    @property
+    def _issuer(self) -> str:
+        """The name under which authenticator apps list a generator."""
+        return self._store.membership.cluster or self._store.node
+
+    def _demanded(self, user: str) -> RealmFactor | None:
+        return RealmFactor.of(read_realms(self._store).realms.get(user.rpartition("@")[2]))
+
+    def _imported(self, user: str) -> list[str]:
+        """Returns the URIs of the generators whose secrets a copied user.cfg has for the user."""
+        demanded, entry = self._demanded(user), read_users(self._store).users.get(user)
+        return demanded.uris_of(entry.keys, user, self._issuer) if demanded and entry else []
 
     async def check(self, user: str, kind: str, answer: str, login_challenge: str = "") -> None:
         """Verify the answer for a second factor, and record that the answer was used.
@@ -68,6 +93,7 @@ class SecondFactor:
 
         - A recovery key is refused with ``NoQuorum``.
         - A TOTP code or a security key's answer is accepted. Only this node remembers that it was used.
+          A new generator is not saved, so its user sets up another at the next login.
         """
         factors = read_factors(self._store).of(user)
         updated = self._with_answer_used(user, factors, kind, answer, login_challenge)
@@ -80,6 +106,9 @@ class SecondFactor:
             rechecked = self._with_answer_used(user, draft.factors.of(user), kind, answer, login_challenge)
             if rechecked is None:
                 raise AuthenticationError(FAILURE)
+            if not draft.factors.of(user).is_required and user in draft.users.users:
+                # The secrets of ``keys`` are in priv now, and others may read user.cfg.
+                draft.users = _without_keys(draft.users, user)
             draft.factors = draft.factors.put(user, rechecked)
 
         try:
@@ -99,6 +128,9 @@ class SecondFactor:
             return self._with_key_used(factors, answer, login_challenge)
         if kind != "totp" or factors.locked:
             return None
+        if not factors.is_required and self._demanded(user) is not None:
+            uris = self._imported(user) or _setup_uris(login_challenge)
+            factors = replace(factors, totp=(*factors.totp, *(self._generator(uri) for uri in uris)))
         for index, factor in enumerate(factors.totp):
             last_step = max(factor.last_count, self._last_steps.get((user, factor.id), 0))
             step = matching_time_step(factor, answer, self._clock(), last_step) if factor.enable else None
@@ -106,6 +138,10 @@ class SecondFactor:
                 changed = replace(factor, last_count=step)
                 return replace(factors, totp=(*factors.totp[:index], changed, *factors.totp[index + 1 :]))
         return None
+
+    def _generator(self, uri: str) -> TotpFactor:
+        """The id depends only on the secret, so that a code counts as used even if nothing can be saved."""
+        return TotpFactor(id=_hash(uri)[:32], description="", created=int(self._clock()), uri=uri)
 
     def _with_key_used(self, factors: UserFactors, answer: str, login_challenge: str) -> UserFactors | None:
         party = RelyingParty.of(self._store)
@@ -141,13 +177,24 @@ class SecondFactor:
 
         def lock(draft: Draft) -> None:
             factors = draft.factors.of(user)
-            if factors.totp and not factors.locked:
+            if (factors.totp or self._imported(user)) and not factors.locked:
                 draft.factors = draft.factors.put(user, replace(factors, locked=True))
 
         try:
             await change(self._store, lock, who=user)
         except NoQuorum:
             self._failures[user] = failures
+
+
+def _without_keys(users: UserConfig, user: str) -> UserConfig:
+    entry = users.users[user]
+    return replace(users, users={**users.users, user: replace(entry, keys="")}) if entry.keys else users
+
+
+def _setup_uris(login_challenge: str) -> list[str]:
+    """Returns the URI of the generator that ``login_challenge`` offers, if any."""
+    uri = json.loads(login_challenge or "{}").get("setup")
+    return [str(uri)] if uri else []
 
 
 def _challenge_for_keys(login_challenge: str) -> str | None:

@@ -121,6 +121,10 @@ class RemoteNode:
             ) from None
         if not isinstance(answer, dict) or not {"ticket", "CSRFPreventionToken"} <= answer.keys():
             raise KvorumError(f"{self.host} did not answer the login with a ticket")
+        if answer.get("NeedTFA"):
+            raise AuthenticationError(
+                f"root@pam needs a second factor on {self.host}; join with a token from 'pvecm token'"
+            )
         self._headers = {
             "Cookie": f"PVEAuthCookie={answer['ticket']}",
             "CSRFPreventionToken": str(answer["CSRFPreventionToken"]),

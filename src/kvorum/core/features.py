@@ -58,6 +58,7 @@ OFF_RECORDS = Feature("off-records", "A lasting record that a lost node is off",
 ORDERLY_SHUTDOWN = Feature("orderly-shutdown", "An orderly shutdown of several nodes", "0.3")
 TOLERANT_FILES = Feature("tolerant-files", "A comment after a value", "0.3")
 NEGATIVE_NODE_RULES = Feature("negative-node-rules", "A rule that keeps guests off nodes", "0.3")
+REALM_FACTOR = Feature("realm-factor", "A second factor for all users of a realm", "0.3")
 FEATURES: tuple[Feature, ...] = (
     SIGNED_PARAMETERS,
     HIGH_AVAILABILITY,
@@ -78,6 +79,7 @@ FEATURES: tuple[Feature, ...] = (
     ORDERLY_SHUTDOWN,
     TOLERANT_FILES,
     NEGATIVE_NODE_RULES,
+    REALM_FACTOR,
 )
 """The features that were added after 0.1.0. Only append to this list: older nodes rely on these names."""
 

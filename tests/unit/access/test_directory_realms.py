@@ -229,7 +229,10 @@ async def test_a_server_that_falls_silent_ends_with_the_login(
             {"type": "ad", "server1": "x", "domain": "a.b", "sync_attributes": "tokens=x"},
             "'tokens' can't be synced",
         ),
-        ({"type": "ad", "server1": "x", "domain": "a.b", "tfa": "type=oath"}, "does not have this setting"),
+        (
+            {"type": "ad", "server1": "x", "domain": "a.b", "tfa": "type=yubico"},
+            "Yubico OTP is not supported",
+        ),
         ({"type": "pve"}, "the realm 'pve' is built in"),
     ],
 )

@@ -21,6 +21,7 @@ export interface Answers {
       type: string;
       comment: string;
       default?: 0 | 1;
+      tfa?: "oath";
       "kvorum-trouble"?: string;
     }>;
   };

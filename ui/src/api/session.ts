@@ -50,6 +50,8 @@ export interface Challenge {
   recovery: boolean | "low";
   /** The options for the user's security keys. */
   webauthn?: KeyOptions | undefined;
+  /** The otpauth URI of a new generator, if the realm demands a second factor and the user has none. */
+  setup?: string | undefined;
 }
 
 export type FactorType = "webauthn" | "totp" | "recovery";
@@ -110,7 +112,10 @@ export async function answerChallenge(
 export function parseChallenge(user: string, ticket: string): Challenge {
   const encoded = /^PVE:!tfa!([^:]*)/.exec(ticket)?.[1] ?? "";
   try {
-    const { totp, recovery, webauthn } = JSON.parse(decodeURIComponent(encoded)) as Record<string, unknown>;
+    const { totp, recovery, webauthn, setup } = JSON.parse(decodeURIComponent(encoded)) as Record<
+      string,
+      unknown
+    >;
     const hasRecovery = recovery === "low" ? "low" : Boolean(recovery) && recovery !== "unavailable";
     return {
       user,
@@ -118,6 +123,7 @@ export function parseChallenge(user: string, ticket: string): Challenge {
       totp: Boolean(totp),
       recovery: hasRecovery,
       webauthn: webauthn as KeyOptions | undefined,
+      setup: typeof setup === "string" ? setup : undefined,
     };
   } catch {
     return { user, ticket, totp: true, recovery: true };

@@ -116,7 +116,8 @@ export const de: Dictionary = {
       recovery: "Wiederherstellungsschlüssel",
     },
     keyHint: "Halten Sie Ihren Sicherheitsschlüssel bereit, oder verwenden Sie den Passkey dieses Geräts.",
-    totpHint: "Die sechs Ziffern, die Ihre Authenticator-App gerade anzeigt.",
+    setUp: "Ihr Realm verlangt einen zweiten Faktor, und Sie haben noch keinen.",
+    totpHint: "Die Ziffern, die Ihre Authenticator-App gerade anzeigt.",
     recoveryHint: "Einer Ihrer Wiederherstellungsschlüssel. Jeder gilt für eine Anmeldung.",
     recoveryLow:
       "Einer Ihrer Wiederherstellungsschlüssel. Jeder gilt für eine Anmeldung. Es sind nur noch wenige übrig: Erstellen Sie nach der Anmeldung neue.",

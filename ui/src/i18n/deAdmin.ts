@@ -145,7 +145,12 @@ export const deAdmin: Shape<typeof enAdmin> = {
       comment: "Name auf der Anmeldeseite",
       default: "Auf der Anmeldeseite vorauswählen",
       "check-connection": "Verbindung vor dem Speichern testen",
+      tfa: "Zweiter Faktor",
     },
+    factorOptional: "Jeder Benutzer entscheidet",
+    factorDemanded: "Für alle Benutzer Pflicht",
+    factorHint:
+      "Wer keinen hat, richtet bei der nächsten Anmeldung eine Authenticator-App ein. API-Token funktionieren weiter.",
   },
   options: {
     general: "Allgemein",

@@ -110,7 +110,8 @@ export const en = {
     refused: (cause: string) => `The provider refused the login: ${cause}`,
     proof: { webauthn: "Use security key", totp: "One-time password", recovery: "Recovery key" },
     keyHint: "Have your security key ready, or use the passkey of this device.",
-    totpHint: "The six digits that your authenticator app shows now.",
+    setUp: "Your realm demands a second factor, and you have none yet.",
+    totpHint: "The digits that your authenticator app shows now.",
     recoveryHint: "One of your recovery keys. Each works once.",
     recoveryLow:
       "One of your recovery keys. Each works once. Only a few are left: create new ones after you log in.",

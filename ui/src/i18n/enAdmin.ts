@@ -143,7 +143,12 @@ export const enAdmin = {
       comment: "Label on the login page",
       default: "Preselect on the login page",
       "check-connection": "Test the connection before saving",
+      tfa: "Second factor",
     },
+    factorOptional: "Each user decides",
+    factorDemanded: "Required for all users",
+    factorHint:
+      "A user who has none sets up an authenticator app at the next login. API tokens keep working.",
   },
   options: {
     general: "General",

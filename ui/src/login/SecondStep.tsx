@@ -1,11 +1,13 @@
 /** The second step of a login: a security key, a one-time password, or a recovery key. */
 
-import { useState } from "react";
+import { lazy, Suspense, useState } from "react";
 import { Alert, Button, Form, FormGroup, FormHelperText, TextInput } from "@patternfly/react-core";
 import { isUnanswered } from "../api/client";
 import { signChallenge } from "../api/securityKeys";
 import { answerChallenge, usableFactors, type Challenge, type FactorType } from "../api/session";
 import { useText } from "../i18n/text";
+
+const NewGenerator = lazy(() => import("./NewGenerator"));
 
 export function SecondStep({ challenge, onBack }: { challenge: Challenge; onBack: () => void }) {
   const t = useText();
@@ -36,6 +38,11 @@ export function SecondStep({ challenge, onBack }: { challenge: Challenge; onBack
       }}
     >
       {failure && <Alert isInline variant="danger" title={failure} role="alert" />}
+      {challenge.setup && (
+        <Suspense>
+          <NewGenerator uri={challenge.setup} />
+        </Suspense>
+      )}
       {factor === "webauthn" ? (
         <p>{t.login.keyHint}</p>
       ) : (

@@ -99,7 +99,7 @@ function RealmDialog({ stored, onClose }: { stored?: Values; onClose: () => void
 
 /** Returns the fields for the type of realm in `values`. */
 function settingsFor(
-  { type = "", mode }: Values,
+  { type = "", mode, tfa = "" }: Values,
   isNew: boolean,
   { realms }: AdminText,
 ): (FieldSpec | false)[] {
@@ -111,7 +111,15 @@ function settingsFor(
   const needed = (placeholder: string) => ({ isRequired: true, placeholder });
   const secret = { kind: "secret", hint: isNew ? undefined : realms.keepSecret } as const;
   const rare = { isRare: true };
-  const common = [field("comment"), field("default", { kind: "check" })];
+  const factors = [
+    { value: "", label: realms.factorOptional },
+    { value: tfa === "" ? "type=oath" : tfa, label: realms.factorDemanded },
+  ];
+  const common = [
+    field("comment"),
+    field("default", { kind: "check" }),
+    field("tfa", { kind: "select", options: factors, hint: tfa === "" ? undefined : realms.factorHint }),
+  ];
   const check = field("check-connection", { kind: "check" });
   if (type === "openid")
     return [

@@ -23,12 +23,14 @@ from kvorum.access.methods.realm_settings import (
 )
 from kvorum.access.openid.provider import Providers, require_safe
 from kvorum.access.openid.users import DEFAULT_CLAIM
+from kvorum.access.realm_factor import RealmFactor
 from kvorum.access.realm_secrets import drop_secret, put_secret, secret_of
 from kvorum.access.realms import Realms
 from kvorum.access.sessions import end_sessions
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import Conflict, KvorumError, ParameterError
 from kvorum.core.stored_secrets import require_again
+from kvorum.core.features import REALM_FACTOR
 from kvorum.interface import (
     AllOf,
     Anyone,
@@ -44,6 +46,7 @@ from kvorum.interface import (
 )
 from kvorum.interface.result_schema import Marked
 from kvorum.store import Operation
+from kvorum.store.node_versions import node_versions
 
 _ALLOCATE = Privilege("/access/realm", "Realm.Allocate")
 
@@ -55,6 +58,7 @@ class Domain(TypedDict):
     type: str
     comment: str
     default: NotRequired[bool]
+    tfa: NotRequired[Literal["oath"]]
 
 
 class NewRealm(RealmSettings):
@@ -101,6 +105,8 @@ async def list_realms(ctx: Context, p: NoParameters) -> list[Marked[Domain]]:
         realm = built_in.get(name)
         comment = entry.comment or (realm.comment if realm else BUILT_IN.get(name, name))
         row = Domain(realm=name, type=entry.type, comment=comment)
+        if RealmFactor.of(entry) is not None:
+            row["tfa"] = "oath"
         rows.append({**row, "default": True} if entry.default else row)
     return rows
 
@@ -132,7 +138,7 @@ async def create_realm(ctx: Context, p: NewRealm) -> None:
             settings["mode"] = "ldaps"
         settings.setdefault("verify", "1")
     entry = RealmEntry(p.type, settings)
-    await _check(p, entry, p.secret or "")
+    await _check(ctx, p, entry, p.secret or "")
 
     def edit(draft: Draft) -> None:
         if p.realm in draft.realms.realms:
@@ -154,8 +160,15 @@ def _destination(entry: RealmEntry) -> dict[str, str]:
     }
 
 
-async def _check(p: RealmSettings, entry: RealmEntry, password: str) -> None:
+async def _check(ctx: Context, p: RealmSettings, entry: RealmEntry, password: str) -> None:
     """Validate a realm's settings. With ``check-connection``, also test the connection to its server."""
+    if p.tfa is not None:
+        try:
+            RealmFactor.parse(p.tfa)
+        except ValueError as error:
+            raise ParameterError({"tfa": str(error)}) from None
+        if missing := node_versions(ctx.store).missing_feature_message(REALM_FACTOR):
+            ctx.warnings.append(f"{missing} Until then, the password alone is enough on these nodes.")
     if entry.type == "openid":
         require_safe(entry.options["issuer-url"])
         if p.check_connection:
@@ -215,6 +228,7 @@ async def update_realm(ctx: Context, p: ChangedRealm) -> None:
     kept = [name for name, types in SECRETS.items() if entry.type in types and password and not p.secret]
     require_again(_destination(entry), _destination(changed), kept)
     await _check(p, changed, password)
+    await _check(ctx, p, RealmEntry(entry.type, {**remaining, **settings}), password)
 
     def edit(draft: Draft) -> None:
         draft.realms = draft.realms.update(p.realm, settings, deleted)

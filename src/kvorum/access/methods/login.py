@@ -185,6 +185,8 @@ async def login_form(ctx: Context, p: NoParameters) -> None:
 async def login(ctx: Context, p: Login) -> Ticket:
     """Log in with a password, or renew a ticket. The answer contains a new ticket and a CSRF token.
     If 'NeedTFA' is set in the answer, repeat the call with 'tfa-challenge' and the second factor.
+    If the realm demands a second factor and the user has none, 'setup' in the ticket's challenge is the
+    otpauth:// URI of a new generator, and its code is the answer.
     """
     user = p.username
     if p.realm and not user.endswith(f"@{p.realm}"):
@@ -262,10 +264,16 @@ async def _check_credentials(ctx: Context, user: str, p: Login) -> str | None:
             raise AuthenticationError(FAILURE)
         _require_active(ctx, user)
         await factor.check(user, kind, answer, issued_challenge)
+        if factor.is_missing(user):
+            ctx.warnings.append(
+                "The cluster has no quorum, so your second factor was not saved. Your next login asks again."
+            )
         return None
     if p.password.startswith(_TICKET_PREFIX):
         if authentication.ticket_user(p.password) == user:
             _require_active(ctx, user)
+            if factor.is_missing(user):
+                raise AuthenticationError("the realm demands a second factor; log in again to set one up")
             return None
         if not authentication.is_former_root_ticket(p.password, user):
             raise AuthenticationError(FAILURE)

@@ -11,7 +11,7 @@ from kvorum.access.methods.users import Text
 from kvorum.core.errors import ParameterError
 from kvorum.interface import Boolean, Parameters
 
-COMMON = frozenset({"comment", "default"})
+COMMON = frozenset({"comment", "default", "tfa"})
 _DIRECTORY = COMMON | {
     "base_dn", "bind_dn", "capath", "case-sensitive", "cert", "certkey", "filter", "group_classes",
     "group_dn", "group_filter", "group_name_attr", "mode", "port", "secure", "server1", "server2",
@@ -242,7 +242,10 @@ class RealmSettings(RealmPath):
     tfa: Text | None = Field(
         None,
         max_length=128,
-        description="Kvorum refuses this parameter, because second factors are set per user.",
+        description=(
+            "With type=oath, all users of the realm need a second factor. A user without one sets up an "
+            "authenticator app at the next login. 'digits' and 'step' may follow, as in type=oath,digits=8."
+        ),
     )
     user_attr: str | None = Field(
         None,

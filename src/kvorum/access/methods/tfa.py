@@ -12,11 +12,12 @@ from typing import Literal, NotRequired, TypedDict
 from pydantic import Field
 
 from kvorum.access.authentication import Authentication
-from kvorum.access.changes import Draft, change, read_factors, read_users
+from kvorum.access.changes import Draft, change, read_factors, read_realms, read_users
 from kvorum.access.edits import require_user
 from kvorum.access.files.tfa_cfg import SecurityKey, TotpFactor, UserFactors
 from kvorum.access.methods.login import confirm_password
 from kvorum.access.methods.users import Text, UserPath, require_root_for_root
+from kvorum.access.realm_factor import RealmFactor
 from kvorum.access.second_factor import make_recovery, matching_time_step, read_uri
 from kvorum.access.sessions import end_sessions
 from kvorum.access.webauthn import MAX_KEYS, RelyingParty, creation_options, new_key
@@ -185,13 +186,15 @@ async def read_factor(ctx: Context, p: FactorPath) -> Factor:
 async def types_of(ctx: Context, p: TypesOf) -> dict[str, object]:
     """Find out which types of second factors a user has.
     With 'multiple', the result lists all of the user's types. Without it, the result is {"user": "oath"} if
-    the user has a TOTP generator, and is empty otherwise.
+    the user has a TOTP generator, and is empty otherwise. 'realm' is set if the realm demands a factor.
     """
     require_user(read_users(ctx.store), p.userid)
     types = sorted({row["type"] for row in _factor_rows(read_factors(ctx.store).of(p.userid))})
+    demands = RealmFactor.of(read_realms(ctx.store).realms.get(p.userid.rpartition("@")[2]))
+    realm: dict[str, object] = {"realm": "oath"} if demands else {}
     if p.multiple:
-        return {"types": types}
-    return {"user": "oath"} if "totp" in types else {}
+        return {**realm, "types": types}
+    return {**realm, "user": "oath"} if "totp" in types else realm
 
 
 @method("POST", "/access/tfa/{userid}", permission=_MAY_CHANGE, protected=True, allow_token=False)

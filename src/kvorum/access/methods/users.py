@@ -11,8 +11,10 @@ from pydantic import AfterValidator, Field
 from kvorum.access import edits
 from kvorum.access.changes import Draft, change, forget_user, read_factors, read_realms, read_users
 from kvorum.access.files import names
+from kvorum.access.files.domains_cfg import RealmEntry
 from kvorum.access.files.names import UserId
 from kvorum.access.files.user_cfg import Token, User
+from kvorum.access.realm_factor import RealmFactor
 from kvorum.access.realms import hash_password
 from kvorum.access.sessions import end_sessions
 from kvorum.core.errors import ParameterError, PermissionDenied
@@ -79,7 +81,10 @@ class UserSettings(UserPath):
     keys: str | None = Field(
         None,
         pattern="^[0-9a-zA-Z!=]{0,4096}$",
-        description="Kvorum stores this value but ignores it, because Yubico OTP is not supported.",
+        description=(
+            "The secret of the user's first TOTP generator, in Base32 or hexadecimal. It counts only if the "
+            "realm has 'tfa'."
+        ),
     )
     lastname: Text | None = Field(None, max_length=1024, description="The user's family name.")
 
@@ -164,8 +169,8 @@ async def list_users(ctx: Context, p: UserFilter) -> list[Marked[UserRow]]:
             continue
         if p.enabled is not None and user.enable is not p.enabled:
             continue
-        row: dict[str, object] = {"userid": name, **_attributes(user)}
         realm = realms.realms.get(name.rpartition("@")[2])
+        row: dict[str, object] = {"userid": name, **_attributes(user, realm)}
         if realm is not None:
             row["realm-type"] = realm.type
         if factors.of(name).locked:
@@ -185,8 +190,9 @@ def _manages(ctx: Context, group: str) -> bool:
     return any(ctx.allowed(path, "User.Modify") for path in ("/access/groups", f"/access/groups/{group}"))
 
 
-def _attributes(user: User) -> dict[str, object]:
-    text_fields = ("firstname", "lastname", "email", "comment", "keys")
+def _attributes(user: User, realm: RealmEntry | None) -> dict[str, object]:
+    """In a realm that demands a second factor, ``keys`` is left out, because it then holds TOTP secrets."""
+    text_fields = ("firstname", "lastname", "email", "comment", *(() if RealmFactor.of(realm) else ("keys",)))
     nonempty = {name: text for name in text_fields if (text := getattr(user, name))}
     return {"enable": user.enable, "expire": user.expire, **nonempty}
 
@@ -232,7 +238,8 @@ async def read_user(ctx: Context, p: UserPath) -> dict[str, object]:
         name: {key: value for key, value in token_row(name, token).items() if key != "tokenid"}
         for name, token in sorted(user.tokens.items())
     }
-    result = {**_attributes(user), "groups": sorted(config.groups_of(p.userid))}
+    realm = read_realms(ctx.store).realms.get(p.userid.rpartition("@")[2])
+    result = {**_attributes(user, realm), "groups": sorted(config.groups_of(p.userid))}
     return {**result, "tokens": tokens} if tokens else result
 
 
