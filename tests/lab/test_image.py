@@ -23,7 +23,7 @@ MAC = "52:54:00:6b:12:34"
 BOOT_DEADLINE_S = 240.0
 pytestmark = [
     thorough,
-    pytest.mark.timeout(600),
+    pytest.mark.timeout(1500),
     pytest.mark.skipif(shutil.which("qemu-system-x86_64") is None, reason="qemu-system-x86 is not installed"),
 ]
 
@@ -70,8 +70,12 @@ class Guest:
         self.process = subprocess.Popen(argv, stdout=subprocess.PIPE, stdin=subprocess.DEVNULL)
 
     def wait_line(self, pattern: str, deadline_s: float = BOOT_DEADLINE_S) -> re.Match[str]:
-        """Waits for the next line that matches ``pattern``. Records every line in ``lines``."""
-        deadline = time.monotonic() + deadline_s
+        """Waits for the next line that matches ``pattern``. Records every line in ``lines``.
+
+        The deadline starts again as long as the firmware loads the kernel. It reads an IDE disk sector by
+        sector, and on a busy host each request waits for the scheduler: 25 a second at a load of 30.
+        """
+        deadline, reads = time.monotonic() + deadline_s, 0
         assert self.process.stdout is not None
         while True:
             *complete, self._text = self._text.split(b"\n")
@@ -81,6 +85,9 @@ class Guest:
                     self._text = b"\n".join([*complete[index + 1 :], self._text])
                     return match
             ready, _, _ = select.select([self.process.stdout], [], [], max(0, deadline - time.monotonic()))
+            if not ready and not self.lines and reads < (reads := self._reads()):
+                deadline = time.monotonic() + deadline_s
+                continue
             assert ready, (
                 f"no line with '{pattern}' within {deadline_s} s; last: {self.lines[-5:]}\n"
                 f"{self.execute('human-monitor-command', {'command-line': 'info registers'})}"
@@ -102,6 +109,11 @@ class Guest:
                 while "return" not in (answer := json.loads(stream.readline())):
                     pass
             return answer["return"]
+
+    def _reads(self) -> int:
+        disks = self.execute("query-blockstats")
+        assert isinstance(disks, list)
+        return sum(disk["stats"]["rd_operations"] for disk in disks)
 
     def counts(self) -> list[int]:
         """Returns all counter values that the guest has printed on its serial console so far."""
