@@ -2,15 +2,21 @@
 
 from __future__ import annotations
 
+import asyncio
 import subprocess
 from pathlib import Path
 
 import psutil
 import pytest
-from three_nodes import Node, ThreeNodes
+from three_nodes import Node, TaskFailed, ThreeNodes, until
 
-from kvorum.core.errors import KvorumError
+from kvorum.core.errors import KvorumError, Unreachable
 from kvorum.guests import config_path
+from kvorum.guests.migration.preparation import Preparation
+from kvorum.guests.migration.request import Request
+from kvorum.guests.migration.target import Incoming
+
+LIVE = {"target": "n2", "online": 1, "with-local-disks": 1}
 
 
 def images(node: Node) -> Path:
@@ -113,3 +119,43 @@ async def test_a_disk_with_a_pending_change_is_resized_and_moved(three_nodes: Th
     assert config["scsi1"].startswith("shared:"), config
     assert {"discard=on", "ssd=1", "size=64M"} <= set(config["scsi1"].split(",")), config
     assert config["ide2"].startswith(drive) and "unused" not in str(config)
+
+
+@pytest.mark.parametrize(("step", "calls_abort"), [("check", True), ("listen", True), ("make_disks", False)])
+async def test_a_migration_that_is_cancelled_while_the_target_prepares_leaves_nothing_there(
+    three_nodes: ThreeNodes, monkeypatch: pytest.MonkeyPatch, step: str, calls_abort: bool
+) -> None:
+    """A source whose daemon was killed only removes the lock. One that is stopped also calls ``abort``."""
+    await three_nodes.create(100, scsi0="local:0.01")
+    await three_nodes.run("POST", f"{three_nodes.vm(100)}/status/start")
+    target, reached, cancelled = three_nodes["n2"].service(Incoming), asyncio.Event(), asyncio.Event()
+    prepare, original, preparations = target.prepare, getattr(Preparation, step), []
+
+    async def slow(*arguments: object, **options: object) -> object:
+        if preparations:
+            reached.set()
+            await cancelled.wait()
+        return await original(*arguments, **options)
+
+    async def outliving_its_caller(request: Request) -> object:
+        preparations.append(asyncio.create_task(prepare(request)))
+        await reached.wait()
+        raise Unreachable("the source's daemon ends")
+
+    async def late_abort(vmid: int, token: str) -> None:
+        preparations.extend([asyncio.create_task(abort(vmid, token))] if calls_abort else [])
+
+    abort = target.abort
+    with monkeypatch.context() as patch:
+        patch.setattr(Preparation, step, slow)
+        patch.setattr(target, "prepare", outliving_its_caller)
+        patch.setattr(target, "abort", late_abort)
+        with pytest.raises(TaskFailed):
+            await three_nodes.run("POST", f"{three_nodes.vm(100)}/migrate", LIVE)
+        await until(lambda: not three_nodes.config(100).lock)
+        cancelled.set()
+        await asyncio.gather(*preparations, return_exceptions=True)
+    await until(lambda: not target._sessions)
+    assert traces(three_nodes["n2"], 100) == []
+    await three_nodes.run("POST", f"{three_nodes.vm(100)}/migrate", LIVE)
+    assert three_nodes.runs_on(100) == "n2"

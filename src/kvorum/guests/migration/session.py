@@ -59,6 +59,9 @@ class Session:
     """Whether the guest runs here, or is being resumed."""
     abandoned: bool = False
     """Whether this node has ended the QEMU that waited for the guest, because the source did not answer."""
+    preparing: asyncio.Lock = field(default_factory=asyncio.Lock)
+    """Held while the disks and the QEMU are created. A removal before that would miss some of them."""
+    removing: asyncio.Lock = field(default_factory=asyncio.Lock)
     resuming: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     def save(self) -> None:

@@ -84,6 +84,8 @@ class Incoming:
         A token identifies one migration, and the source sends it with its calls. So this node can recognize a
         ``resume`` call that arrives after the migration is over.
         """
+        self._aborted_tokens: dict[int, str] = {}
+        """The token of each guest's last cancelled migration, because ``abort`` may overtake ``prepare``."""
         self._cleanup_tasks: set[asyncio.Task[None]] = set()
         self._waiting: dict[int, RunningGuest] = {}
         """The guests whose QEMU an earlier daemon has started for an incoming migration."""
@@ -107,18 +109,24 @@ class Incoming:
 
         Raises ``GuestError`` with all reasons why the guest can't migrate to this node.
         """
+        # The source may cancel while this node prepares, and the watcher would then never see the lock.
+        file = self._manager.store.read(config_path(request.source, request.vmid))
+        locked = file is not None and lock_of(file.text) == arrival.LOCK
         if problems := await self.check(request):
             raise GuestError("; ".join(problems))
+        if self._aborted_tokens.get(request.vmid) == request.token:
+            raise GuestError(f"the migration of VM {request.vmid} was cancelled")
         session = self._begin(request)
-        try:
-            await self._preparation.make_disks(session)
-            answer = await self._preparation.listen(session)
-            if request.online:
-                self._manager.gate.check_arrival(request.vmid)
-            self._start_watcher(session, locked=False)
-        except BaseException:
-            await asyncio.shield(self._roll_back(session, source_has_disks=True))
-            raise
+        async with session.preparing:
+            try:
+                await self._preparation.make_disks(session)
+                answer = await self._preparation.listen(session)
+                if request.online:
+                    self._manager.gate.check_arrival(request.vmid)
+                self._start_watcher(session, locked=locked)
+            except BaseException:
+                await asyncio.shield(self._roll_back(session, source_has_disks=True))
+                raise
         return msgspec.structs.replace(answer, warnings=session.warnings)
 
     async def resume(self, vmid: int, token: str) -> None:
@@ -132,9 +140,13 @@ class Incoming:
 
     async def abort(self, vmid: int, token: str) -> None:
         """Remove the QEMU and the volumes of a cancelled migration. Does nothing if the migration is over."""
+        self._aborted_tokens[vmid] = token
         session = self._sessions.get(vmid)
-        if session is not None and session.request.token == token and not session.resumed:
-            await self._roll_back(session, source_has_disks=True)
+        if session is None or session.request.token != token:
+            return
+        async with session.preparing:
+            if not session.resumed:
+                await self._roll_back(session, source_has_disks=True)
 
     async def prepare_for(self, operation: Operation) -> None:
         """Let the switch to a replica wait until a lost source's migration has been cleared away."""
@@ -483,8 +495,11 @@ class Incoming:
         Set ``source_has_disks`` if the source certainly still has the guest's complete disks. Otherwise the
         copies of the disks on this node are kept. ``insist`` also removes a copy that a configuration names.
         """
-        if session.done:
-            return
+        async with session.removing:  # the source's call and the watcher may both notice a cancellation
+            if not session.done:
+                await self._remove(session, source_has_disks=source_has_disks, insist=insist)
+
+    async def _remove(self, session: Session, *, source_has_disks: bool, insist: bool) -> None:
         if session.guest is not None:
             with contextlib.suppress(KvorumError):
                 await self._manager.end(session.guest.vmid, "its migration was cancelled")
