@@ -9,10 +9,21 @@ from kvorum.access.files import domains_cfg
 from kvorum.access.files.domains_cfg import RealmConfig
 from kvorum.access.files.user_cfg import Grant, UserConfig
 from kvorum.access.methods.realm_settings import REQUIRED, SETTINGS, RealmSettings
+from kvorum.access.realm_factor import RealmFactor
 from kvorum.access.rights import roles
 from kvorum.access.rights.privileges import PRIVILEGES
-from kvorum.core.calendar_event import CalendarEvent
-from kvorum.core.entry_checks import FLAG, EntryType, Key, Known, Named, check_sections, missing, one_of
+from kvorum.core.entry_checks import (
+    FLAG,
+    SCHEDULE,
+    EntryType,
+    Key,
+    Known,
+    Named,
+    check_sections,
+    missing,
+    one_of,
+)
+from kvorum.core.features import REALM_FACTOR
 from kvorum.core.plain_text import visible
 from kvorum.core.sections import Problem, Section, SectionFile
 from kvorum.interface.file_entries import keys_of
@@ -21,7 +32,7 @@ _VITAL_FLAG = replace(FLAG, vital=True)
 SYNC_JOB = EntryType(
     {
         "realm": Key(names=Named.REALM, required=True),
-        "schedule": Key(CalendarEvent.parse, required=True),
+        "schedule": replace(SCHEDULE, required=True),
         "scope": Key(one_of("users", "groups", "both"), vital=True),
         "remove-vanished": Key(
             lambda text: [*map(one_of("acl", "entry", "properties", "none"), text.split(";"))], vital=True
@@ -35,7 +46,11 @@ SYNC_JOB = EntryType(
 """A ``realm-sync`` section of jobs.cfg."""
 
 
-def _realm_name(section: Section, known: Known) -> Iterator[Problem]:
+def _whole_realm(section: Section, known: Known) -> Iterator[Problem]:
+    if "tfa" in section.options and (old := known.lacking(REALM_FACTOR)):
+        yield Problem(
+            section.line_of("tfa"), f"tfa: {', '.join(old)} accept the password alone; upgrade them"
+        )
     if not domains_cfg.takes_effect(section):
         cause = f"a realm of type '{section.type}' can't have the name '{section.id}'"
         yield Problem(section.line, visible(cause), fatal=True)
@@ -47,12 +62,19 @@ def _realm_name(section: Section, known: Known) -> Iterator[Problem]:
         )
 
 
+def _factor(text: str) -> None:
+    try:
+        RealmFactor.parse(text)
+    except ValueError as error:
+        raise ValueError(f"{error} (this line demands one, too)") from None
+
+
 def _realm_type(type: str) -> EntryType:
-    keys = keys_of(RealmSettings)
+    keys = keys_of(RealmSettings) | {"tfa": Key(_factor)}
     names = {*SETTINGS[type], *(("check-connection",) if type in REQUIRED else ())}
     required = REQUIRED.get(type, ())
     return EntryType(
-        {key: replace(keys.get(key, Key()), required=key in required) for key in sorted(names)}, _realm_name
+        {key: replace(keys.get(key, Key()), required=key in required) for key in sorted(names)}, _whole_realm
     )
 
 

@@ -8,6 +8,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import difflib
 import enum
 import re
@@ -16,6 +17,7 @@ from dataclasses import dataclass, field, replace
 from typing import Protocol
 
 from kvorum.core import comments, property_string
+from kvorum.core.calendar_event import CalendarEvent
 from kvorum.core.features import TOLERANT_FILES, Feature
 from kvorum.core.plain_text import indented, key_and_value, visible
 from kvorum.core.sections import Problem, Section, SectionFile, duplicate_problem
@@ -83,9 +85,12 @@ class Key:
     vital: bool = False
     """Whether a wrong value leaves the whole entry without effect. A required key is always vital."""
     repeated: bool = False
+    doubt: Callable[[str], object] = str
+    """Raises ``ValueError`` for a valid value that has another effect than it seems to have."""
 
 
 FLAG = Key(property_string.boolean)
+SCHEDULE = Key(CalendarEvent.parse, vital=True, doubt=CalendarEvent.checked)
 
 
 @dataclass(frozen=True, slots=True)
@@ -172,9 +177,19 @@ def _options(section: Section, type: EntryType, known: Known, speller: Speller) 
         elif value and (key.repeated or number == section.line_of(name)):
             for problem in _value(number, name, value, key, known):
                 yield replace(problem, fatal=key.vital or key.required)
+            yield from _doubts(number, name, value, key) if key.doubt is not str else ()
     for name, key in type.keys.items():
         if key.required and name not in section.options:
             yield Problem(section.line, f"{name}: it is missing or empty", fatal=True)
+
+
+def _doubts(line: int, name: str, value: str, key: Key) -> Iterator[Problem]:
+    with contextlib.suppress(ValueError):  # an invalid value is reported already
+        key.parse(value)
+        try:
+            key.doubt(value)
+        except ValueError as error:
+            yield Problem(line, visible(f"{name}: {error}"))
 
 
 def unknown_key(name: str, keys: Collection[str], speller: Speller) -> str:

@@ -6,8 +6,7 @@ import re
 from collections.abc import Iterator
 from dataclasses import replace
 
-from kvorum.core.calendar_event import CalendarEvent
-from kvorum.core.entry_checks import EntryType, Key, Known, Named, check_sections, missing
+from kvorum.core.entry_checks import SCHEDULE, EntryType, Key, Known, Named, check_sections, missing
 from kvorum.core.plain_text import visible
 from kvorum.core.sections import Problem, Section, SectionFile
 from kvorum.interface.file_entries import keys_of
@@ -29,7 +28,7 @@ def _job_type() -> EntryType:
     keys = keys_of(CreateParameters, ("id", "type"))
     keys["target"] = Key(names=Named.NODE, required=True)
     keys["source"] = Key(names=Named.NODE)
-    keys["schedule"] = Key(CalendarEvent.parse, vital=True)
+    keys["schedule"] = SCHEDULE
     keys["disable"] = replace(keys["disable"], vital=True)
     return EntryType(keys, _whole)
 

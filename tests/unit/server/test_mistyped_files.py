@@ -384,6 +384,22 @@ async def test_lines_that_an_older_node_misreads_are_reported_until_its_upgrade(
     assert checks.problems("replication.cfg") == checks.problems(ha.RULES) == ()
 
 
+@pytest.mark.parametrize(
+    ("path", "text", "cause"),
+    [
+        ("replication.cfg", "local: 100-0\n\ttarget bravo\n\tschedule */90\n", "every 90 minutes"),
+        ("jobs.cfg", "vzdump: a\n\tall 1\n\tschedule */48:00\n", "every 48 hours"),
+        ("domains.cfg", "pve: pve\n\ttfa type=yubico\n", "Yubico OTP is not supported"),
+    ],
+)
+async def test_an_entry_that_works_otherwise_than_it_says_is_reported_and_stays_in_effect(
+    store: MemoryStore, path: str, text: str, cause: str
+) -> None:
+    await store.write(path, text)
+    (problem,) = FileChecks(store, CLUSTER_FILES).problems(path)
+    assert cause in problem.cause and not problem.fatal
+
+
 @pytest.mark.parametrize("line", ["afinity negative", "affinity=negative", "affinity Negative", "negative"])
 def test_a_mistyped_negative_rule_never_attracts_its_guests(line: str) -> None:
     text = f"node-affinity: away\n\tresources vm:100\n\tnodes bravo\n\t{line}\n"

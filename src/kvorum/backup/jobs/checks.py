@@ -12,7 +12,7 @@ from kvorum.backup.jobs import JOB_TYPE, coverage
 from kvorum.backup.methods.jobs import JobParameters
 from kvorum.backup.methods.options import CHOOSE_GUESTS, BackupParameters
 from kvorum.core.calendar_event import CalendarEvent
-from kvorum.core.entry_checks import EntryType, Key, Known, Named, check_sections, missing, words
+from kvorum.core.entry_checks import SCHEDULE, EntryType, Key, Known, Named, check_sections, missing, words
 from kvorum.core.plain_text import lines, stripped, visible
 from kvorum.core.sections import Problem, Section, SectionFile
 from kvorum.interface.file_entries import keys_of
@@ -41,7 +41,7 @@ def _job_type() -> EntryType:
         keys[key] = replace(keys[key], names=kind)
     keys["enabled"] = replace(keys["enabled"], vital=True)
     keys["exclude-path"] = Key(repeated=True)
-    keys["schedule"] = Key(CalendarEvent.parse, vital=True)
+    keys["schedule"] = SCHEDULE
     return EntryType(keys, _whole)
 
 
