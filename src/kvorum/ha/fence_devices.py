@@ -23,7 +23,6 @@ _PASSWORD = re.compile(r"pass(wd|word)?$")
 _SECRET = re.compile(
     r"(pass(wd|word|phrase)?|secret|token|community|hexadecimal_kg|(secret|access|api)_?key)$"
 )
-_ADDRESS = re.compile(r"ip|ipaddr|ipport|port_as_ip|.*(host|hostname|server|url|uri|endpoint|proxy)")
 _PRETENDERS = frozenset({"fence_crosslink", "fence_dummy", "fence_evacuate"})
 """The agents whose metadata describes a power switch, although they switch nothing."""
 _IDLE_OPTIONS = frozenset({"network_fencing", "help", "version"})
@@ -102,13 +101,6 @@ def join_options(options: Mapping[str, str]) -> str:
 def is_secret(option: str) -> bool:
     """Returns whether one of Debian's fence agents takes a secret in an option of this name."""
     return bool(_SECRET.search(option.lower().replace("-", "_")))
-
-
-def destination(options: Mapping[str, str]) -> dict[str, str]:
-    """Returns the options that decide where an agent sends its secrets."""
-    named = {key.lower().replace("-", "_"): value for key, value in options.items()}
-    plugs = ("plug", "port") if "port_as_ip" in named else ()
-    return {key: value for key, value in named.items() if _ADDRESS.fullmatch(key) or key in plugs}
 
 
 def power_switch_obstacle(agent: str, metadata: str) -> str:

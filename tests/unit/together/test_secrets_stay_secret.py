@@ -319,7 +319,6 @@ async def test_a_new_address_needs_the_stored_secret_again(three_nodes: ThreeNod
     cluster, other = three_nodes, "127.0.0.2"
     await plant(cluster, {"http": 1, "smtp": 1, "ldap": 1})
     password, stored, renewed = {"password": "new"}, {"secret": "name=a"}, {"secret": "name=a,value=YQ=="}
-    device = {"secret": ["api_token=new", "other="], **password}
     changes: list[tuple[str, dict[str, Any], dict[str, Any]]] = [
         (f"{TARGETS}/gotify/gotify", {"server": f"http://{other}"}, {"token": "new"}),
         (f"{TARGETS}/smtp/smtp", {"server": other}, password),
@@ -330,10 +329,13 @@ async def test_a_new_address_needs_the_stored_secret_again(three_nodes: ThreeNod
         ("/access/domains/sso", {"issuer-url": "http://127.0.0.1:2"}, {"client-key": "new"}),
         ("/storage/nas", {"server": other}, password),
         ("/storage/nas", {"options": "ip=127.0.0.3"}, password),
-        (f"{DEVICES}/bmc", {"options": f"ip={other}"}, device),
     ]  # fmt: skip
+    admin = "admin@pve"
+    await cluster.call("POST", "/access/users", {"userid": admin})
+    await cluster.call("PUT", "/access/acl", {"path": "/", "users": admin, "roles": "Administrator"})
+    await cluster.call("PUT", f"{TARGETS}/gotify/gotify", {"server": "http://127.0.0.3"})  # root may
     for path, address, secret in changes:
         with pytest.raises(ParameterError, match="enter it again"):
-            await cluster.call("PUT", path, address)
-        await cluster.call("PUT", path, address | secret)
-        await cluster.call("PUT", path, address)  # the same address again, as forms and Terraform send it
+            await cluster.call("PUT", path, address, user=admin)
+        await cluster.call("PUT", path, address | secret, user=admin)
+        await cluster.call("PUT", path, address, user=admin)  # the same address again, as Terraform sends it

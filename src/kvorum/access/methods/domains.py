@@ -29,8 +29,8 @@ from kvorum.access.realms import Realms
 from kvorum.access.sessions import end_sessions
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import Conflict, KvorumError, ParameterError
-from kvorum.core.stored_secrets import require_again
 from kvorum.core.features import REALM_FACTOR
+from kvorum.core.stored_secrets import require_again
 from kvorum.interface import (
     AllOf,
     Anyone,
@@ -226,8 +226,8 @@ async def update_realm(ctx: Context, p: ChangedRealm) -> None:
     remaining = {key: value for key, value in entry.options.items() if key not in deleted}
     changed = RealmEntry(entry.type, {**remaining, **settings})
     kept = [name for name, types in SECRETS.items() if entry.type in types and password and not p.secret]
-    require_again(_destination(entry), _destination(changed), kept)
-    await _check(p, changed, password)
+    require_again(_destination(entry), _destination(changed), kept, by_root=ctx.identity.is_root)
+    await _check(ctx, p, changed, password)
     await _check(ctx, p, RealmEntry(entry.type, {**remaining, **settings}), password)
 
     def edit(draft: Draft) -> None:

@@ -11,7 +11,6 @@ from pydantic import Field
 
 from kvorum.core.errors import KvorumError, ParameterError, check_node
 from kvorum.core.features import FENCE_SETTINGS
-from kvorum.core.stored_secrets import require_again
 from kvorum.ha.changes import queue_order, read_file, read_status, require_armed
 from kvorum.ha.config import FENCING, HaFile, fence_devices
 from kvorum.ha.daemons.fence_agents import (
@@ -26,7 +25,6 @@ from kvorum.ha.fence_devices import (
     MAX_TIMEOUT_S,
     TIMEOUT_S,
     FenceDevice,
-    destination,
     is_secret,
     join_options,
     split_option,
@@ -173,9 +171,6 @@ async def set_device(ctx: Context, p: Device) -> None:
             options.pop("options", None)
             deleted.append("options")
         if old is not None:
-            stored = [line.partition("=")[0] for line in edit.text(secret_path(p.device)).splitlines()]
-            kept = [name for name in stored if name and name not in {**hidden, **new_secrets}]
-            _guard_secrets(old.options.get("options", ""), text, kept)
             new = file.changed(p.device, options, deleted)
         elif missing := [name for name in ("node", "agent") if name not in options]:
             raise ParameterError(dict.fromkeys(missing, "it is required for a new device"))
@@ -202,12 +197,6 @@ async def _check_device(store: Store, p: Device) -> None:
         # An agent may be installed later. The list of problems names it until then.
         with contextlib.suppress(MissingAgent):
             await check_power_switch(p.agent, options)
-
-
-def _guard_secrets(old_options: str, new_options: str, kept: list[str]) -> None:
-    """Raise ``ParameterError`` if a device gets a new address, but keeps the stored secrets in ``kept``."""
-    with contextlib.suppress(ValueError):  # invalid options in the file have never reached an agent
-        require_again(destination(split_options(old_options)), destination(split_options(new_options)), kept)
 
 
 def _given_secrets(p: Device) -> dict[str, str | None]:

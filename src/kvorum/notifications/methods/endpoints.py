@@ -223,7 +223,12 @@ def _declare(kind: _Kind) -> None:
                 secrets = ()
             warnings[:] = _check_templates(values, target.secrets() if secrets is None else secrets)
             changed = config.changed(target, values, deleted, secrets)
-            require_again(_destination(target), _destination(changed.targets[p.name]), kept)
+            require_again(
+                _destination(target),
+                _destination(changed.targets[p.name]),
+                kept,
+                by_root=ctx.identity.is_root,
+            )
             return changed
 
         await write(ctx, edit, p.digest)

@@ -298,7 +298,7 @@ async def update(ctx: Context, p: UpdateParameters) -> Stored:
         for key in SECRETS
         if key not in (*delete, *p.secrets()) and password_of(ctx.store, p.storage, key)
     ]
-    require_again(_destination(old.get(p.storage)), _destination(entry), kept)
+    require_again(_destination(old.get(p.storage)), _destination(entry), kept, by_root=ctx.identity.is_root)
     await storages.try_secrets(entry, p.secrets(), is_new=False)
     await storages.change(
         change,
