@@ -264,7 +264,6 @@ def test_a_realm_demands_a_second_factor_and_its_user_sets_one_up(
         page.locator("#password").fill(PASSWORD)
         page.keyboard.press("Enter")
         expect(page.get_by_role("img", name="QR code")).to_be_visible()
-        page.screenshot(path="/var/tmp/setup.png")
         page.locator("#proof").fill(pyotp.TOTP(page.locator(".kv-mono").inner_text().replace(" ", "")).now())
         page.keyboard.press("Enter")
         expect(page.locator("#main h1")).to_be_visible()

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import json
-from msgspec.structs import replace
 from urllib.parse import unquote
 
 import pyotp
 import pytest
 from access_world import PASSWORD, World
+from msgspec.structs import replace
 
 from kvorum.access.changes import read_factors, read_users
 from kvorum.access.realm_factor import RealmFactor

@@ -115,7 +115,10 @@ export function GrantDialog({ cluster, entry, who = "", onClose }: GrantProps) {
     { value: "", label: t.hardware.choose },
     ...groups.map(({ groupid }) => ({ value: `@${groupid}`, label: a.groups.named(groupid) })),
     ...plain(
-      users.flatMap(({ userid, tokens = [] }) => [userid, ...tokens.map(({ tokenid }) => `${userid}!${tokenid}`)]),
+      users.flatMap(({ userid, tokens = [] }) => [
+        userid,
+        ...tokens.map(({ tokenid }) => `${userid}!${tokenid}`),
+      ]),
     ),
     { value: OTHER, label: a.grants.somebodyElse },
   ];

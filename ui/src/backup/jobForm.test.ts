@@ -3,13 +3,17 @@ import type { BackupJob } from "../api/backupJobs";
 import { isComplete, NEW_JOB, printJob, printRun, readJob } from "./jobForm";
 
 const NIGHTLY: BackupJob = {
-id: "backup-1", type: "vzdump", enabled: 1, schedule: "21:00", "next-run": 1_800_000_000,
-    all: 1,
-    storage: "nas",
-    mode: "snapshot",
-    compress: "zstd",
-    "restore-test": 1,
-    "prune-backups": "keep-daily=7,keep-weekly=4",
+  id: "backup-1",
+  type: "vzdump",
+  enabled: 1,
+  schedule: "21:00",
+  "next-run": 1_800_000_000,
+  all: 1,
+  storage: "nas",
+  mode: "snapshot",
+  compress: "zstd",
+  "restore-test": 1,
+  "prune-backups": "keep-daily=7,keep-weekly=4",
 };
 
 describe("printJob", () => {

@@ -9,7 +9,9 @@ const ANSWER = {
   nodelist: [
     { name: "pve2", nodeid: 2, quorum_votes: 1, pve_addr: "10.0.0.2", pve_fp: "", ring0_addr: "10.0.0.2" },
     {
-      name: "pve", nodeid: 1, quorum_votes: 1,
+      name: "pve",
+      nodeid: 1,
+      quorum_votes: 1,
       pve_addr: "10.0.0.1",
       pve_fp: FINGERPRINT,
       ring1_addr: "10.1.0.1",

@@ -13,7 +13,15 @@ const KEEPALIVE_MS = 30_000;
 const OK = "OK";
 
 /** The terminal. `path` is the API path of a guest or a node. For a guest, `serial` names the port. */
-export function TerminalConsole({ path, serial, label }: { path: GuestPath | NodePath; serial?: string; label: string }) {
+export function TerminalConsole({
+  path,
+  serial,
+  label,
+}: {
+  path: GuestPath | NodePath;
+  serial?: string;
+  label: string;
+}) {
   const t = useText();
   const open = useCallback<Open<Session>>(
     async (screen, onEnded, onOpened) => {

@@ -5,10 +5,14 @@ import { call } from "../api/client";
 import type { GuestPath, NodePath } from "../api/paths";
 
 /** Requests a guest's display. */
-export const requestDisplay = (path: GuestPath): Promise<ConsoleOffer> => call("POST", `${path}/vncproxy`, { websocket: 1 });
+export const requestDisplay = (path: GuestPath): Promise<ConsoleOffer> =>
+  call("POST", `${path}/vncproxy`, { websocket: 1 });
 
 /** Requests a node's shell, or a guest's serial port. */
-export const requestTerminal = (path: GuestPath | NodePath, serial: string | undefined): Promise<ConsoleOffer> => call("POST", `${path}/termproxy`, { serial });
+export const requestTerminal = (
+  path: GuestPath | NodePath,
+  serial: string | undefined,
+): Promise<ConsoleOffer> => call("POST", `${path}/termproxy`, { serial });
 
 /** Opens a console's websocket. The browser sends the login cookie by itself. */
 export function openSocket(path: string, offer: ConsoleOffer): WebSocket {

@@ -33,7 +33,10 @@ test("the list keeps its order while the use of memory changes", () => {
 });
 
 test("a target that the server refuses shows the server's reason", () => {
-  const check = { allowed_nodes: ["b"], not_allowed_nodes: { d: { unavailable_storages: ["tank", "ssd"], obstacles: [] } } };
+  const check = {
+    allowed_nodes: ["b"],
+    not_allowed_nodes: { d: { unavailable_storages: ["tank", "ssd"], obstacles: [] } },
+  };
   const targets = targetsFor(guest, cluster.nodes, check, en);
   expect(targets.map(({ name, obstacle }) => [name, obstacle])).toEqual([
     ["b", undefined],
@@ -44,7 +47,5 @@ test("a target that the server refuses shows the server's reason", () => {
 
 test("a CD drive does not count as a local disk", () => {
   const disk = { volid: "local:1", cdrom: 0, is_unused: 0, size: 1 } as const;
-  expect(localDisks({ local_disks: [disk, { ...disk, volid: "none", cdrom: 1 }] })).toEqual([
-    "local:1",
-  ]);
+  expect(localDisks({ local_disks: [disk, { ...disk, volid: "none", cdrom: 1 }] })).toEqual(["local:1"]);
 });

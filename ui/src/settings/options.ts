@@ -14,7 +14,9 @@ const optionOf = (options: Options, name: string): unknown => options[name as ke
 
 export function flatten(options: Options): Values {
   const properties = WITH_PROPERTIES.flatMap((option) =>
-    Object.entries(propertiesOf(optionOf(options, option))).map(([key, value]) => [`${option}.${key}`, value] as const),
+    Object.entries(propertiesOf(optionOf(options, option))).map(
+      ([key, value]) => [`${option}.${key}`, value] as const,
+    ),
   );
   return { ...valuesOf(options), ...Object.fromEntries(properties) };
 }
@@ -26,7 +28,10 @@ export function parametersFor(options: Options, changes: Values): Values {
     const [option = name, key] = name.split(".");
     if (key === undefined) texts[option] = value;
     else {
-      const properties = filled({ ...propertiesOf(texts[option] ?? optionOf(options, option)), [key]: value });
+      const properties = filled({
+        ...propertiesOf(texts[option] ?? optionOf(options, option)),
+        [key]: value,
+      });
       texts[option] = Object.entries(properties)
         .map((pair) => pair.join("="))
         .join();
