@@ -106,11 +106,9 @@ def _node_state(round: Round, name: str, before: NodeState) -> NodeState:
         if name in round.maintenance and node.mode in (Mode.MAINTENANCE, Mode.RESTART, Mode.DISARM):
             # Maintenance continues while the LRM restarts or is disarmed, and after a reboot.
             return NodeState.MAINTENANCE
-        if before is NodeState.ONLINE and maintenance:
-            return NodeState.MAINTENANCE
         # A node that shuts down freezes the guests that can't move. The others must not return to it yet.
-        stays = maintenance or node.mode is Mode.RESTART
-        return before if before is NodeState.MAINTENANCE and stays else NodeState.ONLINE
+        stays = before is NodeState.MAINTENANCE and node.mode is Mode.RESTART
+        return NodeState.MAINTENANCE if maintenance or stays else NodeState.ONLINE
     return before if before is NodeState.MAINTENANCE and maintenance else NodeState.UNKNOWN
 
 

@@ -14,7 +14,6 @@ from kvorum.ha.model import (
     MOVING,
     Event,
     ManagerStatus,
-    Mode,
     Node,
     NodeState,
     Request,
@@ -177,8 +176,7 @@ class Round:
         observed = self.facts.nodes.get(node)
         if observed is None or not observed.member:
             return False
-        shuts_down = observed.mode is Mode.MAINTENANCE and node not in self.maintenance
-        return not shuts_down and self.nodes.get(node) not in (NodeState.ONLINE, NodeState.MAINTENANCE)
+        return self.nodes.get(node) not in (NodeState.ONLINE, NodeState.MAINTENANCE)
 
     def awaits_lrm(self, sid: str) -> bool:
         """Returns whether a resource has waited for its node, which is back but does not run its LRM yet.
@@ -192,10 +190,10 @@ class Round:
         return observed is not None and observed.lacks_lrm
 
     def up_in_maintenance(self, node: str) -> bool:
-        """Returns whether a node is up, and was put into maintenance by an administrator."""
+        """Returns whether a node is up, and hands its guests over to the other nodes."""
         observed = self.facts.nodes.get(node)
         member = observed is not None and observed.member
-        return member and node in self.maintenance and self.nodes.get(node) is NodeState.MAINTENANCE
+        return member and self.nodes.get(node) is NodeState.MAINTENANCE
 
     def result(self, status: Status) -> Result | None:
         """Returns the result of a resource's latest order, or ``None`` until the node reports one."""

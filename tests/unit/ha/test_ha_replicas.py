@@ -65,9 +65,12 @@ def test_a_node_that_is_back_continues_with_its_own_disks() -> None:
     assert (takeover.target, takeover.point) == ("n1", None)
 
 
-def test_a_guest_keeps_its_latest_data_if_its_node_returns_in_maintenance() -> None:
-    states = {"n1": NodeState.FENCE, "n2": NodeState.ONLINE}
-    status = ManagerStatus({"vm:1": Status(State.FENCE, "n1", seen=True)}, states, frozenset({"n1"}))
+@pytest.mark.parametrize("before", [NodeState.FENCE, NodeState.UNKNOWN, NodeState.MAINTENANCE])
+@pytest.mark.parametrize("ordered", [{"n1"}, ()], ids=["lasting", "ended while the node was away"])
+def test_a_guest_keeps_its_latest_data_if_its_node_returns_in_maintenance(before, ordered) -> None:
+    states = {"n1": before, "n2": NodeState.ONLINE}
+    state = State.FENCE if before is NodeState.FENCE else State.RECOVERY
+    status = ManagerStatus({"vm:1": Status(state, "n1", seen=True)}, states, frozenset(ordered))
     nodes = {"n1": Node("n1", off=True, mode=Mode.MAINTENANCE), "n2": Node("n2")}
     facts = Facts(nodes, {"vm:1": Resource("vm:1", node="n1", copies={"n2": 1.0})})
     first = decide(status, facts)
@@ -76,6 +79,18 @@ def test_a_guest_keeps_its_latest_data_if_its_node_returns_in_maintenance() -> N
         ("n1", None)
     ]
     assert second.status.resources["vm:1"].target == "n2"
+
+
+def test_no_guest_is_recovered_on_a_node_that_returns_in_maintenance() -> None:
+    states = {"n1": NodeState.UNKNOWN, "n2": NodeState.UNKNOWN, "n3": NodeState.ONLINE}
+    status = ManagerStatus({"vm:1": Status(State.RECOVERY, "n1", seen=True)}, states)
+    nodes = {
+        "n1": Node("n1", member=False, silent=True, fenced=True),
+        "n2": Node("n2", mode=Mode.MAINTENANCE),
+        "n3": Node("n3"),
+    }
+    facts = Facts(nodes, {"vm:1": Resource("vm:1", node="n1", copies={"n2": 2.0, "n3": 1.0})})
+    assert [takeover.target for takeover in decide(status, facts).takeovers] == ["n3"]
 
 
 def test_guests_with_replicas_wait_for_a_lost_node_that_has_just_restarted() -> None:
