@@ -37,6 +37,9 @@ SHAPES = (
     Shape(agents=True, virtual=True),
     Shape(obstacles=True),
     Shape(nodes=5, guests=6, replicas=True, obstacles=True),
+    Shape(shutdowns=True),
+    Shape(nodes=2, device=True, shutdowns=True),
+    Shape(replicas=True, shutdowns=True),
 )
 PART = 100
 

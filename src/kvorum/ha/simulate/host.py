@@ -416,10 +416,16 @@ class Host:
             job.sid in self.world.obstacles.pinned and job.sid in self.running
         ):
             return lrm.finish(agent, job, False, resources)  # the migration is refused
+        elif job.sid in self.running and not self._sees(job.target):
+            return lrm.finish(agent, job, False, resources)  # the target is offline
         else:
             self._migrate(job)
             return agent
         return lrm.finish(agent, job, True, resources)
+
+    def _sees(self, node: str) -> bool:
+        view = self.world.store.views[self.name]
+        return view is not None and node in view.members
 
     def _use_replica(self, disks: Disks, sid: str) -> None:
         """Switch a guest to its replica's disks on this node.
@@ -448,6 +454,8 @@ class Host:
         self.running.discard(job.sid)
 
         def answered(committed: bool) -> None:
+            if not self.power:
+                return
             del self.world.moving[job.sid]
             if runs and committed:
                 self.world.arrive(self, job.target, job.sid)

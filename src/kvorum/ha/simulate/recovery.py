@@ -32,7 +32,9 @@ def check_recovery(world: World) -> None:
         works = host.power and not host.frozen and host.liveness is not None
         if view is not None and view.quorate and name not in world.store.broken and works:
             members = view.members
-    is_going = any(host.is_stopped or (host.exit and host.exit.stops_at) for host in world.hosts.values())
+    exits = [host.exit for host in world.hosts.values() if host.exit is not None]
+    is_going = any(exit.stops_at or exit.lingers_since is not None for exit in exits)
+    is_going = is_going or any(host.is_stopped for host in world.hosts.values())
     if world.store.files.status.disarm is not None or world.orders or is_going:
         return
     if not members or any(len(world.hosts[name].ballots) > 1 for name in members):
@@ -72,8 +74,10 @@ def _check_protection(world: World, members: frozenset[str]) -> None:
 def _may_keep_guests(world: World, node: str, members: frozenset[str]) -> bool:
     """Returns whether a node outside the quorate membership is allowed to keep its guests.
 
-    This is the case if the node runs at least one guest and its heartbeats still reach a member.
+    This is the case if the node has at least one guest and its heartbeats still reach a member. A guest that
+    is paused at the end of a migration counts too: its node can't learn the outcome without quorum.
     """
     host = world.hosts[node]
     is_reachable = any(world.reaches(host, world.hosts[name]) for name in members)
-    return node not in members and is_reachable and bool(host.running) and host.liveness is not None
+    has_guests = bool(host.guests_with_process())
+    return node not in members and is_reachable and has_guests and host.liveness is not None
