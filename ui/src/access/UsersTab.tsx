@@ -177,7 +177,7 @@ function UserDialog({ user, onClose }: { user?: User; onClose: () => void }) {
           kind: "select",
           options: realms.map((row) => ({
             value: row.realm,
-            label: `${row.realm} (${row.comment ?? row.type})`,
+            label: `${row.realm} (${row.comment})`,
           })),
           hint: realm === OWN_REALM ? undefined : realm === "pam" ? a.users.pamHint : a.users.realmHint,
           isRequired: true,

@@ -59,9 +59,7 @@ export function FactorsTab({ user, issuer }: { user: string; issuer: string }) {
             {rows.map((factor) => (
               <tr key={factor.id}>
                 <th scope="row">{[typeName(factor.type), factor.description].filter(Boolean).join(": ")}</th>
-                <td className="kv-quiet">
-                  {factor.created !== undefined && moment(factor.created, language, new Date())}
-                </td>
+                <td className="kv-quiet">{moment(factor.created, language, new Date())}</td>
                 <td className="kv-number">
                   <Button
                     size="sm"

@@ -1306,17 +1306,17 @@ export interface Answers {
       "mapped-resources": Array<string>;
       "mapped-resource-info": { [key: string]: string };
       "has-dbus-vmstate": 0 | 1;
-      warnings: {
+      warnings?: {
         [key: string]: Array<{ code: string; message: string; remedy: string }>;
       };
-      unknown: {
+      unknown?: {
         [key: string]: Array<{ code: string; message: string; remedy: string }>;
       };
       allowed_nodes: Array<string>;
       not_allowed_nodes: {
         [key: string]: {
           unavailable_storages: Array<string>;
-          obstacles: Array<{ code: string; message: string; remedy: string }>;
+          obstacles?: Array<{ code: string; message: string; remedy: string }>;
           cpu_obstacles?: Array<string>;
         };
       };

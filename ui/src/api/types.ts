@@ -20,7 +20,7 @@ export type Version = Answer<"/version">;
 /** A row of GET /cluster/status. Without a cluster, there is one node row with nodeid 0. */
 export type ClusterStatusRow = Row<"/cluster/status">;
 
-/** A row of GET /cluster/config/nodes. Numbers may arrive as strings. */
+/** A row of GET /cluster/config/nodes. */
 export type ConfiguredNode = Having<Row<"/cluster/config/nodes">, "node">;
 
 /** The answer of GET /kvorum/quorum. The votes are those that Corosync counts, including the QDevice's. */

@@ -30,8 +30,8 @@ export function readMembers(status: ClusterStatusRow[], configured: ConfiguredNo
     const links = linksOf({ ...node });
     members.set(name, {
       name,
-      id: node.nodeid === undefined ? existing?.id : Number(node.nodeid),
-      votes: Number(node.quorum_votes ?? 1),
+      id: node.nodeid ?? existing?.id,
+      votes: node.quorum_votes ?? 1,
       addresses: links.size > 0 ? links : (existing?.addresses ?? links),
       state: existing?.state ?? "offline",
       local: existing?.local ?? false,

@@ -35,7 +35,7 @@ export function readQuorum(
   answer: QuorumAnswer | null,
 ): Quorum {
   const clusterRow = status.find((row) => row.type === "cluster");
-  const votes = new Map(configured.map((node) => [node.name ?? node.node, Number(node.quorum_votes ?? 1)]));
+  const votes = new Map(configured.map((node) => [node.name ?? node.node, node.quorum_votes ?? 1]));
   const voters = status
     .filter((row) => row.type === "node")
     .map((row) => ({ name: row.name, votes: votes.get(row.name) ?? 1, online: Boolean(row.online) }));

@@ -70,7 +70,7 @@ export function MigrateDialog({ guest, cluster, to, onClose }: Props) {
   // The alerts above the list already explain these obstacles, and have the remedies.
   const explained = [localCds(check, config).length > 0 && "cd", snapshots.length > 0 && "snapshot"];
   const obstaclesAt = (node: string) =>
-    (check?.not_allowed_nodes?.[node]?.obstacles ?? []).filter(({ code }) => !explained.includes(code));
+    (check?.not_allowed_nodes[node]?.obstacles ?? []).filter(({ code }) => !explained.includes(code));
   const openTab = (tab: Tab<"guest">) => {
     onClose();
     goTo({ view: "guest", vmid: guest.vmid, tab });

@@ -52,7 +52,7 @@ function obstacleAt(node: Node, check: MigrationCheck | null | undefined, t: Dic
   if (node.state !== "online") return t.migrate.isOffline;
   const refusal = check?.not_allowed_nodes?.[node.name];
   if (refusal) {
-    const storages = refusal.unavailable_storages ?? [];
+    const storages = refusal.unavailable_storages;
     if (storages.length > 0) return t.migrate.lacksStorage(storages.join(", "));
     return t.migrate.notAllowed;
   }

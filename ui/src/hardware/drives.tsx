@@ -195,11 +195,7 @@ export function CdFields({ node, prefix = "", label, hint, cd, onChange, error }
   const { images, failure } = useIsoImages(node, storages);
   const options = images.map(({ volid, size }) => ({
     value: volid,
-    label: [
-      fileName(volid),
-      size !== undefined && bytes(size, language),
-      storages.length > 1 && volid.split(":")[0],
-    ]
+    label: [fileName(volid), bytes(size, language), storages.length > 1 && volid.split(":")[0]]
       .filter(Boolean)
       .join(", "),
   }));
@@ -268,7 +264,7 @@ export function ImportField({
           { value: "", label: emptyLabel ?? (images.length === 0 ? t.parts.noImport : t.hardware.choose) },
           ...images.map(({ volid, size }) => ({
             value: volid,
-            label: [volid, size !== undefined && bytes(size, language)].filter(Boolean).join(", "),
+            label: [volid, bytes(size, language)].filter(Boolean).join(", "),
           })),
         ]}
         onChange={onChange}

@@ -130,7 +130,7 @@ function StatusFacts({ node, status }: { node: Node; status: NodeStatus | undefi
       facts={[
         [
           t.fact.cpu,
-          <CpuUsage share={resource?.cpu ?? status?.cpu} cpus={resource?.maxcpu ?? status?.cpuinfo?.cpus} />,
+          <CpuUsage share={resource?.cpu ?? status?.cpu} cpus={resource?.maxcpu ?? status?.cpuinfo.cpus} />,
         ],
         [t.fact.memory, <ByteUsage name={t.fact.memory} used={memory?.used} total={memory?.total} />],
         [
@@ -139,10 +139,10 @@ function StatusFacts({ node, status }: { node: Node; status: NodeStatus | undefi
             <ByteUsage name={t.fact.disk} used={status.rootfs.used} total={status.rootfs.total} />
           ),
         ],
-        [t.fact.load, status?.loadavg?.map((load) => decimal(Number(load), 2, language)).join(" · ")],
+        [t.fact.load, status?.loadavg.map((load) => decimal(Number(load), 2, language)).join(" · ")],
         [t.fact.uptime, uptime === undefined ? undefined : duration(uptime)],
         [t.column.address, node.address],
-        [t.fact.processor, status?.cpuinfo?.model],
+        [t.fact.processor, status?.cpuinfo.model],
         [t.fact.kernel, [kernel?.sysname, kernel?.release].filter(Boolean).join(" ")],
         [t.fact.version, status?.pveversion],
       ]}

@@ -99,7 +99,7 @@ function useFacts(guest: Guest, cluster: Cluster): { facts?: Facts; error?: Erro
   const answers = [config, check, jobs, status, resources, outlook, backupJobs, lastBackups, storages];
   const missing = answers.filter(({ data, isPlaceholderData }) => data === undefined || isPlaceholderData);
   if (missing.length > 0) return { error: missing.find(({ error }) => error)?.error ?? undefined };
-  const usable = (storages.data ?? []).filter(({ active = true }) => active);
+  const usable = (storages.data ?? []).filter(({ active }) => active);
   const remote = usable.filter(({ shared, type }) => Boolean(shared) || type === "restic");
   const facts: Facts = {
     guest,

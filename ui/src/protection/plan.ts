@@ -133,7 +133,7 @@ const peersOf = ({ guest, cluster }: Facts): Node[] =>
 function targetsOf(facts: Facts): string[] {
   const storages = copiedDrives(facts).map(([, volume]) => storageOf(volume));
   const lacksStorage = ({ name }: Node) =>
-    facts.check?.not_allowed_nodes?.[name]?.unavailable_storages?.some((id) => storages.includes(id));
+    facts.check?.not_allowed_nodes?.[name]?.unavailable_storages.some((id) => storages.includes(id));
   const isUnfit = ({ name }: Node) => Number(startObstacle(facts, name) !== undefined);
   // The size of the memory, unlike its use, keeps the order still while the dialog is open.
   const gibOf = ({ resource }: Node) => Math.round((resource?.maxmem ?? 0) / 2 ** 30);

@@ -56,8 +56,11 @@ export async function carryOut(
       return {};
     case "manage": {
       const [sid, settings] = [`vm:${vmid}`, { state: step.state }];
-      const warnings = step.isListed ? await changeResource(sid, settings) : await addResource(sid, settings);
-      return { warnings: warnings?.filter((warning) => !FIRST_REPLICA.test(warning)) ?? [] };
+      if (step.isListed) {
+        await changeResource(sid, settings);
+        return {};
+      }
+      return { warnings: (await addResource(sid, settings)).filter((text) => !FIRST_REPLICA.test(text)) };
     }
     case "schedule": {
       const values = { ...NEW_JOB.values, schedule: BACKUP_SCHEDULE, storage: step.storage };

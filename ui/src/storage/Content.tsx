@@ -261,7 +261,7 @@ function Volumes({ rows, now, guests, onRestore, onImport, onCreate, onDelete }:
                     </span>
                   ) : (
                     onDelete &&
-                    !(row as BackupVolume).protected && (
+                    !row.protected && (
                       <Button
                         variant="link"
                         isInline

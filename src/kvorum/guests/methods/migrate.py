@@ -97,10 +97,10 @@ class FindingRow(TypedDict):
 
 
 class Refusal(TypedDict):
-    """Why a VM can't migrate to a node."""
+    """Why a VM can't migrate to a node. A node with Kvorum 0.2 gives only the storages."""
 
     unavailable_storages: list[str]
-    obstacles: list[FindingRow]
+    obstacles: NotRequired[list[FindingRow]]
     cpu_obstacles: NotRequired[list[str]]
 
 
@@ -122,13 +122,16 @@ Preconditions = TypedDict(
         "mapped-resources": list[str],
         "mapped-resource-info": dict[str, str],
         "has-dbus-vmstate": bool,
-        "warnings": dict[str, list[FindingRow]],
-        "unknown": dict[str, list[FindingRow]],
+        "warnings": NotRequired[dict[str, list[FindingRow]]],
+        "unknown": NotRequired[dict[str, list[FindingRow]]],
         "allowed_nodes": list[str],
         "not_allowed_nodes": dict[str, Refusal],
     },
 )
-"""The possible targets of a migration, and the obstacles."""
+"""The possible targets of a migration, and the obstacles.
+
+A node with Kvorum 0.2 gives neither ``warnings`` nor ``unknown``.
+"""
 
 
 @method("GET", _PATH, permission=_MIGRATE, where=Where.NODE, protected=True)
