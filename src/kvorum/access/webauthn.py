@@ -22,6 +22,7 @@ from urllib.parse import urlsplit
 
 from kvorum.access.files.tfa_cfg import SecurityKey
 from kvorum.core import property_string
+from kvorum.core.connection_errors import describe
 from kvorum.core.errors import KvorumError
 from kvorum.core.options_file import OptionsFile
 from kvorum.store import Store
@@ -138,7 +139,8 @@ def new_key(
     try:
         data = party.server().register_complete(state, json.loads(answer))
     except Exception as error:  # the library raises many kinds of errors for malformed data
-        raise ValueError(f"is not a valid answer of a security key for '{party.id}': {error}") from None
+        cause = describe(error)
+        raise ValueError(f"is not a valid answer of a security key for '{party.id}': {cause}") from None
     assert data.credential_data is not None, "the library has checked it"
     credential = base64.b64encode(data.credential_data).decode()
     return SecurityKey(id, description, int(now), credential, counter=data.counter)

@@ -12,6 +12,7 @@ from collections.abc import AsyncIterator
 import aiohttp
 from aiohttp import BodyPartReader, MultipartReader, web
 
+from kvorum.core.connection_errors import excerpt
 from kvorum.core.errors import ParameterError
 from kvorum.interface import Pairs, Upload
 
@@ -67,7 +68,7 @@ class UploadedFile(Upload):
                         return pairs, cls(reader, part, timeout_s)
                     pairs.append((part.name, await _field(part)))
         except _INVALID_BODY_ERRORS as error:
-            raise ParameterError({}, f"the body is not valid multipart/form-data: {error}") from None
+            raise _invalid_body_error("the body is not valid multipart/form-data", error) from None
         except TimeoutError:
             raise _stalled_error(timeout_s) from None
         raise ParameterError({}, f"at most {MAX_FIELDS} fields are allowed before the file")
@@ -83,7 +84,7 @@ class UploadedFile(Upload):
             async with asyncio.timeout(self._timeout_s):
                 next_part = await self._reader.next()
         except _INVALID_BODY_ERRORS as error:
-            raise ParameterError({}, f"the file was not received completely: {error}") from None
+            raise _invalid_body_error("the file was not received completely", error) from None
         except TimeoutError:
             raise _stalled_error(self._timeout_s) from None
         if next_part is not None:
@@ -99,6 +100,11 @@ async def _field(part: BodyPartReader) -> str:
         if len(data) > FIELD_BYTES:
             raise ParameterError({part.name or "": f"is longer than {FIELD_BYTES} bytes"})
     return data.decode("utf-8")
+
+
+def _invalid_body_error(what: str, error: Exception) -> ParameterError:
+    """The library's text quotes the client's body, and the audit log records this error."""
+    return ParameterError({}, f"{what}: {excerpt(str(error))}")
 
 
 def _stalled_error(timeout_s: float) -> ParameterError:
