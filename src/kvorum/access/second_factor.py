@@ -15,6 +15,7 @@ from kvorum.access.changes import Draft, change, read_factors, read_realms, read
 from kvorum.access.files.tfa_cfg import Recovery, TotpFactor, UserFactors
 from kvorum.access.files.user_cfg import UserConfig
 from kvorum.access.realm_factor import RealmFactor
+from kvorum.access.sessions import end_sessions
 from kvorum.access.signing import Clock, wall_clock
 from kvorum.access.webauthn import RelyingParty, request_options, verify_assertion
 from kvorum.core.errors import AuthenticationError, NoQuorum
@@ -112,6 +113,8 @@ class SecondFactor:
             draft.factors = draft.factors.put(user, rechecked)
 
         try:
+            if not factors.is_required:  # otherwise, a ticket for the password alone could be renewed forever
+                await end_sessions(self._store, user, who=user, clock=self._clock)
             await change(self._store, record_use, who=user)
         except NoQuorum:
             if kind == "recovery":

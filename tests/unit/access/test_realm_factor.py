@@ -7,7 +7,7 @@ from urllib.parse import unquote
 
 import pyotp
 import pytest
-from access_world import PASSWORD, World
+from access_world import PASSWORD, ROOT, THREE_NODES, World
 from msgspec.structs import replace
 
 from kvorum.access.changes import read_factors, read_users
@@ -62,6 +62,28 @@ async def test_a_user_of_a_copied_realm_sets_up_a_generator_once(world: World, v
     third, challenge = await challenged(world)
     assert "setup" not in challenge and await answer(world, third, generator)
     assert "NeedTFA" not in await world.login("root@pam", PASSWORD)
+
+
+async def test_the_first_code_ends_the_sessions_that_the_password_alone_has_opened(world: World) -> None:
+    old = str((await world.login(JOE, SECRET))["ticket"])
+    await world.call("PUT", "/access/domains/pve", tfa="type=oath")
+    world.clock.now += 60
+    ticket, challenge = await challenged(world)
+    generator = pyotp.parse_uri(challenge["setup"])
+    new = await answer(world, ticket, generator)
+    assert world.authentication.ticket_user(old) is None
+    with pytest.raises(AuthenticationError):
+        await world.login(JOE, old)
+    world.clock.now += 60
+    await answer(world, (await challenged(world))[0], generator)
+    assert world.authentication.ticket_user(new) == JOE, "a later login ends no session"
+
+
+async def test_a_node_that_accepts_the_password_alone_is_named_once(world: World, store: MemoryStore) -> None:
+    store.set_membership(THREE_NODES)
+    match = world.router.match("PUT", "/access/domains/pve")
+    _, warnings = await world.caller.answer(match, ROOT, [("tfa", "type=oath")])
+    assert ["the password alone is enough" in warning for warning in warnings] == [True]
 
 
 async def test_a_secret_in_a_copied_user_file_counts_stays_hidden_and_moves_to_priv(world: World) -> None:

@@ -228,7 +228,6 @@ async def update_realm(ctx: Context, p: ChangedRealm) -> None:
     kept = [name for name, types in SECRETS.items() if entry.type in types and password and not p.secret]
     require_again(_destination(entry), _destination(changed), kept, by_root=ctx.identity.is_root)
     await _check(ctx, p, changed, password)
-    await _check(ctx, p, RealmEntry(entry.type, {**remaining, **settings}), password)
 
     def edit(draft: Draft) -> None:
         draft.realms = draft.realms.update(p.realm, settings, deleted)
