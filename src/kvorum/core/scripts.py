@@ -5,8 +5,9 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
+import re
 import signal
-from collections.abc import Callable, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping
 from types import MappingProxyType
 
 OUTPUT_GRACE_S = 1.0
@@ -14,6 +15,10 @@ OUTPUT_GRACE_S = 1.0
 
 A child process such as ``tee`` may still be writing.
 """
+MAX_LINE_BYTES = 64 << 10
+"""A longer line of output is cut to this length."""
+_OVERWRITTEN = re.compile(rb"\A.*\r(?=[^\r])", re.DOTALL)
+"""Matches the earlier states of a progress bar, which a terminal would no longer show."""
 
 
 class ScriptFailed(Exception):
@@ -82,13 +87,11 @@ async def run(
         ) from error
     try:
         async with asyncio.timeout(deadline_s):
-            async for raw in script.output:
+            async for raw in _lines(script.output):
                 on_output(raw.decode(errors="replace").rstrip())
             await script.exited.wait()
     except TimeoutError:
         raise ScriptFailed(f"the script did not end within {deadline_s:g} s and was killed") from None
-    except ValueError as error:
-        raise ScriptFailed("the script printed a line that is too long") from error
     finally:
         if process.get_returncode() is None:
             with contextlib.suppress(ProcessLookupError):
@@ -97,3 +100,14 @@ async def run(
             process.close()
     if code := process.get_returncode():
         raise ScriptFailed(f"the script failed with exit code {code}")
+
+
+async def _lines(output: asyncio.StreamReader) -> AsyncIterator[bytes]:
+    """Yields the lines of a script's output. An upload's progress bar can be one line for hours."""
+    rest = b""
+    while data := await output.read(MAX_LINE_BYTES):
+        *lines, rest = (_OVERWRITTEN.sub(b"", line)[:MAX_LINE_BYTES] for line in (rest + data).split(b"\n"))
+        for line in lines:
+            yield line
+    if rest:
+        yield rest

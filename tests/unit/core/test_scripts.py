@@ -37,9 +37,15 @@ async def test_a_script_ends_although_its_background_child_keeps_the_output_open
     [
         ("exit 3", 5, "exit code 3"),
         ("sleep 60", 0.01, "was killed"),
-        ("head -c 100000 /dev/zero; sleep 60", 5, "too long"),
     ],
 )
 async def test_a_failure_has_its_reason(script: str, deadline_s: float, reason: str) -> None:
     with pytest.raises(scripts.ScriptFailed, match=reason):
         await scripts.run("/bin/sh", "-c", script, on_output=print, deadline_s=deadline_s)
+
+
+async def test_a_progress_bar_or_an_endless_line_neither_kills_the_script_nor_fills_the_log() -> None:
+    script = r"seq 30000 | tr '\n' '\r'; printf '\ndos\r\n\n'; head -c 300000 /dev/zero; printf '\nend'"
+    lines: list[str] = []
+    await scripts.run("/bin/sh", "-c", script, on_output=lines.append, deadline_s=None)
+    assert lines == ["30000", "dos", "", "\0" * scripts.MAX_LINE_BYTES, "end"]
