@@ -23,10 +23,11 @@ from pathlib import Path
 import msgspec
 
 from kvorum.core import durable, sections
+from kvorum.core.calendar_event import CalendarEvent
 from kvorum.core.errors import Conflict, KvorumError
 from kvorum.core.sections import Section, SectionFile
 from kvorum.store import Expect, File, Store, Write, edit_file
-from kvorum.tasks.schedule import JobState, due
+from kvorum.tasks.schedule import JobState, due, next_run
 
 log = logging.getLogger(__name__)
 
@@ -128,6 +129,15 @@ class SharedJobStateStore(JobStateStore):
         return True
 
 
+def upcoming_run(job: Section) -> float | None:
+    """Returns when a job's schedule is due next, in Unix seconds, or ``None`` if it never is."""
+    time.tzset()  # see ``Scheduler.start_due``
+    try:
+        return next_run(CalendarEvent.parse(job.options.get("schedule", "")), time.time())
+    except ValueError:
+        return None
+
+
 def shared_runs(store: Store) -> dict[str, JobState]:
     """Returns the state of each cluster-wide job by its id. An invalid state file counts as empty."""
     file = store.read(SHARED_FILE)
@@ -180,6 +190,7 @@ class Scheduler:
 
         Returns the time at which the next job is due, or ``None`` if unknown.
         """
+        time.tzset()  # without this, a process never notices 'timedatectl set-timezone'
         for _ in range(ATTEMPTS):
             jobs, states = jobs_of_type(self._store, self._type), await self._state_store.read()
             due_ids, new_states, next_due = due(

@@ -5,7 +5,9 @@ from __future__ import annotations
 import asyncio
 import datetime
 import itertools
+import time
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -15,7 +17,13 @@ from kvorum.core.sections import Section
 from kvorum.store import Membership
 from kvorum.store.memory import MemoryStore
 from kvorum.tasks.schedule import CLOCK_SET_BACK_S, MISSED_S, JobState, due, next_run
-from kvorum.tasks.scheduler import LocalJobStateStore, Scheduler, SharedJobStateStore, shared_runs
+from kvorum.tasks.scheduler import (
+    LocalJobStateStore,
+    Scheduler,
+    SharedJobStateStore,
+    shared_runs,
+    upcoming_run,
+)
 
 NIGHT = datetime.datetime(2026, 3, 13, 21, 0, 0).timestamp()
 HOUR = 3600.0
@@ -129,6 +137,24 @@ async def test_the_scheduler_starts_each_run_once_whatever_fails(tmp_path: Path)
     memory.write_text("torn")
     await Scheduler(store, "vzdump", LocalJobStateStore(memory), start).start_due(NIGHT + 2)
     assert started == ["a", "b"]
+
+
+async def test_schedules_follow_a_new_time_zone_without_a_restart(
+    summer_time_ends: float, tmp_path: Path
+) -> None:
+    store, now = MemoryStore("n1"), summer_time_ends
+    await store.write("jobs.cfg", "vzdump: a\n\tschedule 21:00\n")
+    scheduler = Scheduler(store, "vzdump", LocalJobStateStore(tmp_path / "jobs.json"), AsyncMock())
+    assert await scheduler.start_due(now) == now + 19 * HOUR
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("TZ", "UTC0")
+        assert await scheduler.start_due(now) == now + 20 * HOUR
+
+
+def test_a_listed_next_run_is_not_in_the_past_in_the_repeated_hour(summer_time_ends: float) -> None:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(time, "time", lambda: summer_time_ends + 60)
+        assert upcoming_run(job(schedule="*/15")["a"]) == summer_time_ends + 900
 
 
 async def test_a_job_that_is_written_is_looked_at_at_once(tmp_path: Path) -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import datetime
 import secrets
 from collections.abc import Mapping
 from typing import Annotated, NotRequired, TypedDict
@@ -16,7 +15,6 @@ from kvorum.backup.jobs.settings import structured
 from kvorum.backup.methods.options import CHOOSE_GUESTS, MAXFILES, BackupParameters, format_value
 from kvorum.backup.restore_test.isolation import is_test_vm
 from kvorum.backup.vzdump.defaults import BUILT_IN, DEFAULT_STORAGE, DefaultsFile
-from kvorum.core.calendar_event import CalendarEvent
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
 from kvorum.core.sections import Section, SectionFile
@@ -27,7 +25,7 @@ from kvorum.interface.formats import TextList
 from kvorum.interface.result_schema import Marked
 from kvorum.store.file_checks import FileChecks
 from kvorum.tasks.schedule import enabled
-from kvorum.tasks.scheduler import FILE, change_jobs
+from kvorum.tasks.scheduler import FILE, change_jobs, upcoming_run
 
 Row = dict[str, object]
 AUDIT, MODIFY = Privilege("/", "Sys.Audit"), Privilege("/", "Sys.Modify")
@@ -281,15 +279,11 @@ def _row(job: Section, defaults: Mapping[str, object]) -> Row:
         if key in _FLAGS:
             row[key] = job.flag(key, invalid=False)
         else:
-            row[key] = int(text) if key in _NUMBERS and text.isdigit() else text
+            row[key] = int(text) if key in _NUMBERS and text.isdecimal() else text
     row |= structured(job)
     row |= {"id": job.id, "type": "vzdump", "enabled": enabled(job)}
-    try:
-        next_run = CalendarEvent.parse(job.options.get("schedule", "")).next_after(datetime.datetime.now())
-    except ValueError:
-        next_run = None
-    if next_run is not None:
-        row["next-run"] = int(next_run.timestamp())
+    if (next_run := upcoming_run(job)) is not None:
+        row["next-run"] = int(next_run)
     return row
 
 

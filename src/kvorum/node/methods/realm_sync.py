@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Mapping
 from typing import Annotated, Literal
 
@@ -11,7 +10,6 @@ from pydantic import Field
 from kvorum.access.changes import read_realms
 from kvorum.access.configured_realms import DIRECTORIES
 from kvorum.access.directory.sync import SyncOptions
-from kvorum.core.calendar_event import CalendarEvent
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.sections import Section, SectionFile
 from kvorum.interface import (
@@ -29,8 +27,8 @@ from kvorum.interface.formats import TextList
 from kvorum.interface.result_schema import Marked
 from kvorum.node.methods.models import CLUSTER_AUDIT, CLUSTER_MODIFY, Row
 from kvorum.node.realm_sync import OPTIONS, TYPE
-from kvorum.tasks.schedule import enabled, next_run
-from kvorum.tasks.scheduler import FILE, change_jobs, jobs_of_type, shared_runs
+from kvorum.tasks.schedule import enabled
+from kvorum.tasks.scheduler import FILE, change_jobs, jobs_of_type, shared_runs, upcoming_run
 
 _SYNC = AllOf(
     (Privilege("/access/realm/{realm}", "Realm.AllocateUser"), Privilege("/access/groups", "User.Modify"))
@@ -132,7 +130,7 @@ async def list_jobs(ctx: Context, p: NoParameters) -> list[Marked[JobRow]]:
         row = _row(job)
         if job.id in runs and runs[job.id].last_run:
             row["last-run"] = int(runs[job.id].last_run)
-        next_time = _next_run_time(job)
+        next_time = upcoming_run(job) if enabled(job) else None
         rows.append(row if next_time is None else {**row, "next-run": int(next_time)})
     return rows
 
@@ -195,17 +193,6 @@ def _row(job: Section) -> Row:
         name: job.flag(name, invalid=False) if name in _FLAGS else text for name, text in job.options.items()
     }
     return {"id": job.id, "enabled": True, **options}
-
-
-def _next_run_time(job: Section) -> float | None:
-    try:
-        return (
-            next_run(CalendarEvent.parse(job.options.get("schedule", "")), time.time())
-            if enabled(job)
-            else None
-        )
-    except ValueError:
-        return None
 
 
 def _job(ctx: Context, id: str) -> Section:
