@@ -85,7 +85,8 @@ class Cluster(MemoryStore):
     async def lose_n1(self) -> Decisions:
         record = ManagerStatus({SID: Status(State.FENCE, "n1", seen=True)}, {"n1": NodeState.FENCE})
         nodes = {name: Node(name) for name in NODES} | {"n1": Node("n1", False, silent=True, fenced=True)}
-        decisions = decide(record, Facts(nodes, self.crm._facts.resources()))
+        rules = changes.read(self).constraints(tuple(NODES))
+        decisions = decide(record, Facts(nodes, self.crm._facts.resources(), rules))
         transaction = Transaction(decisions.status, owner_versions={SID: 1})
         operations, expect, events = self.crm._operations(transaction, decisions, None)
         await self.transact(operations, expect)
@@ -133,6 +134,24 @@ async def test_all_callers_agree(seed: int) -> None:
         files = {drive.file for drive in cluster.booted_on(promised).disks.values()}
         on_local = {file for file in files if file.startswith("local:")}
         assert on_local == ({"local:iso/a.iso"} if CD in needs and promised in keeps_cd else set())
+
+
+@pytest.mark.parametrize(
+    ("nodes", "strict", "targets"),
+    [("n2", 0, {"n3"}), ("n3", 1, {"n2"}), ("n2,n3", 0, {"n2", "n3"}), ("n2,n3", 1, {None})],
+)
+async def test_the_outlook_and_the_failover_follow_a_negative_node_rule(
+    nodes: str, strict: int, targets: set[str | None]
+) -> None:
+    cluster = Cluster()
+    await cluster.set_up(SHARED, dict.fromkeys(NODES, offer()))
+    rule = (
+        f"node-affinity: away\n\tresources {SID}\n\tnodes {nodes}\n\taffinity negative\n\tstrict {strict}\n"
+    )
+    await cluster.write("ha/rules.cfg", rule)
+    promised = cluster.outlook()
+    assert promised in targets
+    assert [each.target for each in (await cluster.lose_n1()).takeovers] == ([promised] if promised else [])
 
 
 async def test_a_local_cd_is_announced_as_lost_and_is_ejected() -> None:
