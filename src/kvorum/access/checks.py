@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import replace
 
+from kvorum.access.directory.settings import CHOICES
 from kvorum.access.files import domains_cfg
 from kvorum.access.files.domains_cfg import RealmConfig
 from kvorum.access.files.user_cfg import Grant, UserConfig
@@ -20,6 +21,7 @@ from kvorum.core.entry_checks import (
     Known,
     Named,
     check_sections,
+    ignoring_case,
     missing,
     one_of,
 )
@@ -71,6 +73,7 @@ def _factor(text: str) -> None:
 
 def _realm_type(type: str) -> EntryType:
     keys = keys_of(RealmSettings) | {"tfa": Key(_factor)}
+    keys |= {name: Key(ignoring_case(one_of(*choices)), vital=True) for name, choices in CHOICES.items()}
     names = {*SETTINGS[type], *(("check-connection",) if type in REQUIRED else ())}
     required = REQUIRED.get(type, ())
     return EntryType(
@@ -83,7 +86,8 @@ _REALM_TYPES = {type: _realm_type(type) for type in SETTINGS}
 
 def realm_problems(text: str, known: Known) -> list[Problem]:
     """Returns the errors in domains.cfg."""
-    return check_sections(SectionFile.parse(text), _REALM_TYPES, known)
+    listed, found = set(realm_names(text)), check_sections(SectionFile.parse(text), _REALM_TYPES, known)
+    return [each if each.entry in listed else replace(each, entry="") for each in found]
 
 
 def realm_names(text: str | None) -> list[str]:

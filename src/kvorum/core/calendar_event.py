@@ -127,6 +127,11 @@ class CalendarEvent:
                 return datetime.datetime.combine(day, time)
         return None
 
+    def occurs_from(self, first: datetime.date) -> bool:
+        """Returns whether the schedule has this day or any later one. ``*-02-30`` has no day at all."""
+        later = range(first.year + 1, max(self.years or (0,)) + 1, YEARS_AHEAD)
+        return any(any(self._days(day)) for day in (first, *(datetime.date(year, 1, 1) for year in later)))
+
     def _days(self, first: datetime.date) -> Iterator[datetime.date]:
         for year in range(first.year, min(first.year + YEARS_AHEAD, datetime.MAXYEAR)):
             if self.years is not None and year not in self.years:

@@ -8,7 +8,7 @@
 
 from __future__ import annotations
 
-import contextlib
+import datetime
 import difflib
 import enum
 import re
@@ -56,6 +56,9 @@ class Known(Protocol):
     def lacking(self, feature: Feature) -> tuple[str, ...]:
         """Returns the nodes that are known to run a version without this feature."""
 
+    def today(self) -> datetime.date:
+        """Returns the date in the node's time zone."""
+
 
 def words(text: str) -> list[str]:
     """Returns the items of a list, which are separated by commas, semicolons or blanks."""
@@ -71,6 +74,11 @@ def one_of(*choices: str) -> Callable[[str], str]:
         return text
 
     return parse
+
+
+def ignoring_case(parse: Callable[[str], object]) -> Callable[[str], object]:
+    """Returns a ``Key.parse`` that also accepts capital letters."""
+    return lambda text: parse(text.lower())
 
 
 @dataclass(frozen=True, slots=True)
@@ -174,22 +182,46 @@ def _options(section: Section, type: EntryType, known: Known, speller: Speller) 
     for number, name, value in section.entries():
         if (key := type.keys.get(name)) is None:
             yield Problem(number, unknown_key(name, type.keys, speller))
-        elif value and (key.repeated or number == section.line_of(name)):
+        elif not value:
+            yield from () if key.required or _is_valid(key, "") else (Problem(number, no_value(name)),)
+        elif key.repeated or number == section.line_of(name):
             for problem in _value(number, name, value, key, known):
                 yield replace(problem, fatal=key.vital or key.required)
             yield from _doubts(number, name, value, key) if key.doubt is not str else ()
+            if key.parse == CalendarEvent.parse and _has_ended(section, value, known):
+                cause = f"{name}: no day from today on matches '{value}', so the job never runs"
+                yield Problem(number, visible(cause), fatal=True)
     for name, key in type.keys.items():
         if key.required and name not in section.options:
             yield Problem(section.line, f"{name}: it is missing or empty", fatal=True)
 
 
-def _doubts(line: int, name: str, value: str, key: Key) -> Iterator[Problem]:
-    with contextlib.suppress(ValueError):  # an invalid value is reported already
+def _is_valid(key: Key, value: str) -> bool:
+    try:
         key.parse(value)
-        try:
+    except ValueError:
+        return False
+    return bool(value) or key.names is None
+
+
+def _has_ended(job: Section, schedule: str, known: Known) -> bool:
+    """Returns whether a job is enabled, but its valid schedule has no further run."""
+    is_enabled = job.flag("enabled", True, invalid=False) and not job.flag("disable", invalid=True)
+    is_valid = _is_valid(SCHEDULE, schedule)
+    return is_enabled and is_valid and not CalendarEvent.parse(schedule).occurs_from(known.today())
+
+
+def _doubts(line: int, name: str, value: str, key: Key) -> Iterator[Problem]:
+    try:
+        if _is_valid(key, value):  # an invalid value is reported already
             key.doubt(value)
-        except ValueError as error:
-            yield Problem(line, visible(f"{name}: {error}"))
+    except ValueError as error:
+        yield Problem(line, visible(f"{name}: {error}"))
+
+
+def no_value(key: str) -> str:
+    """Returns the message for a known key that stands alone on its line."""
+    return f"{key}: it has no value, so it is ignored; add the value, or remove the line"
 
 
 def unknown_key(name: str, keys: Collection[str], speller: Speller) -> str:

@@ -17,6 +17,7 @@ from dataclasses import dataclass, replace
 from typing import Generic, TypeVar
 
 from kvorum.core import ids, property_string
+from kvorum.core.entry_checks import no_value
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError
 from kvorum.core.plain_text import visible
@@ -276,6 +277,9 @@ def _read(file: HaFile, reader: _Reader[T]) -> Found[T]:
         values.unknown(keys_by_type[section.type])
         entry = reader(section, values)
         problems += [replace(problem, entry=name, fatal=entry is None) for _, problem in values.problems]
+        faulty = {key for key, _ in values.problems}
+        for key in section.offsets.keys() - section.options.keys() - faulty - {"comment", "group", "options"}:
+            problems.append(Problem(section.line_of(key), no_value(key), name))
         if entry is not None:
             entries[name] = entry
     return Found(entries, tuple(sorted(problems, key=lambda problem: problem.line)))

@@ -65,5 +65,7 @@ def mark(checks: FileChecks, ctx: Context, api_path: str, result: object) -> obj
                 rows[index] = {TROUBLE: text, **row}
                 if listed.error and (fatal := next((each for each in found if each.fatal), None)):
                     rows[index][listed.error] = f"{path} {fatal}"
+                    if listed.failures:
+                        rows[index][listed.failures] = row.get(listed.failures) or 1
         result = rows if isinstance(result, list) else rows[0]
     return result

@@ -2,10 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from dataclasses import replace
 
-from kvorum.core.entry_checks import EntryType, Key, Known, Named, check_sections, missing
+from kvorum.core.entry_checks import (
+    EntryType,
+    Key,
+    Known,
+    Named,
+    check_sections,
+    ignoring_case,
+    missing,
+    no_value,
+)
 from kvorum.core.sections import Problem, Section, SectionFile
 from kvorum.interface import Parameters
 from kvorum.interface.file_entries import keys_of
@@ -27,6 +36,8 @@ def _needs_target(matcher: Section, known: Known) -> Iterator[Problem]:
     for line, key, name in matcher.entries():
         if key == "target" and name:
             yield from (replace(p, fatal=is_useless) for p in missing(line, key, Named.TARGET, [name], known))
+        elif key == "target":
+            yield Problem(line, no_value(key), fatal=is_useless)
 
 
 def _matcher(matcher: Section, known: Known) -> Iterator[Problem]:
@@ -58,14 +69,10 @@ def _keys(model: type[Parameters], secret: str = "") -> dict[str, Key]:
         keys["mailto-user"] = replace(keys["mailto-user"], names=Named.USER)
     # The senders accept more than the API: capital letters, and text that is not in Base64.
     for name in keys.keys() & {"method", "mode"} if model is not Matcher else ():
-        keys[name] = replace(keys[name], parse=_ignoring_case(keys[name].parse))
+        keys[name] = replace(keys[name], parse=ignoring_case(keys[name].parse))
     for name in keys.keys() & {"body", "header"}:
         keys[name] = replace(keys[name], parse=str)
     return keys | {"origin": Key()}
-
-
-def _ignoring_case(parse: Callable[[str], object]) -> Callable[[str], object]:
-    return lambda text: parse(text.lower())
 
 
 _TYPES = {

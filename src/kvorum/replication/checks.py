@@ -9,10 +9,11 @@ from dataclasses import replace
 from kvorum.core.entry_checks import SCHEDULE, EntryType, Key, Known, Named, check_sections, missing
 from kvorum.core.plain_text import visible
 from kvorum.core.sections import Problem, Section, SectionFile
+from kvorum.guests import config_path
 from kvorum.interface.file_entries import keys_of
 from kvorum.replication.methods.jobs import CreateParameters
 
-_ID = re.compile(r"[0-9]+-[0-9]+")
+_ID = re.compile(r"[0-9]{1,99}-[0-9]+")
 
 
 def _whole(job: Section, known: Known) -> Iterator[Problem]:
@@ -22,6 +23,16 @@ def _whole(job: Section, known: Known) -> Iterator[Problem]:
     elif "remove_job" not in job.options:  # such a job outlives its guest
         for problem in missing(job.line, job.id, Named.GUEST, [job.id.partition("-")[0]], known):
             yield replace(problem, fatal=True)
+        yield from _own_node(job, known)
+
+
+def _own_node(job: Section, known: Known) -> Iterator[Problem]:
+    """A guest may have moved to its job's target. The job is then reversed, if ``source`` says how."""
+    vmid, target = int(job.id.partition("-")[0]), job.options.get("target", "")
+    is_reversible = job.options.get("source", target) != target
+    if not is_reversible and target in known.names(Named.NODE) and known.text(config_path(target, vmid)):
+        cause = f"target: VM {vmid} is on node '{target}' itself; choose another node"
+        yield Problem(job.line_of("target"), cause, fatal=True)
 
 
 def _job_type() -> EntryType:

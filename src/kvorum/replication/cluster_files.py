@@ -42,8 +42,8 @@ FILES = (
         check=checks.problems,
         lists=(
             Listed("/cluster/replication", "id"),
-            Listed("/nodes/{node}/replication", "id", error="error"),
-            Listed("/nodes/{node}/replication/{id}/status", "id", error="error"),
+            Listed("/nodes/{node}/replication", "id", error="error", failures="fail_count"),
+            Listed("/nodes/{node}/replication/{id}/status", "id", error="error", failures="fail_count"),
         ),
         report=str,
         rename_node=_NODES.rename,

@@ -64,7 +64,7 @@ def _parsed(text: str) -> Mapping[str, Job]:
 def _job(section: Section) -> Job | None:
     guest, _, number = section.id.partition("-")
     target = section.options.get("target", "")
-    if section.type != "local" or not (guest.isdigit() and number.isdigit() and target):
+    if section.type != "local" or not (guest.isdecimal() and number.isdecimal() and target):
         return None
     try:
         rate = float(section.options.get("rate", "0")) * MB
@@ -82,7 +82,7 @@ def _job(section: Section) -> Job | None:
         removing="remove_job" in section.options,
         keeps_replica=section.options.get("remove_job") == "local",
         rate_bytes_s=rate,
-        points=max(1, int(points)) if points.isdigit() else 1,
+        points=max(1, int(points)) if points.isdecimal() else 1,
     )
 
 

@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterator
 from dataclasses import replace
 
-from kvorum.core.entry_checks import Known, Named, Speller, check_layout, missing, unknown_key
+from kvorum.core.entry_checks import Known, Named, Speller, check_layout, missing, no_value, unknown_key
 from kvorum.core.errors import KvorumError
 from kvorum.core.plain_text import visible
 from kvorum.core.sections import Problem
@@ -42,6 +42,8 @@ def _problems(text: str, known: Known) -> Iterator[Problem]:
         for line, key, value in entry.section.entries():
             if not value and key not in KEYS:  # the entry's options leave such a line out
                 yield Problem(line, unknown_key(key, KEYS, speller), entry.id)
+            elif not value and key in ("content", "nodes", "prune-backups"):
+                yield Problem(line, no_value(key), entry.id)
         try:
             prune.parse(entry.options.get("prune-backups", "keep-all=1"))
         except (ValueError, KvorumError) as error:

@@ -63,6 +63,8 @@ class Listed:
     """What ``Problem.entry`` has before that name, in a file with several kinds of entries."""
     error: str = ""
     """The field that gets the error of an entry without effect, if the rows have a state."""
+    failures: str = ""
+    """The field that counts failures. It is at least 1 beside that error, because monitors read only this."""
 
 
 @dataclass(frozen=True, slots=True)

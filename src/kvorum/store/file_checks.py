@@ -9,6 +9,7 @@ error also appears and vanishes when a node, a guest or another file changes.
 
 from __future__ import annotations
 
+import datetime
 from collections.abc import Callable, Collection, Hashable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import TypeVar, cast
@@ -54,6 +55,9 @@ class _Questions:
             return tuple(n for n, has in nodes if has.version and feature.name not in (has.features or ()))
 
         return self._ask(feature, find)
+
+    def today(self) -> datetime.date:
+        return self._ask("today", datetime.date.today)
 
     def are_current(self) -> bool:
         """Returns whether all questions still have the same answers."""

@@ -12,8 +12,10 @@ import sys
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import astuple, replace
 from functools import partial
+from pathlib import Path
 
 import pytest
+from built import daemon_in
 
 from kvorum.access.directory.settings import Directory
 from kvorum.access.files.domains_cfg import RealmConfig
@@ -28,6 +30,7 @@ from kvorum.core.sections import SectionFile
 from kvorum.guests import GuestConfig, firewall
 from kvorum.guests.config.document import Document
 from kvorum.ha import config as ha
+from kvorum.interface import Identity, plain
 from kvorum.interface.result_schema import TROUBLE, result_schema
 from kvorum.notifications.configuration import Configuration
 from kvorum.replication.jobs import jobs
@@ -81,13 +84,15 @@ TEMPLATES = "notification-templates/default/{name}.hbs"
 NOT_CHECKED = """
 corosync.conf priv/known_hosts priv/authorized_keys
 authkey.pub authkey.pub.old backup-state.json disk-ids/{vmid} ha/crm_commands ha/failover/{vmid}
-ha/fence/{node} ha/off/{node} identities/{vmid}
+failures.jsonl ha/fence/{node} ha/off/{node} identities/{vmid}
 ha/manager_status job-runs.json link-change.json notification-state.json pve-root-ca.pem pve-www.key
 removed-nodes.json renamed-nodes.json replicated/{vmid} sessions.json
 """
 """The store itself checks corosync.conf, and SSH its own files. Only Kvorum writes the others."""
 OPEN_VALUES = frozenset({"agent", "from-address", "server", "server1", "user_attr", "wakeonlan"})
 """The options that name something outside the cluster. No check can know that such a name is mistyped."""
+MAY_BE_EMPTY = frozenset({"exclude", "group", "prune-backups"})
+"""The options for which the API accepts an empty value, which means "not set"."""
 
 _LINE = re.compile(r"(?P<indent>\s*)(?P<key>[\w-]+)(?P<separator>:? |:)(?P<value>.*)")
 _SPELLINGS = {"0": ("False", "NO", "Off"), "1": ("True", "YES", "On")}
@@ -98,13 +103,13 @@ def path_of(template: str) -> str:
 
 
 def _options(options: Mapping[str, str]) -> dict[str, object]:
-    def plain(value: str) -> str:
+    def canonical(value: str) -> str:
         return {**dict.fromkeys(property_string.YES, "1"), **dict.fromkeys(property_string.NO, "0")}.get(
             value.lower(), value
         )
 
     options = {key: value.lower() if key == "schedule" else value for key, value in options.items()}
-    return {key: [plain(part) for part in re.split("[,=]", value)] for key, value in options.items()}
+    return {key: [canonical(part) for part in re.split("[,=]", value)] for key, value in options.items()}
 
 
 def _jobs(store: Store, text: str) -> object:
@@ -126,9 +131,10 @@ def _users(store: Store, text: str) -> object:
 
 def _realms(store: Store, text: str) -> object:
     realms = RealmConfig.parse(text).realms
-    return {name: (each.type, each.api_options()) for name, each in realms.items()}, Directory.of(
-        realms["corp"]
-    )
+    return {
+        name: (each.type, {**each.api_options(), "mode": each.options.get("mode", "").lower()})
+        for name, each in realms.items()
+    }, Directory.of(realms["corp"])
 
 
 def _notifications(store: Store, text: str) -> object:
@@ -201,6 +207,10 @@ def mistyped(line: str, rng: random.Random) -> Iterator[str]:
     start = f"{indent}{key}{separator}"
     if key not in comments.PROSE:
         yield f"{line} # note"
+    if (
+        indent and key not in comments.PROSE | MAY_BE_EMPTY and value not in _SPELLINGS
+    ):  # a flag alone means 1
+        yield start.rstrip()
     is_name = (
         not indent and separator == ": " and key in ("dir", "nfs", "vzdump", "realm-sync", "ldap", "smtp")
     )
@@ -208,7 +218,7 @@ def mistyped(line: str, rng: random.Random) -> Iterator[str]:
     if is_name or key in comments.PROSE | comments.NAMES | OPEN_VALUES:
         return
     yield from (
-        start + other for other in (f'"{value}"', f"'{value}'", f"{value} ; note", f"{value} // note")
+        start + other for other in (f'"{value}"', f"'{value}'", f"{value} ; note", f"{value} // note", "²")
     )
     if value in _SPELLINGS:
         yield from (start + other for other in ("flase", "ture", "y", "n", "disabled"))
@@ -266,6 +276,39 @@ async def test_a_mistyped_line_works_as_meant_or_is_reported(template: str, stor
                 wrong.append((changed, [str(problem) for problem in problems]))
             assert not any("hunter2" in problem.cause for problem in problems)
     assert tried > 20 and not wrong, "\n".join(map(repr, wrong))
+
+
+@pytest.mark.parametrize("template", MEANINGS)
+async def test_a_file_from_a_windows_editor_means_the_same(template: str, store: MemoryStore) -> None:
+    path, checks = path_of(template), FileChecks(store, CLUSTER_FILES)
+    meant = meaning(template, store, SAMPLES[template])
+    for encoding in ("utf-8-sig", "utf-16"):
+        await store.write(path, SAMPLES[template].replace("\n", "\r\n").encode(encoding))
+        assert (meaning(template, store, Edit(store).text(path)), checks.problems(path)) == (meant, ())
+
+
+@pytest.mark.parametrize("path", [file.path for file in CLUSTER_FILES.declared if file.lists])
+async def test_a_list_shows_each_error_in_a_row_or_as_a_warning(
+    path: str, store: MemoryStore, tmp_path: Path
+) -> None:
+    daemon, declared = daemon_in(tmp_path, store), CLUSTER_FILES.find(path)
+    checks, rng, lines = daemon.services.get(FileChecks), random.Random(SEED), SAMPLES[path].split("\n")
+    assert declared is not None
+    lists = [daemon.router.match("GET", each.path) for each in declared.lists if "{" not in each.path]
+    hidden, seen = [], set()
+    for index, line in enumerate(lines):
+        for changed in mistyped(line, rng):
+            await store.write(path, "\n".join((*lines[:index], changed, *lines[index + 1 :])))
+            problems = [each for each in checks.problems(path) if each.entry]
+            if (kind := (index, *((each.entry, each.fatal) for each in problems))) in seen or not problems:
+                continue
+            seen.add(kind)
+            shown = ""
+            for match in lists:
+                rows, warnings = await daemon.caller.answer(match, Identity("root@pam"), [])
+                shown += "\n".join((*warnings, *(row.get(TROUBLE, "") for row in plain(rows))))
+            hidden += [(changed, str(each)) for each in problems if str(each) not in shown]
+    assert seen and not hidden, "\n".join(map(repr, hidden))
 
 
 @pytest.mark.parametrize("template", ALWAYS_REPORTED)
@@ -390,6 +433,9 @@ async def test_lines_that_an_older_node_misreads_are_reported_until_its_upgrade(
         ("replication.cfg", "local: 100-0\n\ttarget bravo\n\tschedule */90\n", "every 90 minutes"),
         ("jobs.cfg", "vzdump: a\n\tall 1\n\tschedule */48:00\n", "every 48 hours"),
         ("domains.cfg", "pve: pve\n\ttfa type=yubico\n", "Yubico OTP is not supported"),
+        ("domains.cfg", "pve: pve\n\ttfa\n", "tfa: it has no value"),
+        ("jobs.cfg", "vzdump: a\n\tall 1\n\tschedule daily\n\tmaxfiles 2\n", "keep-last=2"),
+        ("jobs.cfg", "vzdump: a\n\tall 1\n\tschedule daily\n\tmailto a@@b\n", "not an e-mail address"),
     ],
 )
 async def test_an_entry_that_works_otherwise_than_it_says_is_reported_and_stays_in_effect(
@@ -398,6 +444,50 @@ async def test_an_entry_that_works_otherwise_than_it_says_is_reported_and_stays_
     await store.write(path, text)
     (problem,) = FileChecks(store, CLUSTER_FILES).problems(path)
     assert cause in problem.cause and not problem.fatal
+
+
+@pytest.mark.parametrize(
+    ("schedule", "runs"),
+    [
+        ("*-02-30", False),
+        ("2020-1-1", False),
+        ("2100-02-29", False),
+        ("2199-1-1", True),
+        ("02-29", True),
+    ],
+)
+async def test_an_enabled_job_whose_schedule_has_no_further_day_is_without_effect(
+    store: MemoryStore, schedule: str, runs: bool
+) -> None:
+    checks = FileChecks(store, CLUSTER_FILES)
+    for path, job, off in (
+        ("jobs.cfg", "vzdump: a\n\tall 1", "enabled 0"),
+        ("jobs.cfg", "realm-sync: a\n\trealm corp", "enabled 0"),
+        ("replication.cfg", "local: 100-0\n\ttarget bravo", "disable 1"),
+    ):
+        await store.write(path, f"{job}\n\tschedule {schedule}\n")
+        assert bool(checks.without_effect(path)) != runs
+        await store.write(path, f"{job}\n\tschedule {schedule}\n\t{off}\n")
+        assert checks.problems(path) == ()
+
+
+@pytest.mark.parametrize(("source", "runs"), [("", False), ("source alpha", False), ("source bravo", True)])
+async def test_a_replication_to_the_guests_own_node_is_without_effect_unless_it_can_be_reversed(
+    store: MemoryStore, source: str, runs: bool
+) -> None:
+    await store.write("replication.cfg", f"local: 100-0\n\ttarget alpha\n\t{source}\n")
+    assert bool(FileChecks(store, CLUSTER_FILES).without_effect("replication.cfg")) != runs
+
+
+@pytest.mark.parametrize("mode", ["LDAPS", "ldasp", "starttls", '"ldaps"', "ldap+tls"])
+async def test_a_mistyped_mode_never_turns_a_directorys_encryption_off(store: MemoryStore, mode: str) -> None:
+    text = SAMPLES["domains.cfg"].replace("ldaps", mode)
+    await store.write("domains.cfg", text)
+    if FileChecks(store, CLUSTER_FILES).without_effect("domains.cfg"):
+        with pytest.raises(KvorumError, match="the realm's 'mode'"):
+            Directory.of(RealmConfig.parse(text).realms["corp"])
+    else:
+        assert Directory.of(RealmConfig.parse(text).realms["corp"]).urls == ("ldaps://192.0.2.7:636",)
 
 
 @pytest.mark.parametrize("line", ["afinity negative", "affinity=negative", "affinity Negative", "negative"])

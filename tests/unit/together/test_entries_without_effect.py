@@ -81,6 +81,7 @@ async def test_jobs_and_matchers_that_never_work_say_so(
     await store.write("replication.cfg", "local: 100-0\n\ttarget n2\n\tschedule */5 * * * *\n\nzfs: 100-1\n")
     states = await three_nodes.call("GET", "/nodes/n1/replication")
     assert [row["error"][:23] for row in states] == ["replication.cfg line 3:", "replication.cfg line 5:"]
+    assert [row["fail_count"] for row in states] == [1, 1], "monitors read only the count"
 
     await store.write("notifications.cfg", "matcher: default-matcher\n\ttarget opps\n")
     assert await troubles(three_nodes, "/cluster/notifications/matchers", "name") == {

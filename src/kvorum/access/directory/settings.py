@@ -15,6 +15,11 @@ GROUP_CLASSES = "groupOfNames,group,univentionGroup,ipausergroup"
 CERTIFICATES = "/etc/ssl/certs"
 SYNCED_PROPERTIES = ("comment", "email", "firstname", "keys", "lastname")
 """The properties of a user that can come from the directory."""
+CHOICES = {
+    "mode": ("ldap", "ldaps", "ldap+starttls"),
+    "sslversion": ("tlsv1", "tlsv1_1", "tlsv1_2", "tlsv1_3"),
+}
+"""The valid values of the options that choose the encryption. Case does not matter."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,7 +59,10 @@ class Directory:
         for name in ("server1", "domain") if is_ad else ("server1", "base_dn", "user_attr"):
             if not options.get(name):
                 raise KvorumError(f"the realm has no '{name}'; set it with 'pveum realm modify'")
-        mode = options.get("mode") or ("ldaps" if _is_enabled(options, "secure") else "ldap")
+        for name, choices in CHOICES.items():  # a mistyped mode must not send passwords in the clear
+            if options.get(name, choices[0]).lower() not in choices:
+                raise KvorumError(f"the realm's '{name}' is '{options[name]}'; use {', '.join(choices)}")
+        mode = options.get("mode", "").lower() or ("ldaps" if _is_enabled(options, "secure") else "ldap")
         scheme, port = ("ldaps", 636) if mode == "ldaps" else ("ldap", 389)
         hosts = [host for name in ("server1", "server2") if (host := options.get(name))]
         urls = [f"{scheme}://{_host(host)}:{options.get('port', port)}" for host in hosts]
@@ -69,7 +77,7 @@ class Directory:
             certificates=options.get("capath", CERTIFICATES),
             client_certificate=options.get("cert", ""),
             client_key=options.get("certkey", ""),
-            minimum_tls=options.get("sslversion", ""),
+            minimum_tls=options.get("sslversion", "").lower(),
             user_attribute=options.get("user_attr") or ("sAMAccountName" if is_ad else "uid"),
             user_filter=_filter(options.get("user_classes", USER_CLASSES), options.get("filter", "")),
             group_base=options.get("group_dn", ""),

@@ -10,7 +10,7 @@ from dataclasses import replace
 from kvorum.access.checks import SYNC_JOB
 from kvorum.backup.jobs import JOB_TYPE, coverage
 from kvorum.backup.methods.jobs import JobParameters
-from kvorum.backup.methods.options import CHOOSE_GUESTS, BackupParameters
+from kvorum.backup.methods.options import CHOOSE_GUESTS, MAXFILES, BackupParameters
 from kvorum.core.calendar_event import CalendarEvent
 from kvorum.core.entry_checks import SCHEDULE, EntryType, Key, Known, Named, check_sections, missing, words
 from kvorum.core.plain_text import lines, stripped, visible
@@ -29,6 +29,8 @@ def _whole(job: Section, known: Known) -> Iterator[Problem]:
         yield Problem(job.line, visible(cause), fatal=True)
     if coverage.selections(options) != 1:
         yield Problem(job.line, CHOOSE_GUESTS, fatal=True)
+    if "maxfiles" in options:
+        yield Problem(job.line_of("maxfiles"), visible(MAXFILES.format(options["maxfiles"])))
     for key in ("vmid", "exclude"):  # the job still backs up the other guests
         vmids = filter(str.isdecimal, words(options.get(key, "")))
         yield from missing(job.line_of(key), key, Named.GUEST, vmids, known)
@@ -40,6 +42,7 @@ def _job_type() -> EntryType:
     for key, kind in (("node", Named.NODE), ("pool", Named.POOL), ("storage", Named.BACKUP_STORAGE)):
         keys[key] = replace(keys[key], names=kind)
     keys["enabled"] = replace(keys["enabled"], vital=True)
+    keys["mailto"] = replace(keys["mailto"], vital=False)  # a run leaves out an invalid address
     keys["exclude-path"] = Key(repeated=True)
     keys["schedule"] = SCHEDULE
     return EntryType(keys, _whole)

@@ -66,7 +66,7 @@ def _selects_all(options: Mapping[str, str]) -> bool:
 
 
 def _parse_vmids(text: str) -> set[int]:
-    return {int(word) for word in re.split(r"[,;\s]+", text) if word.isdigit()}
+    return {int(word) for word in re.split(r"[,;\s]+", text) if word.isdecimal()}
 
 
 def _pool_members(user_cfg: str, pool: str) -> set[int]:

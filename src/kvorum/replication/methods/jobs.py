@@ -268,7 +268,7 @@ def rows(store: Store) -> list[Row]:
     file, result = store.read(FILE), []
     for section in sections.parse(file.text) if file else ():
         guest, _, number = section.id.partition("-")
-        if not (guest.isdigit() and number.isdigit()):
+        if not (guest.isdecimal() and number.isdecimal()):
             continue
         row: Row = {"id": section.id, "type": section.type, "guest": int(guest), "jobnum": int(number)}
         for key, text in section.options.items():
