@@ -119,6 +119,8 @@ async def stream_changes(
                 await response.write(frame(name, row, remember(before)))
         for name, key in before.keys() - current.keys():
             before = {event_key: row for event_key, row in before.items() if event_key != (name, key)}
+            if name == "task":  # the server says nothing about a task that drops out of its list
+                continue
             gone = {"path": key, "version": 1} if name == "store" else {"id": key}
             await response.write(frame(name, gone | {"gone": 1}, remember(before)))
         await asyncio.sleep(0.05)

@@ -95,7 +95,14 @@ def test_no_lagging_replica_replaces_intact_disks_while_their_node_cannot_run_th
     waiting = ManagerStatus({"vm:1": Status(State.RECOVERY, "n1", "1")}, states)
     leaving = {**nodes, "n1": Node("n1", is_member, silent=not is_member, mode=Mode.MAINTENANCE)}
     decisions = decide(waiting, Facts(leaving, lagging))
+    if is_member:
+        # The node is asked to hand the guest over with its newest data, and goes off before it does.
+        assert [(each.target, each.point) for each in decisions.takeovers] == [("n1", None)]
+        off = Facts({**nodes, "n1": Node("n1", False, silent=True, off=True, mode=Mode.MAINTENANCE)}, lagging)
+        for _ in range(3):
+            decisions = decide(decisions.status, off)
+            assert not decisions.takeovers
     assert not decisions.takeovers
-    assert ("fence-confirm" in decisions.waiting["vm:1"].sentence) is not is_member
+    assert "fence-confirm" in decisions.waiting["vm:1"].sentence
     assert [each.target for each in decide(waiting, Facts(nodes, lagging)).takeovers] == ["n1"]
     assert not outlook(STATUS, Facts(nodes, lagging), "n1").moves
