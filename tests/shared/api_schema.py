@@ -95,7 +95,12 @@ def _form(verb: str, template: str) -> Schema:
 
 
 def _readings(text: str) -> Iterator[object]:
-    """Yields the JSON values for which a field's text can stand. A list is sent one item at a time."""
+    """Yields the JSON values for which a field's text can stand. A list is sent one item at a time.
+
+    A list of numbers may also be sent at once, with commas.
+    """
+    if re.fullmatch(r"\d+(,\d+)+", text):
+        yield [int(item) for item in text.split(",")]
     values: list[object] = [text, *([_BOOLEANS[text]] if text in _BOOLEANS else [])]
     with contextlib.suppress(ValueError):
         values.append(int(text) if text.lstrip("-").isdecimal() else float(text))

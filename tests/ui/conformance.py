@@ -18,9 +18,14 @@ FAULTS: list[str] = []
 _API = "/api2/json"
 
 
-def check(verb: str, path: str, fields: Iterable[tuple[str, str]], status: int, body: bytes | None) -> None:
-    """Notes the faults of one exchange. A request that was refused may have values that a user mistyped."""
-    faults = api_schema.request_faults(verb, path, fields)
+def check(
+    verb: str, path: str, fields: Iterable[tuple[str, str]] | None, status: int, body: bytes | None
+) -> None:
+    """Notes the faults of one exchange. A request that was refused may have values that a user mistyped.
+
+    ``fields`` is ``None`` for an upload, whose form the browser does not show.
+    """
+    faults = [] if fields is None else api_schema.request_faults(verb, path, fields)
     FAULTS.extend(fault for fault in faults if status != 400 or "is not a valid value" not in fault)
     if body is not None:
         FAULTS.extend(api_schema.answer_faults(verb, path, json.loads(body), status))
@@ -60,9 +65,11 @@ def _check_finished(request: Request) -> None:
     url = urlsplit(request.url)
     if not url.path.startswith(f"{_API}/"):
         return
+    is_upload = request.headers.get("content-type", "").startswith("multipart/")
     with contextlib.suppress(Error):  # the browser drops an answer when it leaves the page
         if (response := request.response()) is not None:
-            fields = parse_qsl(url.query or request.post_data or "", keep_blank_values=True)
+            text = url.query or request.post_data or ""
+            fields = None if is_upload else parse_qsl(text, keep_blank_values=True)
             check(
                 request.method, unquote(url.path.removeprefix(_API)), fields, response.status, response.body()
             )

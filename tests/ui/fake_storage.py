@@ -27,7 +27,7 @@ async def entries(request: web.Request) -> web.Response:
 
 def _shown(entry: Json) -> Json:
     row = {key: value for key, value in entry.items() if "password" not in key}
-    return row | {key: int(row[key]) for key in ("disable", "shared") if key in row}
+    return row | {key: int(row[key]) for key in ("disable", "shared", "sparse") if key in row}
 
 
 async def add(request: web.Request) -> web.Response:

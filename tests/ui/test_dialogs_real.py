@@ -156,7 +156,7 @@ def test_a_backup_job_is_added_changed_switched_off_and_removed(root: Page, api:
     dialog.get_by_label("Schedule").select_option("other times")
     dialog.get_by_label("Times").fill("whenever")
     press(root, "Save")
-    expect(dialog.get_by_text("'whenever'").first).to_be_visible()
+    expect(dialog.get_by_text("This schedule is not valid")).to_be_visible()
     dialog.get_by_label("Times").fill("sat 04:00")
     dialog.get_by_label("VMs to back up").select_option("Some")
     with root.expect_request(lambda request: request.method == "PUT") as sent:

@@ -96,7 +96,9 @@ def test_errors_are_german_and_have_buttons_and_warnings_stay_in_sight(
     cluster.run(nodes.replicate(100, "n2"))
     cluster.run(nodes.manage(100))
     visit(german, "100/snapshots")
+    says(german.locator(".kv-head .kv-state"), "läuft")
     main.get_by_role("button", name="Snapshot erstellen").click()
+    dialog.locator("#vmstate").uncheck()  # the QEMU of Debian 12 can't save the memory
     dialog.get_by_label("Name").fill("vorher")
     german.keyboard.press("Enter")
     warnings = german.get_by_role("region", name="Ihre Änderung wurde ausgeführt")

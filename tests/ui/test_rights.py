@@ -136,7 +136,7 @@ def test_an_auditor_changes_nothing_in_any_tab(auditor: Page, server: Any, route
     expect(auditor.get_by_text("You can look at this, but not change it")).to_be_visible()
     view = auditor.locator("#main .kv-panel")
     expect(view.first).to_be_visible()
-    for button in view.get_by_role("button").all():
+    for button in view.get_by_role("button").and_(auditor.locator(":not(.kv-sort)")).all():
         expect(button).to_be_disabled()
 
 

@@ -67,13 +67,15 @@ export const useHaStatus = (enabled = true) =>
 
 /**
  * Returns the HA resources.
- * They leave the cache as soon as no component uses them, so a form starts with current values.
+ * Each new component reads them again, and they leave the cache with the last one. So a form's values are
+ * current.
  */
 export const useHaResources = () =>
   useQuery({
     queryKey: ["ha", "resources"],
     queryFn: () => call("GET", "/cluster/ha/resources"),
     gcTime: 0,
+    staleTime: 0,
   });
 
 export const useHaRules = () => useLive(["ha", "rules"], "/cluster/ha/rules", { missing: NO_RULES });

@@ -1,13 +1,14 @@
 /** The second step of a login: a security key, a one-time password, or a recovery key. */
 
-import { lazy, Suspense, useState } from "react";
+import { useState } from "react";
 import { Alert, Button, Form, FormGroup, FormHelperText, TextInput } from "@patternfly/react-core";
 import { isUnanswered } from "../api/client";
 import { signChallenge } from "../api/securityKeys";
 import { answerChallenge, usableFactors, type Challenge, type FactorType } from "../api/session";
 import { useText } from "../i18n/text";
+import { laterView } from "../shell/later";
 
-const NewGenerator = lazy(() => import("./NewGenerator"));
+const NewGenerator = laterView(async () => (await import("./NewGenerator")).default);
 
 export function SecondStep({ challenge, onBack }: { challenge: Challenge; onBack: () => void }) {
   const t = useText();
@@ -38,11 +39,7 @@ export function SecondStep({ challenge, onBack }: { challenge: Challenge; onBack
       }}
     >
       {failure && <Alert isInline variant="danger" title={failure} role="alert" />}
-      {challenge.setup && (
-        <Suspense>
-          <NewGenerator uri={challenge.setup} />
-        </Suspense>
-      )}
+      {challenge.setup && <NewGenerator uri={challenge.setup} />}
       {factor === "webauthn" ? (
         <p>{t.login.keyHint}</p>
       ) : (
