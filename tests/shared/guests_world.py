@@ -122,7 +122,7 @@ class NodeView(Store):
         self._published.setdefault(key, {})[self._node] = value
 
     def published(self, key: str) -> Mapping[str, bytes]:
-        return self._published.get(key, {})
+        return dict(self._published.get(key, {}))  # a copy, as from a real store: caches compare it later
 
     async def history(self, path: str, limit: int = 100) -> tuple[Revision, ...]:
         return await self._shared.history(path, limit)
