@@ -94,6 +94,7 @@ def next_run(event: CalendarEvent, moment: float) -> float | None:
     Both times are in Unix seconds. The schedule is interpreted in the node's time zone. When daylight saving
     time ends, a job with certain hours runs once, and a job for every hour keeps its pace.
     """
+    moment = int(moment)  # ``fromtimestamp`` would round the end of a second up to the next second
     local = datetime.datetime.fromtimestamp(moment)
     next_time = event.next_after(local)
     if next_time is None:
@@ -103,9 +104,9 @@ def next_run(event: CalendarEvent, moment: float) -> float | None:
     first = next_time.timestamp()
     due_at = first if first > moment else next_time.replace(fold=1).timestamp()
     # A job for every hour of the day runs in both passes, or a frequent one would pause for an hour.
-    again = int(local.replace(fold=1, microsecond=0).timestamp())
+    again = int(local.replace(fold=1).timestamp())
     if len(event.hours) == 24 and again > moment:
-        seconds = range(int(moment), again + 1)
+        seconds = range(moment, again + 1)
         set_back = seconds[bisect.bisect(seconds, 0, key=lambda at: datetime.datetime.fromtimestamp(at).fold)]
         repeated = event.next_after(datetime.datetime.fromtimestamp(set_back) - datetime.timedelta(seconds=1))
         if repeated is not None:

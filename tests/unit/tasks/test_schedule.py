@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import datetime
 import itertools
+import math
 import time
 from pathlib import Path
 from unittest.mock import AsyncMock
@@ -97,6 +98,13 @@ def test_a_job_for_every_hour_keeps_its_pace_when_the_clock_changes(
     assert {later - earlier for earlier, later in itertools.pairwise(runs)} == {period}
     for moment in range(int(runs[0]), int(runs[-1]), 97):
         assert next_run(event, moment + 0.25) == next(run for run in runs if run > moment + 0.25)
+
+
+@pytest.mark.parametrize("schedule", ["*/15", "21:00"])
+def test_the_last_microsecond_of_a_second_belongs_to_that_second(schedule: str) -> None:
+    event = CalendarEvent.parse(schedule)
+    assert next_run(event, math.nextafter(NIGHT, 0)) == NIGHT
+    assert next_run(event, math.nextafter(NIGHT - 5, 0)) == NIGHT
 
 
 def test_a_daily_job_runs_once_in_the_repeated_hour(summer_time_ends: float) -> None:
