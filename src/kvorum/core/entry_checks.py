@@ -117,11 +117,13 @@ class Speller:
         self._left = SUGGESTIONS
 
     def similar(self, word: str, known: Collection[str]) -> str:
-        """Returns the known name that is most like ``word``, or ""."""
+        """Returns the known name that is most like ``word``, or "". Of equal ones, the first counts."""
         self._left -= 1
         if self._left < 0:
             return ""
-        return next(iter(difflib.get_close_matches(word[:40].lower(), known, 1)), "")
+        word = word[:40].lower()
+        close = sorted(difflib.get_close_matches(word, known))  # difflib alone prefers server2 to server1
+        return max(close, key=lambda name: difflib.SequenceMatcher(None, name, word).ratio(), default="")
 
     def advice(self, word: str, known: Collection[str]) -> str:
         """Returns the end of a message about an unknown name."""

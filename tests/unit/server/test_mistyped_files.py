@@ -490,6 +490,11 @@ async def test_a_mistyped_mode_never_turns_a_directorys_encryption_off(store: Me
         assert Directory.of(RealmConfig.parse(text).realms["corp"]).urls == ("ldaps://192.0.2.7:636",)
 
 
+async def test_a_key_without_its_number_gets_the_first_number_as_advice(store: MemoryStore) -> None:
+    await store.write("domains.cfg", SAMPLES["domains.cfg"].replace("server1", "server"))
+    assert FileChecks(store, CLUSTER_FILES).problems("domains.cfg")[-1].cause.endswith("write 'server1'")
+
+
 @pytest.mark.parametrize("line", ["afinity negative", "affinity=negative", "affinity Negative", "negative"])
 def test_a_mistyped_negative_rule_never_attracts_its_guests(line: str) -> None:
     text = f"node-affinity: away\n\tresources vm:100\n\tnodes bravo\n\t{line}\n"
