@@ -10,6 +10,8 @@ from restic_repository import PASSWORD, create_repository, needs_restic
 from three_nodes import ThreeNodes, until
 
 from kvorum.core.errors import PermissionDenied
+from kvorum.storage import identities
+from kvorum.store import Delete
 
 ANN = "ann@pve"
 CREATE = "/nodes/n1/qemu"
@@ -90,6 +92,24 @@ async def test_backups_stay_with_their_vm(three_nodes: ThreeNodes, storage: str)
     assert last != first, "the retention goes on"
     await cluster.run("DELETE", volume_path(last), user=ANN)
     assert (await listed(cluster, storage, "backup")).keys() == {newest}
+
+
+async def test_a_vm_from_before_the_identities_keeps_its_backups(three_nodes: ThreeNodes) -> None:
+    cluster = three_nodes
+    await add_tenant(cluster, "shared", "local")
+    await cluster.run("POST", CREATE, {"vmid": 100, "pool": "ann", "scsi0": "local:0.001"}, user=ANN)
+    await back_up(cluster, "shared")
+    await cluster.store.transact([Delete(identities.path(100))], who="root@pam")
+    (label,) = (cluster.root / "shared/dump").glob("*.identity.notes")
+    label.unlink()  # version 0.2 has written neither of the two files
+
+    (old,) = await listed(cluster, "shared", "backup", ANN)
+    await cluster.run("POST", CREATE, {"vmid": 101, "pool": "ann", "archive": old}, user=ANN)
+    await cluster.run("POST", CREATE, {"vmid": 100, "force": 1, "archive": old}, user=ANN)
+    await cluster.call("PUT", "/storage/shared", {"prune-backups": "keep-last=1"})
+    await back_up(cluster, "shared", ANN)
+    (new,) = await listed(cluster, "shared", "backup")
+    assert new != old, "the retention goes on"
 
 
 async def test_disks_and_replicas_stay_with_their_vm(three_nodes: ThreeNodes) -> None:
