@@ -95,7 +95,7 @@ class Bench:
         self.points = node.points
         holds = Holds(node.manager, node.storages, node.paths.state / "backups")
         backups = GuestBackups(node.manager, node.storages, self.points, holds)
-        self.jobs = BackupJobs(node.manager, backups, News())  # type: ignore[arg-type]
+        self.jobs = BackupJobs(node.manager, backups, News(), node.paths.state / "runs")  # type: ignore[arg-type]
         self.memory: dict[str, int] = {}
 
     async def setup(self, data_mib: int, large_gib: int, vmids: Sequence[int]) -> None:

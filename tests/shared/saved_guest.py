@@ -56,7 +56,7 @@ class Saved:
         self.holds = node.services.get(Holds)
         self.news = News()
         backups = node.services.get(GuestBackups)
-        self.jobs = BackupJobs(node.manager, backups, self.news)  # type: ignore[arg-type]
+        self.jobs = BackupJobs(node.manager, backups, self.news, node.paths.state / "runs")  # type: ignore[arg-type]
 
     async def setup(self) -> None:
         text = (self.world.shared.read("storage.cfg") or pytest.fail("gone")).text

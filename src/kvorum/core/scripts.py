@@ -82,9 +82,10 @@ async def run(
             env={**os.environ, **environment},
         )  # fmt: skip
     except OSError as error:
-        raise ScriptFailed(
-            f"'{path}' can't be run: {error.strerror}; make it executable with chmod +x"
-        ) from error
+        remedy = "make it executable with chmod +x"
+        if not isinstance(error, PermissionError):
+            remedy = "check that it exists on this node, and that its first line is like '#!/bin/sh'"
+        raise ScriptFailed(f"'{path}' can't be run: {error.strerror}; {remedy}") from error
     try:
         async with asyncio.timeout(deadline_s):
             async for raw in _lines(script.output):

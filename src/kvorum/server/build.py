@@ -482,11 +482,11 @@ def _backup(base: _Base, guests: _Guests, notifications: _Notifications) -> _Pac
     holds = add(Holds, Holds(manager, storages, state / "backups"))
     reporter = BackupReporter(store, notifications.notifier, add(DefaultsFile, DefaultsFile()))
     backups = add(GuestBackups, GuestBackups(manager, storages, guests.points, holds))
-    add(BackupJobs, BackupJobs(manager, backups, reporter))
+    jobs = add(BackupJobs, BackupJobs(manager, backups, reporter, state / "backup-runs"))
     backup_watch.register(notifications.conditions, store)
     base.services.checks.add("backups", lambda: backup_watch.find_problems(store))
     part = backup_service.running(store, state / "backup-jobs.json", base.services, reporter)
-    return _Package([holds.finisher, tests.finisher], part)
+    return _Package([holds.finisher, tests.finisher, jobs.finisher], part)
 
 
 def _cluster(base: _Base, authentication: Authentication, device: LocalDevice) -> _Package:

@@ -14,6 +14,7 @@ from stream_server import unix_server
 from three_nodes import ThreeNodes, until
 
 from kvorum.backup.jobs import watch
+from kvorum.backup.vzdump.job import BackupJobs
 from kvorum.core.errors import KvorumError
 from kvorum.interface import Identity
 from kvorum.notifications.notifier import Notifier
@@ -129,6 +130,34 @@ async def test_a_scheduled_job_that_cannot_start_leaves_a_failed_task_and_a_noti
         (id, "error") for id in sorted(jobs)
     ]
     assert watch.last_backups(three_nodes.store)[100].last_failure
+
+
+async def test_a_job_that_died_with_its_node_is_reported_once(
+    three_nodes: ThreeNodes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    events: list[Any] = []
+
+    async def notify(self: Notifier, event: Any) -> None:
+        events.extend([event] if event.type == "vzdump" else [])
+
+    monkeypatch.setattr(Notifier, "notify", notify)
+    for vmid in (100, 101):
+        await three_nodes.create(vmid)
+    # The script saves the record as a power cut would leave it. VM 101 gets no backup.
+    runs, kept = three_nodes["n1"].paths.state / "backup-runs", three_nodes.root / "kept.json"
+    hook = script(three_nodes.root / "hook", f'#!/bin/sh\ncp {runs}/*.json {kept}\n[ "$3" != 101 ]\n')
+    options = {"vmid": "100,101", "storage": "shared", "script": hook}
+    await three_nodes.wait(await three_nodes.call("POST", "/nodes/n1/vzdump", options))
+    assert len(events) == 1 and not list(runs.iterdir())
+    failed_before = watch.last_backups(three_nodes.store)[101].last_failure
+
+    kept.rename(runs / kept.name)
+    for _ in range(2):
+        await three_nodes["n1"].service(BackupJobs).finisher.finish(None)
+    assert [event.severity for event in events[1:]] == ["error"] and not list(runs.iterdir())
+    assert "pvedaemon; not backed up: VM 101'" in str(events[1])
+    states = watch.last_backups(three_nodes.store)
+    assert not states[100].last_failure and states[101].last_failure > failed_before
 
 
 async def test_a_storage_says_that_maxfiles_has_no_effect(three_nodes: ThreeNodes) -> None:

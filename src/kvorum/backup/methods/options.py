@@ -37,9 +37,7 @@ def _check_prune_rules(text: str) -> str:
 
 Vmids = Annotated[TextList, AfterValidator(_check_vmids), SchemaPattern(list_of(ids.VMID))]
 CONTAINERS = "Has no effect: it applies only to containers."
-CHOOSE_GUESTS = (
-    "choose the guests by their ids, by 'pool' or by 'all' (with 'exclude'), not by several of these"
-)
+CHOOSE_GUESTS = "choose the guests in exactly one way: by their ids, by 'pool' or by 'all' (with 'exclude')"
 """The error for a backup that does not select its guests in exactly one way."""
 MAXFILES = "'maxfiles' has no effect and removes no backup; use 'prune-backups keep-last={}' instead"
 

@@ -8,6 +8,7 @@ import logging
 import time
 from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass
+from pathlib import Path
 
 from kvorum.backup.errors import BackupError
 from kvorum.backup.vzdump.guest import GuestBackups
@@ -16,6 +17,7 @@ from kvorum.backup.vzdump.notice import Recipients, Result
 from kvorum.backup.vzdump.options import BackupOptions
 from kvorum.backup.vzdump.report import InfoLog, clock_time
 from kvorum.backup.vzdump.reporter import BackupReporter
+from kvorum.backup.vzdump.runs import Run, Runs
 from kvorum.backup.vzdump.targets import Target
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError
@@ -44,11 +46,15 @@ class BackupJob:
 class BackupJobs:
     """Runs the backup jobs of this node."""
 
-    def __init__(self, manager: GuestManager, backups: GuestBackups, reporter: BackupReporter) -> None:
+    def __init__(
+        self, manager: GuestManager, backups: GuestBackups, reporter: BackupReporter, directory: Path
+    ) -> None:
         self._manager = manager
         self._backups = backups
         self._reporter = reporter
         self._lock = asyncio.Lock()
+        self._runs = Runs(reporter, directory)
+        self.finisher = self._runs.finisher
 
     async def run(self, job: BackupJob, task_log: TaskLog, who: str) -> None:
         """Back up the guests, and notify the recipients.
@@ -56,6 +62,11 @@ class BackupJobs:
         Raises ``BackupError`` ("job errors") if any backup failed.
         """
         command = " ".join(["vzdump", *map(str, job.vmids), job.arguments]).rstrip()
+        run = Run(vmids=tuple(job.vmids), command=command, recipients=job.recipients, started=time.time())
+        async with self._runs.noted(run):
+            await self._run_and_report(job, command, task_log, who)
+
+    async def _run_and_report(self, job: BackupJob, command: str, task_log: TaskLog, who: str) -> None:
         results: list[Result] = []
         try:
             await self._back_up_all(job, command, task_log, who, results)

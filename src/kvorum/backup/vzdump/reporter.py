@@ -69,6 +69,19 @@ class BackupReporter:
         recipients = Recipients.of({**defaults, **job.options, "job-id": job.id})
         await self.notify_ended(recipients, [], f"vzdump --job-id {job.id}", reason)
 
+    async def report_interrupted(
+        self, recipients: Recipients, vmids: Sequence[int], command: str, started: float
+    ) -> None:
+        """Report a job that a power cut or a crash has ended. ``started`` is its start, in Unix seconds."""
+        file = self._store.read(FILE)
+        states = decode(file.data) if file is not None else {}
+        missed = [vmid for vmid in vmids if states.get(vmid, BackupState()).last_success < started]
+        reason = "interrupted by a restart of the node or of pvedaemon"
+        if missed:
+            reason += f"; not backed up: VM {', '.join(map(str, missed))}"
+        await self.record_failure(missed)
+        await self.notify_ended(recipients, [], command, reason)
+
     async def notify_ended(
         self, recipients: Recipients, results: Sequence[Result], command: str, reason: str
     ) -> None:
