@@ -92,7 +92,8 @@ async def add(request: web.Request) -> web.Response:
         return refuse(500, ha.refuse)
     ha.resources[str(form["sid"])] = {"state": "started", **_typed(form)}
     warning = "No HA daemon runs in the cluster, so HA does nothing yet."
-    return data(None if ha.agents else {"warnings": [warning]})
+    causes = {warning: {"code": "ha-off", "values": {}}}
+    return data(None if ha.agents else {"warnings": [warning], "warning_causes": causes})
 
 
 async def change(request: web.Request) -> web.Response:

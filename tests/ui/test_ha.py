@@ -140,7 +140,7 @@ def test_refusals_and_warnings_are_shown_in_the_dialog(page: Page, server: Any) 
     server.world.ha.agents = set()
     press(dialog, "Add")
     expect(dialog).to_contain_text("HA manages 100 web now.")
-    expect(dialog).to_contain_text("No HA daemon runs in the cluster")
+    expect(dialog).to_contain_text("HA is not enabled on any node.")
 
 
 def test_an_auditor_can_change_nothing(open_page: Any, logged_in: Any, server: Any) -> None:

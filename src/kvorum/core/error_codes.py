@@ -1,4 +1,4 @@
-"""Declares the codes of errors, with which clients recognize an error and write their own sentence for it.
+"""Declares the codes of errors and warnings, with which clients recognize one and write their own sentence.
 
     raise GuestError(f"VM {vmid} not running").because(ErrorCode.GUEST_NOT_RUNNING, vmid=vmid)
 
@@ -8,8 +8,9 @@ and their values, so never rename or remove one. OpenAPI and docs/api/errors.md 
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from enum import Enum, unique
-from typing import TypedDict
+from typing import Self, TypedDict
 
 
 class Cause(TypedDict):
@@ -17,6 +18,23 @@ class Cause(TypedDict):
 
     code: str
     values: dict[str, str | int]
+
+
+class CodedWarning(str):
+    """The text of a warning, with its cause. Code that only prints warnings treats it as any other text."""
+
+    cause: Cause
+
+    def __new__(cls, text: str, cause: Cause) -> Self:
+        """Returns ``text`` with its cause."""
+        warning = super().__new__(cls, text)
+        warning.cause = cause
+        return warning
+
+
+def causes_of(warnings: Iterable[str]) -> dict[str, Cause]:
+    """Maps the text of each warning that has a code to its cause."""
+    return {str(text): text.cause for text in warnings if isinstance(text, CodedWarning)}
 
 
 def read_cause(data: object) -> Cause | None:
@@ -130,6 +148,18 @@ class ErrorCode(Enum):
     LAST_COPY = "The job's replica may be the last copy of the guest.", "vmid", "job"
     BACKUP_FAILED = "The backup of these guests has failed. The task's log has the reasons.", "vmids"
     BACKUP_DAMAGED = ("The backup's archive is damaged.",)
+
+    # Warnings. The value 'reason' has English sentences.
+    HA_NO_OTHER_NODE = "Warning: no other node may run the guest.", "vmid", "node"
+    HA_REPLICA_PENDING = "Warning: HA waits for the guest's first complete replica.", "vmid"
+    HA_NEEDS_THIRD_VOTE = ("Warning: the failure of one node leaves the others without quorum.",)
+    HA_IMMOVABLE = "Warning: the guest can't migrate while it runs.", "vmid", "reason"
+    HA_STAYS_ON_NODE = "Warning: the maintenance leaves the guest on its node.", "vmid", "node", "reason"
+    HA_STAYS_OFF = "Warning: if its node fails, the guest can't start.", "vmid", "node", "reason"
+    HA_NO_ROOM = "Warning: if its node fails, the guest may not fit elsewhere.", "vmid", "node", "reason"
+    HA_STALE_REPLICA = "Warning: no job keeps the guest's replica fresh.", "vmid", "node", "reason"
+    HA_LEAVES_BEHIND = "Warning: a failover loses a part of the configuration.", "vmid", "node", "reason"
+    HA_NO_MAJORITY = "Warning: if the node fails, the others have no majority.", "node", "reason"
 
     def __init__(self, meaning: str, *value_names: str) -> None:
         self.meaning = meaning

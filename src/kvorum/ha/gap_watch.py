@@ -66,7 +66,7 @@ class GapWatch:
             """The reason may describe another guest, with which a rule keeps this one together."""
             others = re.findall(r"\bvm:(\d+)", gap.reason)
             is_hidden = not all(context.allowed(f"/vms/{vmid}", "VM.Audit") for vmid in others)
-            return (replace(gap, reason="The cause is another guest.") if is_hidden else gap).sentence
+            return (replace(gap, reason="The cause is another guest.") if is_hidden else gap).warning
 
         owners_before = owners(self._store.guests())
 

@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from enum import StrEnum
 
+from kvorum.core.error_codes import CodedWarning, ErrorCode
 from kvorum.ha import reports
 from kvorum.ha.admission import Cause, Outlook
 from kvorum.ha.config import RESOURCES
@@ -49,6 +50,20 @@ class Gap:
     """The cause as sentences."""
     is_started: bool = field(default=True, compare=False)
     """Whether HA is to keep the guest running."""
+
+    @property
+    def warning(self) -> CodedWarning:
+        """The sentence with its code, for the answer to the change that has opened the gap."""
+        vmid, node, reason = self.vmid, self.node, self.reason
+        causes = {
+            Kind.STAYS_OFF: ErrorCode.HA_STAYS_OFF.cause(vmid=vmid, node=node, reason=reason),
+            Kind.NO_ROOM: ErrorCode.HA_NO_ROOM.cause(vmid=vmid, node=node, reason=reason),
+            Kind.IMMOVABLE: ErrorCode.HA_IMMOVABLE.cause(vmid=vmid, reason=reason),
+            Kind.NEGLECTED: ErrorCode.HA_STALE_REPLICA.cause(vmid=vmid, node=node, reason=reason),
+            Kind.LEAVES_BEHIND: ErrorCode.HA_LEAVES_BEHIND.cause(vmid=vmid, node=node, reason=reason),
+            Kind.MAJORITY: ErrorCode.HA_NO_MAJORITY.cause(node=node, reason=reason),
+        }
+        return CodedWarning(self.sentence, causes[self.kind])
 
     @property
     def sentence(self) -> str:

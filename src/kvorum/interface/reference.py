@@ -22,6 +22,9 @@ The answer to a failed request has the error's text in `message`. A common error
 If parameters are wrong, `errors` has a text for each of them, and `causes` has the codes of those texts. A
 failed task has `cause` in its status, in the task lists, and in the event `end` of its log.
 
+The answer to a successful change can have `warnings`. `warning_causes` then maps the text of each warning
+that has a code to its cause.
+
 Show `message` if the code is missing or unknown to you. A node with Kvorum 0.2 sends no codes, and later
 versions may add some.
 

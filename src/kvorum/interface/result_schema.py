@@ -78,6 +78,10 @@ Marked = Annotated[_Row, TROUBLE]
 def body_schema(result: Any) -> Schema:
     """Returns the schema of the whole body of a method's answer."""
     properties = {"data": result_schema(result), "warnings": result_schema(list[str])}
+    properties["warning_causes"] = {
+        "type": "object",
+        "additionalProperties": {"$ref": "#/components/schemas/ErrorCause"},
+    }
     if typing.get_origin(result) is typing.Annotated and isinstance(result.__metadata__[0], Beside):
         properties |= {key: result_schema(hint) for key, hint in result.__metadata__[0].keys.items()}
         result = result.__origin__

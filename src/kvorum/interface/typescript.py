@@ -14,6 +14,7 @@ Schema = Mapping[str, Any]
 
 _HEAD = "// `make generate` writes this file from the declarations of the API's methods. Don't edit it.\n"
 _SCALARS = {"string": "string", "integer": "number", "number": "number", "null": "null"}
+_OF_WARNINGS = ("warnings", "warning_causes")
 _EVENT = "Event"
 
 
@@ -27,7 +28,7 @@ def declarations(document: Schema) -> str:
     for path, item in document["paths"].items():
         for verb, operation in sorted(item.items()):
             body = operation["responses"]["200"]["content"]["application/json"]["schema"]
-            own = {name: part for name, part in body["properties"].items() if name != "warnings"}
+            own = {name: part for name, part in body["properties"].items() if name not in _OF_WARNINGS}
             route = re.sub(r"\{\w+\}", "{}", f"{verb.upper()} {path}")
             try:
                 answers.append(f'  "{route}": {_type({**body, "properties": own}, "  ")};\n')

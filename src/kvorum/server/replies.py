@@ -14,7 +14,7 @@ from typing import Any
 from aiohttp import web
 from multidict import CIMultiDict
 
-from kvorum.core.error_codes import ErrorCode
+from kvorum.core.error_codes import ErrorCode, causes_of
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.interface import Download, ViewerFile, success, to_json
 
@@ -75,7 +75,9 @@ def result(value: object, response_format: str, warnings: Sequence[str] = ()) ->
         return web.Response(text=str(value), headers=headers)
     body = success(value)
     if warnings:
-        body["warnings"] = list(warnings)
+        body["warnings"] = [str(text) for text in warnings]
+    if causes := causes_of(warnings):
+        body["warning_causes"] = causes
     if response_format == "extjs":
         return reply({"success": 1, **body})
     return reply(body)

@@ -91,6 +91,7 @@ async def test_the_dialog_gets_typed_obstacles_from_the_offer_that_a_node_publis
             await asyncio.sleep(0.01)
     (obstacle,) = (await answer())["not_allowed_nodes"]["n2"]["obstacles"]
     assert obstacle["code"] == "cd" and obstacle["remedy"].startswith("eject it (qm set 100 --ide2")
+    assert obstacle["key"] == "ide2" and obstacle["value"] in obstacle["message"]
 
 
 async def test_a_guest_that_boots_beside_an_old_node_migrates_to_it(world: World) -> None:

@@ -189,6 +189,8 @@ async def test_a_guest_with_local_disks_is_managed_once_it_is_replicated(api: Ap
     assert any(
         "until a replica is complete. See 'pvesr status' on n1" in warning for warning in answer["warnings"]
     )
+    assert {"code": "ha-replica-pending", "values": {"vmid": 105}} in answer["warning_causes"].values()
+    assert set(answer["warning_causes"]) <= set(answer["warnings"])
     await daemons(api.store)
     rows = {row["id"]: row for row in await api("GET", "status/current")}
     assert rows["service:vm:105"]["kvorum-lacks"] == "alone"

@@ -64,6 +64,7 @@ async def test_a_stop_a_crash_and_a_change_of_disks_each_start_a_run(three_nodes
     await cluster.run("POST", f"{vm}/status/stop")
     await until(lambda: state(cluster).has_everything)
     assert (await status(cluster))["replica_behind"] == 0
+    assert (await status(cluster))["replica_time"] == int(state(cluster).at)
     assert point_ids(cluster)[:-1] == [scheduled], "the stop displaces no point that the user may want back"
 
     await cluster.run("POST", f"{vm}/status/start")

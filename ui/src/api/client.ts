@@ -3,7 +3,7 @@
 import { loadSentences } from "../errors/sentences";
 import { currentLanguage, words } from "../i18n/current";
 import type { Answer, AnswerBody, Known, Verb } from "./answers";
-import { noteAnswer } from "./warnings";
+import { noteAnswer, type Warned } from "./warnings";
 
 /** The stable code of an error, with its names and numbers. docs/api/errors.md lists the codes. */
 export interface Cause {
@@ -54,6 +54,27 @@ export class ApiError extends Error implements Explained {
 /** Returns a message, followed by one line for each invalid parameter. */
 export const withFields = (message: string, fields: Readonly<Record<string, string>>): string =>
   [message, ...Object.entries(fields).map(([name, text]) => `${name}: ${text.trim()}`)].join("\n");
+
+/**
+ * Returns one error for several objects that have failed, with a line for each. If all have the same cause,
+ * the error gets that cause's button.
+ */
+export function joinErrors(failed: readonly (readonly [name: string, error: Explained])[]): ApiError {
+  const lines = (part: "message" | "details") =>
+    failed
+      .flatMap(([name, error]) => (error[part] === undefined ? [] : `${name}: ${error[part]}`))
+      .join("\n");
+  const shared = <Part extends "coded" | "node">(part: Part) =>
+    new Set(failed.map(([, error]) => JSON.stringify(error[part]))).size === 1
+      ? failed[0]?.[1][part]
+      : undefined;
+  return new ApiError(500, {
+    message: lines("message"),
+    details: lines("details") || undefined,
+    coded: shared("coded"),
+    node: shared("node"),
+  });
+}
 
 /** Returns whether a save was refused because somebody else had changed the same file. */
 export const isEdited = (error: unknown): boolean =>
@@ -149,21 +170,22 @@ export function csrfHeaders(): Readonly<Record<string, string>> {
 
 /**
  * Parses the answer to a request that was sent without `call`.
- * Returns its data, or the error message as `failure`.
+ * Returns its data, or its error as `failure`.
  */
 export async function parseAnswer(
   status: number,
   reason: string,
   text: string,
-): Promise<{ data?: unknown; failure?: string }> {
+  path: string,
+): Promise<{ data?: unknown; failure?: ApiError }> {
   let body: Body = {};
   try {
     body = (JSON.parse(text) as Body | null) ?? {};
   } catch {
     // The body is not JSON. It may be a proxy's error page, which has no message for the user.
   }
-  if (status < 200 || status >= 300) return { failure: (await errorOf(status, reason, body, "")).message };
-  noteAnswer(body);
+  if (status < 200 || status >= 300) return { failure: await errorOf(status, reason, body, path) };
+  await noteAnswer(body);
   return { data: body.data };
 }
 
@@ -171,7 +193,7 @@ async function exchange(verb: Verb, path: string, parameters: Parameters): Promi
   const response = await send(verb, path, encode(parameters));
   const body = await readBody(response);
   if (!response.ok) return throwApiError(response, path, body);
-  if (verb !== "GET") noteAnswer(body);
+  if (verb !== "GET") await noteAnswer(body);
   return body;
 }
 
@@ -212,20 +234,22 @@ function encode(parameters: Parameters): URLSearchParams {
 }
 
 /** The fields that any answer may have. Some lists come with additional fields next to `data`. */
-export interface Body {
+export interface Body extends Warned {
   data?: unknown;
   message?: string;
   errors?: Record<string, string>;
   cause?: Cause;
   causes?: Record<string, Cause>;
-  warnings?: readonly string[];
 }
 
 async function readBody(response: Response): Promise<Body> {
   try {
     const body: unknown = await response.json();
     return typeof body === "object" && body !== null ? body : {};
-  } catch {
+  } catch (error) {
+    // A success whose body breaks off, or misses the deadline, has no data that a caller could use.
+    if (response.ok && !(error instanceof SyntaxError))
+      throw new ApiError(0, { message: words().errors.silent });
     return {};
   }
 }

@@ -360,7 +360,14 @@ export interface Answers {
       "kvorum-trouble"?: string;
     }>;
   };
-  "POST /cluster/ha/resources": { data: { warnings: Array<string> } | null };
+  "POST /cluster/ha/resources": {
+    data: {
+      warnings: Array<string>;
+      warning_causes: {
+        [key: string]: { code: string; values: { [key: string]: string | number } };
+      };
+    } | null;
+  };
   "DELETE /cluster/ha/resources/{}": { data: null };
   "GET /cluster/ha/resources/{}": {
     data: {
@@ -1307,16 +1314,34 @@ export interface Answers {
       "mapped-resource-info": { [key: string]: string };
       "has-dbus-vmstate": 0 | 1;
       warnings?: {
-        [key: string]: Array<{ code: string; message: string; remedy: string }>;
+        [key: string]: Array<{
+          code: string;
+          message: string;
+          remedy: string;
+          key?: string;
+          value?: string;
+        }>;
       };
       unknown?: {
-        [key: string]: Array<{ code: string; message: string; remedy: string }>;
+        [key: string]: Array<{
+          code: string;
+          message: string;
+          remedy: string;
+          key?: string;
+          value?: string;
+        }>;
       };
       allowed_nodes: Array<string>;
       not_allowed_nodes: {
         [key: string]: {
           unavailable_storages: Array<string>;
-          obstacles?: Array<{ code: string; message: string; remedy: string }>;
+          obstacles?: Array<{
+            code: string;
+            message: string;
+            remedy: string;
+            key?: string;
+            value?: string;
+          }>;
           cpu_obstacles?: Array<string>;
         };
       };
@@ -1465,6 +1490,7 @@ export interface Answers {
       replica_unusable?: string;
       replica_neglect?: string;
       replica_behind?: number;
+      replica_time?: number;
       boot_tested?: number;
       boot_ok?: 0 | 1;
       boot_text?: string;
@@ -1501,6 +1527,7 @@ export interface Answers {
       replica_unusable?: string;
       replica_neglect?: string;
       replica_behind?: number;
+      replica_time?: number;
       boot_tested?: number;
       boot_ok?: 0 | 1;
       boot_text?: string;

@@ -2,9 +2,10 @@
 
 import { useQuery } from "@tanstack/react-query";
 import type { Having, Item, Row } from "./answers";
-import { call, type Parameters } from "./client";
+import { call, joinErrors, type Parameters } from "./client";
 import { callAndRefresh, liveData, POLL_MS, useLive, type Live } from "./live";
 import { nodePath } from "./paths";
+import { readWarnings, type Warning } from "./warnings";
 
 /**
  * A row of GET /cluster/ha/status/current.
@@ -104,9 +105,9 @@ export async function enableHaOn(nodes: readonly string[]): Promise<void> {
   );
   refreshAfterReport();
   const errors = answers.flatMap((answer, index) =>
-    answer.status === "rejected" ? [`${nodes[index] ?? ""}: ${(answer.reason as Error).message}`] : [],
+    answer.status === "rejected" ? [[nodes[index] ?? "", answer.reason as Error] as const] : [],
   );
-  if (errors.length > 0) throw new Error(errors.join("\n"));
+  if (errors.length > 0) throw joinErrors(errors);
 }
 
 function refreshAfterReport(): void {
@@ -128,12 +129,12 @@ export async function setMaintenance(node: string, enable: boolean): Promise<voi
 }
 
 /** Adds a guest to HA. Returns the server's warnings about what limits HA for this guest. */
-export async function addResource(sid: string, settings: Parameters): Promise<readonly string[]> {
+export async function addResource(sid: string, settings: Parameters): Promise<Warning[]> {
   const answer = await callAndRefresh("POST", "/cluster/ha/resources", {
     sid,
     ...settings,
   });
-  return answer?.warnings ?? [];
+  return readWarnings(answer ?? {});
 }
 
 export const changeResource = (sid: string, settings: Parameters) =>

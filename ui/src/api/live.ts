@@ -4,7 +4,7 @@
  * again. Without an event stream, the page polls every few seconds.
  */
 
-import { keepPreviousData, QueryClient, useQuery, type UseQueryResult } from "@tanstack/react-query";
+import { QueryClient, useQuery, type UseQueryResult } from "@tanstack/react-query";
 import type { Answer, Known } from "./answers";
 import { applyMembership, applyResources, applyTasks, staleKeys, readChange, type Change } from "./changes";
 import { ApiError, call, type Parameters, type Verb } from "./client";
@@ -35,7 +35,16 @@ export type Live<T> = UseQueryResult<T>;
 
 /** The page's cache of answers. */
 export const liveData = new QueryClient({
-  defaultOptions: { queries: { retry: false, staleTime: 1000, refetchOnWindowFocus: false } },
+  defaultOptions: {
+    queries: {
+      retry: false,
+      staleTime: 1000,
+      refetchOnWindowFocus: false,
+      // By default, requests pause while the browser thinks that it is offline. The node may still answer.
+      networkMode: "always",
+      refetchOnReconnect: true,
+    },
+  },
 });
 
 /** Keeps all data up to date until the returned function is called. */
@@ -273,7 +282,7 @@ export function useGuest<T>(
     queryFn: () => request(guestPath(node, vmid)),
     refetchInterval: interval,
     enabled,
-    placeholderData: keepPreviousData,
+    placeholderData: (previous, query) => (query?.queryKey[1] === vmid ? previous : undefined),
     retryDelay: GUEST_RETRY_MS,
     retry: (tries) => {
       void liveData.invalidateQueries({ queryKey: ["resources"] });

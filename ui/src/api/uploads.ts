@@ -2,7 +2,7 @@
 
 import { useSyncExternalStore } from "react";
 import { words } from "../i18n/current";
-import { csrfHeaders, parseAnswer } from "./client";
+import { csrfHeaders, parseAnswer, type Explained } from "./client";
 import { refreshAll } from "./live";
 import { nodePath } from "./paths";
 
@@ -14,7 +14,7 @@ export interface Upload {
   /** The progress from 0 to 1. */
   share: number;
   /** Why the upload failed. */
-  failure?: string;
+  failure?: Explained;
 }
 
 export interface FileForm {
@@ -56,13 +56,14 @@ export function beginUpload(
   // The file comes last, because the server needs the other fields first.
   form.append("filename", source.file, source.name);
   const request = new XMLHttpRequest(); // fetch can't report an upload's progress.
-  request.open("POST", `/api2/json${nodePath(node)}/storage/${encodeURIComponent(storage)}/upload`);
+  const path = `${nodePath(node)}/storage/${encodeURIComponent(storage)}/upload`;
+  request.open("POST", `/api2/json${path}`);
   for (const [name, value] of Object.entries(csrfHeaders())) request.setRequestHeader(name, value);
   request.upload.onprogress = ({ loaded, total }) =>
     updateUpload(id, { share: total > 0 ? loaded / total : 0 });
-  request.onerror = () => fail(words().errors.silent);
+  request.onerror = () => fail({ message: words().errors.silent });
   request.onload = async () => {
-    const answer = await parseAnswer(request.status, request.statusText, request.responseText);
+    const answer = await parseAnswer(request.status, request.statusText, request.responseText, path);
     if (answer.failure !== undefined) {
       fail(answer.failure);
       return;
@@ -71,7 +72,7 @@ export function beginUpload(
     onTask(String(answer.data));
     void refreshAll();
   };
-  const fail = (failure: string) => {
+  const fail = (failure: Explained) => {
     requests.delete(id);
     updateUpload(id, { failure });
     updateUnloadGuard();

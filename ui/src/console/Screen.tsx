@@ -2,6 +2,7 @@
 
 import { useRef, type ReactNode, type RefObject } from "react";
 import { Button } from "@patternfly/react-core";
+import { ErrorHelp } from "../errors/Failure";
 import { useText } from "../i18n/text";
 import type { State } from "./useConsole";
 import "./console.css";
@@ -31,15 +32,18 @@ export function Screen({ screen, state, onReconnect, label, kind, children }: Pr
         </span>
         <span className="kv-grow" />
         {children}
-        <Button size="sm" variant="secondary" onClick={toggleFullscreen}>
-          {t.console.fullScreen}
-        </Button>
+        {document.fullscreenEnabled && (
+          <Button size="sm" variant="secondary" onClick={toggleFullscreen}>
+            {t.console.fullScreen}
+          </Button>
+        )}
       </header>
       <div className="kv-screen-box">
         <div className="kv-screen-content" data-kind={kind} ref={screen} />
         {state.kind === "ended" && (
           <div className="kv-screen-over" role="alert">
-            <p>{state.reason === "" ? t.console.lost : state.reason}</p>
+            <p>{state.reason.message || t.console.lost}</p>
+            <ErrorHelp error={state.reason} />
             <Button onClick={onReconnect}>{t.console.again}</Button>
           </div>
         )}

@@ -60,6 +60,8 @@ export function TerminalConsole({
       observer.observe(screen);
       terminal.onResize(sendSize);
       terminal.onData((keys) => send(keysFrame(keys)));
+      // xterm reports clicks in the oldest mouse protocol as raw bytes, which are not UTF-8.
+      terminal.onBinary((raw) => send(keysFrame(Uint8Array.from(raw, (byte) => byte.charCodeAt(0)))));
       socket.addEventListener("close", ({ reason }) => {
         clearInterval(keepaliveTimer);
         onEnded(reason);

@@ -30,8 +30,8 @@ export function openSocket(path: string, offer: ConsoleOffer): WebSocket {
  * Returns the message that sends typed text to a terminal, `0:LENGTH:TEXT`.
  * The length is in bytes, not characters.
  */
-export function keysFrame(keys: string): Uint8Array<ArrayBuffer> {
-  const bytes = new TextEncoder().encode(keys);
+export function keysFrame(keys: string | Uint8Array): Uint8Array<ArrayBuffer> {
+  const bytes = typeof keys === "string" ? new TextEncoder().encode(keys) : keys;
   const head = new TextEncoder().encode(`0:${bytes.length}:`);
   const frame = new Uint8Array(head.length + bytes.length);
   frame.set(head);

@@ -1,8 +1,9 @@
 /** Manages a console's connection: opens it, remembers why it ended, and reconnects on request. */
 
 import { useCallback, useEffect, useRef, useState } from "react";
+import type { Explained } from "../api/client";
 
-export type State = { kind: "opening" } | { kind: "open" } | { kind: "ended"; reason: string };
+export type State = { kind: "opening" } | { kind: "open" } | { kind: "ended"; reason: Explained };
 
 export interface Session {
   close: () => void;
@@ -36,14 +37,14 @@ export function useConsole<S extends Session>(open: Open<S>) {
     };
     void open(
       element,
-      (reason) => setState({ kind: "ended", reason }),
+      (message) => setState({ kind: "ended", reason: { message } }),
       () => setState({ kind: "open" }),
     ).then(
       (newSession) => {
         if (cancelled) newSession.close();
         else session.current = newSession;
       },
-      (error: unknown) => setState({ kind: "ended", reason: (error as Error).message }),
+      (error: unknown) => setState({ kind: "ended", reason: error as Error }),
     );
     return () => {
       cancelled = true;

@@ -39,9 +39,7 @@ export function Warnings() {
         actionClose={<AlertActionCloseButton aria-label={t.close} onClose={dismissWarnings} />}
       >
         {warnings.map((warning) => (
-          <p key={warning} lang="en">
-            {warning}
-          </p>
+          <p key={warning}>{warning}</p>
         ))}
       </Alert>
     </section>

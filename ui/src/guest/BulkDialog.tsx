@@ -4,6 +4,7 @@ import { useState, type ReactNode } from "react";
 import { Checkbox } from "@patternfly/react-core";
 import { actOnMany } from "../api/actions";
 import { runJob } from "../api/backupJobs";
+import { joinErrors } from "../api/client";
 import { changeTags } from "../api/guest";
 import { refreshAll } from "../api/live";
 import { changePool, usePools } from "../api/pools";
@@ -80,11 +81,11 @@ async function sendEach<T>(
   nameOf: (item: T) => string,
   send: (item: T) => Promise<unknown>,
 ): Promise<undefined> {
-  const errors: string[] = [];
+  const errors: [string, Error][] = [];
   for (const item of items)
-    await send(item).catch((error: unknown) => errors.push(`${nameOf(item)}: ${(error as Error).message}`));
+    await send(item).catch((error: unknown) => errors.push([nameOf(item), error as Error]));
   void refreshAll();
-  if (errors.length > 0) throw new Error(errors.join("\n"));
+  if (errors.length > 0) throw joinErrors(errors);
 }
 
 function Start(props: FormProps) {

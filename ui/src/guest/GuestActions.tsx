@@ -91,7 +91,7 @@ function FailureAlert({ failure, onClose }: { failure: Failure; onClose: () => v
       variant="danger"
       role="alert"
       title={unanswered ? t.errors.unanswered(subject) : t.guest.failed(subject)}
-      actionClose={<AlertActionCloseButton onClose={onClose} />}
+      actionClose={<AlertActionCloseButton aria-label={t.close} onClose={onClose} />}
     >
       {unanswered ? t.errors.unansweredText : error.message}
       <ErrorHelp error={error} />

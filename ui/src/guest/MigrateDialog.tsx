@@ -8,7 +8,8 @@ import { useHaRules } from "../api/ha";
 import { useGuestConfig, useMigrationCheck } from "../api/live";
 import { useGuestJobs } from "../api/replication";
 import type { Finding } from "../api/types";
-import { useLanguage, useText } from "../i18n/text";
+import { findingText } from "../i18n/findings";
+import { useLanguage } from "../i18n/text";
 import { bytes } from "../i18n/units";
 import { Dialog } from "../shell/Dialog";
 import { useAttempt } from "../shell/form";
@@ -18,7 +19,7 @@ import { CURRENT } from "../snapshots/model";
 import { useTaskFocus } from "../tasks/focus";
 import { labelOf, type Cluster, type Guest } from "../tree/model";
 import { LocalCds } from "./LocalCds";
-import { findingText, hasOnlyLocalDisks, localCds, localDisks, targetsFor, type Target } from "./migration";
+import { hasOnlyLocalDisks, localCds, localDisks, targetsFor, type Target } from "./migration";
 
 interface Props {
   guest: Guest;
@@ -113,7 +114,7 @@ export function MigrateDialog({ guest, cluster, to, onClose }: Props) {
                 {describe(candidate)}
                 {obstaclesAt(candidate.name).map((finding) => (
                   <span className="kv-line" key={finding.message}>
-                    {findingText(finding, t)}
+                    {findingText(finding, "found", candidate.name, language)}
                   </span>
                 ))}
               </>
@@ -128,12 +129,14 @@ export function MigrateDialog({ guest, cluster, to, onClose }: Props) {
       {target && (
         <>
           <Findings
-            variant="warning"
+            kind="found"
+            node={target.name}
             title={t.migrate.warnings(target.name)}
             findings={check?.warnings?.[target.name]}
           />
           <Findings
-            variant="info"
+            kind="unknown"
+            node={target.name}
             title={t.migrate.unchecked(target.name)}
             findings={check?.unknown?.[target.name]}
           />
@@ -176,17 +179,18 @@ export function MigrateDialog({ guest, cluster, to, onClose }: Props) {
 }
 
 interface FindingsProps {
-  variant: "warning" | "info";
+  kind: "found" | "unknown";
+  node: string;
   title: string;
   findings: readonly Finding[] | undefined;
 }
 
-function Findings({ variant, title, findings = [] }: FindingsProps) {
-  const t = useText();
+function Findings({ kind, node, title, findings = [] }: FindingsProps) {
+  const { language } = useLanguage();
   return findings.length === 0 ? null : (
-    <Alert isInline variant={variant} title={title}>
+    <Alert isInline variant={kind === "found" ? "warning" : "info"} title={title}>
       {findings.map((finding) => (
-        <p key={finding.message}>{findingText(finding, t)}</p>
+        <p key={finding.message}>{findingText(finding, kind, node, language)}</p>
       ))}
     </Alert>
   );

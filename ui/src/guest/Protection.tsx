@@ -7,6 +7,7 @@ import { stateLabel } from "../ha/model";
 import { useLanguage } from "../i18n/text";
 import { dateAndTime } from "../i18n/units";
 import { Act, Facts, Panel } from "../shell/parts";
+import { newestPoint } from "../replication/model";
 import { hrefOf } from "../shell/route";
 import { isHibernated, type Cluster, type Guest } from "../tree/model";
 import { privilegeFor } from "./choices";
@@ -34,10 +35,16 @@ export function Protection({ guest, cluster }: { guest: Guest; cluster: Cluster 
     const last = backup.last ? dateAndTime(backup.last, language) : t.guest.noBackup;
     return backup.overdue ? link("backup", t.guest.backupOverdue(last), "kv-late") : link("backup", last);
   };
-  const replicaFact = ({ target, error, last_sync }: ReplicationRow) => {
+  const replicaFact = (row: ReplicationRow) => {
+    const { target, error, disable } = row;
+    const newest = newestPoint(row);
     if (error) return link("replication", t.guest.replicaFailed(target), "kv-bad");
-    if (!last_sync) return link("replication", t.guest.replicaPending(target), "kv-late");
-    return link("replication", t.guest.replicaOn(target, dateAndTime(last_sync, language)));
+    if (newest === undefined) return link("replication", t.guest.replicaPending(target), "kv-late");
+    return link(
+      "replication",
+      t.guest.replicaOn(target, dateAndTime(newest, language)),
+      disable ? "kv-late" : undefined,
+    );
   };
   if (backup === undefined && !canMove) return null;
   const { hastate } = resource;

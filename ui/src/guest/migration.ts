@@ -1,7 +1,7 @@
 /** The possible targets of a migration, and the obstacles. */
 
 import type { HaRule } from "../api/ha";
-import type { Finding, GuestConfig, MigrationCheck } from "../api/types";
+import type { GuestConfig, MigrationCheck } from "../api/types";
 import { byPriority, splitList } from "../ha/model";
 import type { Dictionary } from "../i18n/en";
 import type { Guest, Node } from "../tree/model";
@@ -127,11 +127,4 @@ function forbiddingRule(guest: Guest, node: string, rules: readonly HaRule[]): s
       splitList(rule.resources).includes(`vm:${guest.vmid}`) &&
       byPriority(rule.nodes).flat().includes(node) === (rule.affinity === "negative"),
   )?.rule;
-}
-
-/** Returns a finding's topic in the user's language, followed by the server's message and remedy. */
-export function findingText({ code, message, remedy }: Finding, t: Dictionary): string {
-  const topics: Readonly<Record<string, string>> = t.migrate.topics;
-  const text = `${message}; ${remedy}.`;
-  return Object.hasOwn(topics, code) ? `${topics[code] ?? ""} – ${text}` : text;
 }

@@ -145,7 +145,8 @@ export function ResourceDialog({ cluster, onRemove, onClose, ...props }: Resourc
         }
         onClose();
       } else {
-        const messages = [...(await addResource(sid, parameters)), ...(await addGroup())];
+        const added = await addResource(sid, parameters);
+        const messages = [...added.map(({ text }) => text), ...(await addGroup())];
         if (messages.length === 0) onClose();
         setWarnings(messages);
       }

@@ -6,6 +6,7 @@ import type { VolumeRow } from "../api/guest";
 import { useTasks } from "../api/live";
 import { useRights } from "../api/rights";
 import { beginUpload, useUploads } from "../api/uploads";
+import { useSentence } from "../errors/sentences";
 import { useLanguage } from "../i18n/text";
 import { percent } from "../i18n/units";
 import { nameProblem, storedName } from "../storage/model";
@@ -30,6 +31,7 @@ export function IsoUpload({ node, storages, images, onStored }: Props) {
   const storage = storages.find((candidate) => may(`/storage/${candidate}`, "Datastore.AllocateTemplate"));
   const upload = useUploads().findLast((other) => other.storage === storage && other.name === name);
   const task = useTasks().data?.find((listed) => listed.upid === upid);
+  const taskSentence = useSentence(task?.cause);
   const volume = `${storage ?? ""}:iso/${storedName(name ?? "")}`;
   const isStored = images.some(({ volid }) => volid === volume);
   const announced = useRef<string>(undefined);
@@ -49,7 +51,9 @@ export function IsoUpload({ node, storages, images, onStored }: Props) {
     beginUpload(node, storage, { content: "iso", name: file.name, file, more: {} }, setUpid);
   };
   const failure =
-    refusal ?? upload?.failure ?? (task && taskState(task) === "failed" ? task.status : undefined);
+    refusal ??
+    upload?.failure?.message ??
+    (task && taskState(task) === "failed" ? (taskSentence ?? task.status) : undefined);
   if (name !== undefined && !isStored && failure === undefined) {
     return (
       <p className="kv-sending" role="status">

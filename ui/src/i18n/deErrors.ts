@@ -145,6 +145,24 @@ export const deErrors: ErrorText = {
       "Das Replikat von Job {job} ist vielleicht die letzte Kopie von VM {vmid} und wurde daher nicht entfernt. Stellen Sie zuerst die VM wieder her.",
     "backup-failed":
       "Die Sicherung von VM {vmids} ist fehlgeschlagen. Der Grund steht im Protokoll des Tasks.",
+    "ha-no-other-node":
+      "VM {vmid} darf auf keinem anderen Knoten laufen. HA startet sie deshalb nur auf {node} neu.",
+    "ha-replica-pending":
+      "HA kann VM {vmid} erst auf einem anderen Knoten starten, wenn ein Replikat vollständig ist.",
+    "ha-needs-third-vote":
+      "Fällt einer der beiden Knoten aus, hat der andere kein Quorum, und HA startet keine VMs. Fügen Sie einen dritten Knoten oder ein QDevice hinzu.",
+    "ha-immovable":
+      "VM {vmid} lässt sich im Betrieb nicht migrieren und bleibt bei einer Wartung auf ihrem Knoten. Grund: {reason}",
+    "ha-stays-on-node": "VM {vmid} bleibt auf {node}. Grund: {reason}",
+    "ha-stays-off": "Fällt {node} aus, kann VM {vmid} auf keinem anderen Knoten starten. Grund: {reason}",
+    "ha-no-room":
+      "Fällt {node} aus, findet VM {vmid} womöglich auf keinem anderen Knoten Platz. Grund: {reason}",
+    "ha-stale-replica":
+      "Fällt {node} aus, startet VM {vmid} von einem Replikat, das kein Job mehr aktuell hält. Grund: {reason}",
+    "ha-leaves-behind":
+      "Fällt {node} aus, startet VM {vmid} ohne einen Teil ihrer Konfiguration. Grund: {reason}",
+    "ha-no-majority":
+      "Fällt {node} aus, startet HA keine VMs, weil die übrigen Knoten keine Mehrheit haben. Grund: {reason}",
     "backup-damaged": "Die Sicherung ist beschädigt oder unvollständig. Wählen Sie eine andere.",
   },
 };

@@ -123,5 +123,17 @@ export const enErrors = {
       "The replica of job {job} may be the last copy of VM {vmid}, so it was not removed. Recover the VM first.",
     "backup-failed": "The backup of VM {vmids} has failed. The task's log has the reason.",
     "backup-damaged": "The backup is damaged or incomplete. Choose another backup.",
+    "ha-no-other-node": "No other node may run VM {vmid}, so HA only restarts it on {node}.",
+    "ha-replica-pending": "HA can't start VM {vmid} on another node until a replica is complete.",
+    "ha-needs-third-vote":
+      "HA does not survive a failure of either node, because the other node then has no quorum. Add a third node or a QDevice.",
+    "ha-immovable": "VM {vmid} can't migrate while it runs, so a maintenance leaves it on its node. {reason}",
+    "ha-stays-on-node": "VM {vmid} stays on {node}. {reason}",
+    "ha-stays-off": "If {node} fails, VM {vmid} can't start on another node. {reason}",
+    "ha-no-room": "If {node} fails, VM {vmid} may not fit on another node. {reason}",
+    "ha-stale-replica": "If {node} fails, VM {vmid} starts from a replica that no job keeps fresh. {reason}",
+    "ha-leaves-behind": "If {node} fails, VM {vmid} starts without a part of its configuration. {reason}",
+    "ha-no-majority":
+      "If {node} fails, HA can't start VMs, because the other nodes have no majority. {reason}",
   },
 };

@@ -19,8 +19,6 @@ export interface Outcome {
 
 const REPORT_TRIES = 60;
 const REPORT_POLL_MS = 1_000;
-/** HA's warning about the first replica. The dialog shows that replica's progress instead. */
-const FIRST_REPLICA = /until a replica is complete/;
 
 /** Carries out one step. A replication run and a backup are only started. Throws the server's error. */
 export async function carryOut(
@@ -60,7 +58,9 @@ export async function carryOut(
         await changeResource(sid, settings);
         return {};
       }
-      return { warnings: (await addResource(sid, settings)).filter((text) => !FIRST_REPLICA.test(text)) };
+      // The dialog shows the first replica's progress instead of HA's warning about it.
+      const warnings = (await addResource(sid, settings)).filter(({ code }) => code !== "ha-replica-pending");
+      return { warnings: warnings.map(({ text }) => text) };
     }
     case "schedule": {
       const values = { ...NEW_JOB.values, schedule: BACKUP_SCHEDULE, storage: step.storage };

@@ -15,6 +15,7 @@ import { wide } from "../shell/Table";
 import { Trouble } from "../shell/Trouble";
 import { GuestIcon } from "../tree/icons";
 import { isOffline, labelOf, type Cluster, type Guest } from "../tree/model";
+import { newestPoint } from "./model";
 import { JobStateCell, NewestPointCell } from "./ReplicationTab";
 
 export function JobsOverview({ cluster }: { cluster: Cluster }) {
@@ -52,7 +53,7 @@ export function JobsOverview({ cluster }: { cluster: Cluster }) {
             [t.column.guest, ({ guest }) => labelOf(guest)],
             [wide(t.column.node), ({ guest }) => guest.node],
             [t.replication.target, ({ job }) => job.target],
-            [t.replication.newest, ({ job }) => states.get(job.id)?.last_sync],
+            [t.replication.newest, ({ job }) => newestPoint(states.get(job.id))],
             [t.column.state],
           ]}
         >

@@ -24,7 +24,7 @@ import { Act, Panel } from "../shell/parts";
 import { Table, wide } from "../shell/Table";
 import { Trouble } from "../shell/Trouble";
 import type { Cluster, Guest } from "../tree/model";
-import { nextId, stateOf } from "./model";
+import { newestPoint, nextId, stateOf } from "./model";
 import { PointsDialog } from "./PointsDialog";
 
 const DEFAULT_SCHEDULE = "*/15";
@@ -165,13 +165,12 @@ export function JobStateCell({ row, now }: { row: ReplicationRow; now: number })
 export function NewestPointCell({ row, now }: { row: ReplicationRow; now: number }) {
   const t = useText();
   const isLate = ["failed", "unusable", "overdue"].includes(stateOf(row, now));
-  if (!row.last_sync) return <td>{t.replication.never}</td>;
+  const newest = newestPoint(row);
+  if (newest === undefined) return <td>{t.replication.never}</td>;
   const testAge = row.boot_tested !== undefined && t.replication.ago(duration(now - row.boot_tested));
   return (
     <td>
-      <span className={isLate ? "kv-late" : undefined}>
-        {t.replication.ago(duration(now - row.last_sync))}
-      </span>
+      <span className={isLate ? "kv-late" : undefined}>{t.replication.ago(duration(now - newest))}</span>
       {testAge && (
         <div className={row.boot_ok ? "kv-quiet" : "kv-bad"} title={row.boot_text}>
           {row.boot_ok ? t.replication.booted(testAge) : t.replication.notBooted(testAge)}

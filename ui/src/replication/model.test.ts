@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { nextId, stateOf } from "./model";
+import { newestPoint, nextId, stateOf } from "./model";
 
 const row = { id: "100-0", target: "n2", last_sync: 1000, next_sync: 1060 };
 
@@ -22,4 +22,10 @@ test("a job is never OK without a usable replica", () => {
 test("a new job gets the first free number", () => {
   expect(nextId(100, [])).toBe("100-0");
   expect(nextId(100, [row, { ...row, id: "100-2" }])).toBe("100-1");
+});
+
+test("a job that reports no runs has the restore point of its replica", () => {
+  expect(newestPoint({ replica_time: 900 })).toBe(900);
+  expect(newestPoint({ last_sync: 1000, replica_time: 900 })).toBe(1000);
+  expect(newestPoint({ last_sync: 0 })).toBeUndefined();
 });

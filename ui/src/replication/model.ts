@@ -29,3 +29,11 @@ export function nextId(vmid: number, rows: readonly ReplicationRow[]): string {
   while (taken.has(`${vmid}-${number}`)) number += 1;
   return `${vmid}-${number}`;
 }
+
+/**
+ * Returns the time of a job's newest restore point in Unix seconds, if there is one.
+ * A disabled job reports no runs, but its replica stays.
+ */
+export const newestPoint = (
+  row: Pick<ReplicationRow, "last_sync" | "replica_time"> | undefined,
+): number | undefined => [row?.last_sync, row?.replica_time].find(Boolean);

@@ -30,6 +30,8 @@ export function Menu({
       isOpen={open}
       onOpenChange={setOpen}
       onSelect={() => setOpen(false)}
+      // A dialog returns the focus to where it was. The console's inline menu gives it to the screen.
+      shouldFocusToggleOnSelect={!isInline}
       popperProps={{ position: "end", ...(isInline ? { appendTo: "inline" as const } : {}) }}
       toggle={(ref) =>
         look === "dots" ? (

@@ -29,6 +29,7 @@ export function UserMenu({ user }: { user: string }) {
         isOpen={open}
         onOpenChange={setOpen}
         onSelect={() => setOpen(false)}
+        shouldFocusToggleOnSelect
         popperProps={{ position: "right" }}
         toggle={(toggle) => (
           <MenuToggle

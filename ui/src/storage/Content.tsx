@@ -10,7 +10,7 @@ import { endUpload, repeatUpload, useUploads, type Upload } from "../api/uploads
 import { lastTestText } from "../backup/lastTest";
 import { RestoreDialog } from "../backup/RestoreDialog";
 import { Wizard } from "../create/Wizard";
-import { ReadFailure } from "../errors/Failure";
+import { ErrorHelp, ReadFailure } from "../errors/Failure";
 import { isDiskImage } from "../hardware/disk";
 import { useLanguage, useText } from "../i18n/text";
 import { bytes, percent } from "../i18n/units";
@@ -168,7 +168,8 @@ function UploadProgress({ upload }: { upload: Upload }) {
           </>
         }
       >
-        {failure}
+        {failure.message}
+        <ErrorHelp error={failure} />
       </Alert>
     );
   }

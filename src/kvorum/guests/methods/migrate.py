@@ -94,6 +94,10 @@ class FindingRow(TypedDict):
     code: str
     message: str
     remedy: str
+    key: NotRequired[str]
+    """The setting that the fact is about, such as ``net0``."""
+    value: NotRequired[str]
+    """The volume, storage, bridge or snapshot that the fact is about."""
 
 
 class Refusal(TypedDict):
@@ -204,4 +208,7 @@ def _refusal(obstacles: tuple[Finding, ...]) -> Refusal:
 
 
 def _rows(findings: Iterable[Finding]) -> list[FindingRow]:
-    return [{"code": str(f.code), "message": f.message, "remedy": f.remedy} for f in findings]
+    return [
+        {"code": str(f.code), "message": f.message, "remedy": f.remedy, "key": f.key, "value": f.value}
+        for f in findings
+    ]

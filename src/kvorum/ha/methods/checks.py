@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from kvorum.cluster.quorum import Device, Shape, Voter, cautions
-from kvorum.core.error_codes import Cause, ErrorCode
+from kvorum.core.error_codes import Cause, CodedWarning, ErrorCode
 from kvorum.core.errors import KvorumError
 from kvorum.corosync import Configuration
 from kvorum.guests import GuestConfig, config_path
@@ -66,15 +66,18 @@ def assess(store: Store, files: Draft, sid: str, owner: str) -> Assessment:
         )
     warnings = _quorum_warnings(store)
     if not verdicts:
-        warnings.append(f"No other node may run {sid}, so HA only restarts it on {owner}.")
+        text = f"No other node may run {sid}, so HA only restarts it on {owner}."
+        warnings.append(CodedWarning(text, ErrorCode.HA_NO_OTHER_NODE.cause(vmid=vmid, node=owner)))
     if replicas.copies(vmid, file) == {}:
-        warnings.append(
+        text = (
             f"HA can't start {sid} on another node until a replica is complete. "
             f"See 'pvesr status' on {owner}."
         )
+        warnings.append(CodedWarning(text, ErrorCode.HA_REPLICA_PENDING.cause(vmid=vmid)))
     warnings += preconditions.cautions(verdicts)
     if pinned := fits.fit(vmid, file, fits.cluster()).pinned:
-        warnings.append(f"HA can't migrate {sid} while it runs. {pinned}")
+        text = f"HA can't migrate {sid} while it runs. {pinned}"
+        warnings.append(CodedWarning(text, ErrorCode.HA_IMMOVABLE.cause(vmid=vmid, reason=pinned)))
     return Assessment([], warnings + _daemon_warnings(store))
 
 
@@ -107,9 +110,8 @@ def _daemon_warnings(store: Store) -> list[str]:
     messages = [no_watchdog_message(node, report) for node, report in by_node if report.watchdog.problem]
     messages += [late_reset_message(node, late) for node, late in late_resets.read(store, nodes).items()]
     if not daemons_run(store):
-        messages.append(
-            f"No HA daemon runs in the cluster, so HA does nothing yet. Run on every node: {ENABLE}"
-        )
+        text = f"No HA daemon runs in the cluster, so HA does nothing yet. Run on every node: {ENABLE}"
+        messages.append(CodedWarning(text, ErrorCode.HA_OFF.cause()))
     return messages
 
 
@@ -120,7 +122,13 @@ def _quorum_warnings(store: Store) -> list[str]:
     device = configuration.device if configuration is not None else None
     voters = tuple(Voter(member.name, member.votes, member.online) for member in store.membership.members)
     shape = Shape(voters, Device(device.votes, present=True) if device else None, ha=True)
-    messages = [caution.message for caution in cautions(shape) if caution.kind.startswith("ha-")]
+    messages: list[str] = [
+        CodedWarning(caution.message, ErrorCode.HA_NEEDS_THIRD_VOTE.cause())
+        if caution.kind == "ha-two-nodes"
+        else caution.message
+        for caution in cautions(shape)
+        if caution.kind.startswith("ha-")
+    ]
     return messages + (late_qdevice_warnings(configuration, Timing()) if configuration is not None else [])
 
 

@@ -10,10 +10,11 @@ from typing import Literal, NotRequired, TypedDict
 from pydantic import Field
 
 from kvorum.cluster.rename.under_way import running_rename
+from kvorum.core.error_codes import CodedWarning, ErrorCode
 from kvorum.core.errors import Conflict, check_node
 from kvorum.ha.changes import queue_order, read, require_armed
 from kvorum.ha.methods.models import CHANGE, ResourcePath
-from kvorum.ha.model import Disarm, Move, State, Stop
+from kvorum.ha.model import Disarm, Move, State, Stop, vmid_of
 from kvorum.ha.moves import ask_to_move
 from kvorum.ha.orders import ArmOrder, MaintenanceOrder, ResourceOrder
 from kvorum.ha.prospects import Prospects
@@ -166,7 +167,10 @@ async def arm(ctx: Context, p: NoParameters) -> None:
 def _staying(prospects: Prospects, node: str) -> list[str]:
     """Returns a warning for each started guest that a maintenance won't move off the node."""
     return [
-        f"{sid} stays on {node}. {reason}"
+        CodedWarning(
+            f"{sid} stays on {node}. {reason}",
+            ErrorCode.HA_STAYS_ON_NODE.cause(vmid=vmid_of(sid), node=node, reason=reason),
+        )
         for outlook in prospects.outlooks()
         if outlook.node == node
         for sid in sorted({*outlook.shortages, *outlook.immovable})

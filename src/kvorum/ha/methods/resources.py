@@ -10,7 +10,7 @@ from typing import Annotated, Literal, TypedDict
 
 from pydantic import Field
 
-from kvorum.core.error_codes import ErrorCode
+from kvorum.core.error_codes import Cause, ErrorCode, causes_of
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.features import HIGH_AVAILABILITY, REPLICA_AGE
 from kvorum.core.sections import Section
@@ -70,6 +70,8 @@ class Added(TypedDict):
     """The warnings about a resource that was just added to HA."""
 
     warnings: list[str]
+    warning_causes: dict[str, Cause]
+    """Maps the text of each warning that has a code to its cause."""
 
 
 class Create(Comment):
@@ -170,7 +172,9 @@ async def create(ctx: Context, p: Create) -> Added | None:
         return warnings + _age_warnings(ctx, files, p.sid)
 
     messages = await change(store, edit, who=ctx.identity.name)
-    return Added(warnings=messages) if messages else None
+    if not messages:
+        return None
+    return Added(warnings=[str(text) for text in messages], warning_causes=causes_of(messages))
 
 
 @method(

@@ -91,6 +91,7 @@ StatusRow = Annotated[
             "replica_unusable": str | None,
             "replica_neglect": str | None,
             "replica_behind": int | None,
+            "replica_time": int | None,
             "boot_tested": int | None,
             "boot_ok": bool | None,
             "boot_text": str | None,
@@ -287,6 +288,7 @@ def _replica_fields(state: Freshness | None) -> Row:
     now = time.time()
     row: Row = {"replica_state": state.state, "replica_text": state.text(now)}
     row |= {"replica_behind": round(state.behind_s(now))} if state.usable else {}
+    row |= {"replica_time": int(state.at)} if state.at else {}  # a disabled job has no ``last_sync``
     codes = {"replica_unusable": state.unusable, "replica_neglect": state.neglect}
     return row | {name: str(code) for name, code in codes.items() if code}
 

@@ -1,0 +1,82 @@
+/** The sentences for what the check before a migration finds. They load with its dialog. */
+
+import type { Finding } from "../api/types";
+import { fill } from "./fill";
+import type { Language } from "./text";
+
+/** `found` is for obstacles and warnings, `unknown` for what could not be checked. Both are keyed by code. */
+type Sentences = Record<"found" | "unknown", Readonly<Record<string, string>>>;
+
+/** Where a code has several causes, only the server's clauses can tell them apart. */
+const SERVERS = "{message}; {remedy}.";
+
+const en = {
+  found: {
+    bridge: "{node} has no bridge {value}, which {key} uses. Create it there, or choose another bridge.",
+    cd: "{node} lacks the CD {value} in {key}. Eject the CD, or make it available there.",
+    volume: "{node} does not find the disk {value} ({key}). Check that the storage is mounted there.",
+    snippet: "{node} lacks the file {value} ({key}). Copy it there, or keep it on a shared storage.",
+    device: "{key} is a device of the VM's node. Remove the device, or shut the VM down.",
+    snapshot: "A migration can't copy the snapshots of {value}. Delete them first.",
+    "foreign-volume": `Disk of another VM – ${SERVERS}`,
+    storage: `Storage – ${SERVERS}`,
+    accelerator: `KVM – ${SERVERS}`,
+    processor: `Processor – ${SERVERS}`,
+    version: `Version of Kvorum – ${SERVERS}`,
+    qemu: `QEMU – ${SERVERS}`,
+  },
+  unknown: {
+    bridge: "Check that {node} has the bridge {value} ({key}).",
+    cd: "Check that {node} has the CD {value} ({key}), or eject it.",
+    snippet: "Check that {node} has the file {value} ({key}).",
+    device: "Check that {node} has the device of {key}.",
+    path: "Check that {node} has {value} ({key}), or move the data to a storage.",
+    processor: `Processor – ${SERVERS}`,
+    qemu: "The migration itself checks whether QEMU on {node} can take the VM.",
+  },
+};
+
+const de: typeof en = {
+  found: {
+    bridge:
+      "Auf {node} fehlt die Bridge {value} für {key}. Legen Sie sie dort an, oder wählen Sie eine andere.",
+    cd: "Auf {node} fehlt die CD {value} aus {key}. Werfen Sie sie aus, oder stellen Sie sie dort bereit.",
+    volume:
+      "{node} findet die Festplatte {value} ({key}) nicht. Prüfen Sie, ob das Storage dort eingehängt ist.",
+    snippet:
+      "Auf {node} fehlt die Datei {value} ({key}). Kopieren Sie sie dorthin oder auf ein gemeinsames Storage.",
+    device: "{key} ist ein Gerät des jetzigen Knotens. Entfernen Sie es, oder fahren Sie die VM herunter.",
+    snapshot: "Eine Migration kann die Snapshots von {value} nicht kopieren. Löschen Sie sie vorher.",
+    "foreign-volume": `Die Festplatte {value} ({key}) gehört nicht zu dieser VM. Details: ${SERVERS}`,
+    storage: `Das Storage {value} ist auf {node} nicht nutzbar. Details: ${SERVERS}`,
+    accelerator: `{node} kann KVM nicht nutzen. Details: ${SERVERS}`,
+    processor: `Der Prozessor von {node} passt nicht zur VM. Details: ${SERVERS}`,
+    version: `Kvorum auf {node} ist zu alt. Aktualisieren Sie den Knoten. Details: ${SERVERS}`,
+    qemu: `QEMU auf {node} kann diese VM nicht übernehmen. Details: ${SERVERS}`,
+  },
+  unknown: {
+    bridge: "Prüfen Sie, ob es auf {node} die Bridge {value} ({key}) gibt.",
+    cd: "Prüfen Sie, ob {node} die CD {value} ({key}) hat, oder werfen Sie sie aus.",
+    snippet: "Prüfen Sie, ob {node} die Datei {value} ({key}) hat.",
+    device: "Prüfen Sie, ob das Gerät für {key} an {node} angeschlossen ist.",
+    path: "Prüfen Sie, ob es {value} ({key}) auf {node} gibt, oder verschieben Sie die Daten auf ein Storage.",
+    processor:
+      "Ob der Prozessor von {node} zur VM passt, zeigt sich erst bei der Migration oder beim nächsten Start.",
+    qemu: "Ob QEMU auf {node} die VM übernehmen kann, prüft erst die Migration.",
+  },
+};
+
+const SENTENCES: Record<Language, Sentences> = { en, de };
+
+/** Returns the sentences for a finding on `node`. An unknown code or a missing value keeps the server's text. */
+export function findingText(
+  finding: Finding,
+  kind: keyof Sentences,
+  node: string,
+  language: Language,
+): string {
+  const sentences = SENTENCES[language][kind];
+  const sentence = Object.hasOwn(sentences, finding.code) ? sentences[finding.code] : undefined;
+  const values = Object.fromEntries(Object.entries({ ...finding, node }).filter(([, value]) => value !== ""));
+  return fill(sentence ?? SERVERS, values) ?? `${finding.message}; ${finding.remedy}.`;
+}
