@@ -65,7 +65,7 @@ def _application(nodes: ThreeNodes, retouch: Retouch) -> web.Application:
             node, root = nodes.node_for(request.method, path), Identity("root@pam")
             answer = await node.answer(root, request.method, path, parameters, DEADLINE_S, warnings)
             answer = retouch(path, parameters, answer)
-            return replies.reply({"data": answer} | ({"warnings": warnings} if warnings else {}))
+            return replies.reply({"data": answer} | replies.warning_fields(warnings))
         except KvorumError as error:
             return replies.failure(error, "json")
 

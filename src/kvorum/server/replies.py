@@ -75,12 +75,16 @@ def result(value: object, response_format: str, warnings: Sequence[str] = ()) ->
         return web.Response(text=str(value), headers=headers)
     body = success(value)
     if warnings:
-        body["warnings"] = [str(text) for text in warnings]
-    if causes := causes_of(warnings):
-        body["warning_causes"] = causes
+        body |= warning_fields(warnings)
     if response_format == "extjs":
         return reply({"success": 1, **body})
     return reply(body)
+
+
+def warning_fields(warnings: Sequence[str]) -> dict[str, object]:
+    """Returns the fields that an answer has for its warnings. An empty field is left out."""
+    fields = {"warnings": [str(text) for text in warnings], "warning_causes": causes_of(warnings)}
+    return {name: value for name, value in fields.items() if value}
 
 
 def _viewer_file(file: ViewerFile[Any]) -> web.Response:
