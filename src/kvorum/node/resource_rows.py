@@ -40,6 +40,7 @@ Published = Mapping[str, bytes]
 _encoder = msgspec.json.Encoder()
 _storage_records = msgspec.msgpack.Decoder(list[StorageRecord])
 _NAME = re.compile(r"^name:[ \t]*(\S+)", re.MULTILINE)
+_TAGS = re.compile(r"^tags:[ \t]*(\S.*?)\s*$", re.MULTILINE)
 _Notes = Mapping[int, Note]
 
 
@@ -92,11 +93,12 @@ class ResourceRows:
         yield from ((f"qemu/{vmid}", row) for vmid, row in self.guests().items())
         yield from ((f"storage/{node}/{name}", row) for (node, name), row in self.storages().items())
 
-    def _configured_name(self, node: str, vmid: int) -> str | UnsetType:
-        """Returns the name in a guest's file, so that the guests of a dead node keep their names."""
+    def _configured_labels(self, node: str, vmid: int) -> tuple[str | UnsetType, str | UnsetType]:
+        """Returns the name and the tags in a guest's file, so that the guests of a dead node keep them."""
         file = self._store.read(config_path(node, vmid))
         current_section = f"\n{file.data.decode(errors='replace')}".partition("\n[")[0] if file else ""
-        return match[1] if (match := _NAME.search(current_section)) else UNSET
+        name, tags = _NAME.search(current_section), _TAGS.search(current_section)
+        return name[1] if name else UNSET, tags[1] if tags else UNSET
 
     def _make_guests(
         self, inputs: tuple[Published, Published, Mapping[str, str], _Notes]
@@ -121,9 +123,11 @@ class ResourceRows:
                     for node_rows in rows_by_node.values()
                     for other_vmid, (name, _) in node_rows.items()
                 }
-            name: str | UnsetType = names.get(vmid) or self._configured_name(node, vmid)
+            name, tags = self._configured_labels(node, vmid)
             rows[vmid] = _encoder.encode(
-                resources.silent_guest_row(vmid, node, name, notes.get(vmid, NO_NOTE))
+                resources.silent_guest_row(
+                    vmid, node, names.get(vmid) or name, notes.get(vmid, NO_NOTE), tags
+                )
             )
         stray_rows = {
             record.vmid: _encoder.encode(resources.guest_row(record, node, notes.get(record.vmid, NO_NOTE)))

@@ -30,8 +30,8 @@ class GuestRow(msgspec.Struct, frozen=True, kw_only=True, gc=False, rename={"tro
     """A guest's row in ``/cluster/resources``.
 
     Most values come from the record that the guest's node publishes. Without such a record, the row has only
-    ``id``, ``type``, ``vmid``, ``node`` and ``status``, plus ``name``, ``pool`` and ``hastate`` if they are
-    known.
+    ``id``, ``type``, ``vmid``, ``node`` and ``status``, plus ``name``, ``tags``, ``pool`` and ``hastate`` if
+    they are known.
     """
 
     id: str
@@ -167,13 +167,17 @@ def guest_row(record: GuestRecord, node: str, note: Note = NO_NOTE) -> GuestRow:
     )
 
 
-def silent_guest_row(vmid: int, node: str, name: str | UnsetType = UNSET, note: Note = NO_NOTE) -> GuestRow:
+def silent_guest_row(
+    vmid: int, node: str, name: str | UnsetType = UNSET, note: Note = NO_NOTE, tags: str | UnsetType = UNSET
+) -> GuestRow:
     """Returns the row of a guest whose node has published no record for it. The status is ``unknown``.
 
     If the guest has just moved, ``name`` is the name that its old node published. That name is shown until
     the new node publishes a record.
     """
-    return GuestRow(id=f"qemu/{vmid}", vmid=vmid, node=node, name=name, pool=note.pool, hastate=note.hastate)
+    return GuestRow(
+        id=f"qemu/{vmid}", vmid=vmid, node=node, name=name, tags=tags, pool=note.pool, hastate=note.hastate
+    )
 
 
 def storage_rows(snapshot: Snapshot) -> list[StorageRow]:

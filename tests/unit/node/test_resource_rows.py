@@ -56,6 +56,15 @@ async def test_a_guest_of_a_silent_node_keeps_its_name(store: MemoryStore, text:
     assert guest(ResourceRows(store)).get("name") == name
 
 
+@pytest.mark.parametrize(
+    ("text", "tags"),
+    [("tags: a;b\nname: web\n[old]\ntags: c\n", "a;b"), ("tags:\nname: web\n[old]\ntags: c\n", None)],
+)
+async def test_a_guest_of_a_silent_node_keeps_its_tags(store: MemoryStore, text: str, tags: object) -> None:
+    await store.write("nodes/n2/qemu-server/100.conf", text)
+    assert guest(ResourceRows(store)).get("tags") == tags
+
+
 async def test_a_moved_guest_is_shown_on_the_node_of_its_file_and_keeps_its_name(store: MemoryStore) -> None:
     rows = ResourceRows(store)
     await store.write("nodes/n1/qemu-server/100.conf", "")
