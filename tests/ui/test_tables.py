@@ -134,3 +134,11 @@ def test_the_table_of_vms_shows_addresses_and_protection(page: Page, server: Any
     page.get_by_role("searchbox", name="Filter").fill("192.0.2.100")
     expect(page.locator(".kv-guests tbody th a")).to_have_text(["running web"])
     expect(page.locator(".kv-safeguards > span")).to_have_text(["Replication", "HA"])
+
+
+def test_the_names_keep_their_room_in_a_small_window(page: Page, table: Locator, server: Any) -> None:
+    server.world.guests[100]["pool"] = "production"
+    page.set_viewport_size({"width": 1024, "height": 768})
+    expect(table).to_contain_text("production")
+    box = table.get_by_role("rowheader").first.bounding_box()
+    assert box is not None and box["width"] >= 120

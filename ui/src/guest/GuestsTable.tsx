@@ -149,8 +149,10 @@ function Load({ guest }: { guest: Guest }) {
   const running = guest.state === "running";
   return (
     <>
-      <td className="kv-wide">{running && <CpuUsage share={cpu} cpus={maxcpu} />}</td>
-      <td className="kv-wide">{running && <ByteUsage name={t.fact.memory} used={mem} total={maxmem} />}</td>
+      <td className="kv-wide kv-load">{running && <CpuUsage share={cpu} cpus={maxcpu} />}</td>
+      <td className="kv-wide kv-load">
+        {running && <ByteUsage name={t.fact.memory} used={mem} total={maxmem} />}
+      </td>
       <td className="kv-wide">{running && uptime !== undefined && duration(uptime)}</td>
     </>
   );
