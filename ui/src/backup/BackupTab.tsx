@@ -24,7 +24,7 @@ import { Act, Panel } from "../shell/parts";
 import { SortedTable } from "../shell/SortedTable";
 import { wide } from "../shell/Table";
 import { useTaskFocus } from "../tasks/focus";
-import type { Guest, Node } from "../tree/model";
+import { labelOf, type Guest, type Node } from "../tree/model";
 import { lastTestText } from "./lastTest";
 import { backupLocations } from "./places";
 import { RestoreDialog } from "./RestoreDialog";
@@ -183,7 +183,7 @@ function BackupDialog({
     });
   return (
     <Dialog
-      title={t.backup.makeOf(`${guest.vmid} ${guest.name}`)}
+      title={t.backup.makeOf(labelOf(guest))}
       attempt={state}
       submit={t.backup.make}
       ready={storage !== ""}

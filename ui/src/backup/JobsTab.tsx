@@ -17,7 +17,7 @@ import { wide } from "../shell/Table";
 import { Trouble } from "../shell/Trouble";
 import { useTaskFocus } from "../tasks/focus";
 import { StateText } from "../tree/icons";
-import { labelsOf, type Cluster, type Guest } from "../tree/model";
+import { labelOf, labelsOf, type Cluster, type Guest } from "../tree/model";
 import { JobDialog } from "./JobDialog";
 import { printRun, selectionText } from "./jobForm";
 import { lastResult } from "./lastResult";
@@ -156,7 +156,7 @@ export function Result({ job, guests }: { job: BackupJob; guests: readonly Guest
 /** Returns a VM's ID and name. */
 export function nameOf(vmid: string, guests: readonly Guest[]): string {
   const guest = guests.find((candidate) => String(candidate.vmid) === vmid);
-  return guest ? `${vmid} ${guest.name}` : vmid;
+  return guest ? labelOf(guest) : vmid;
 }
 
 /** Warns about the VMs that no job includes. Renders nothing if there are none. */
@@ -168,7 +168,7 @@ function UncoveredGuests() {
     <Alert isInline variant="warning" title={texts.uncovered(guests.length)}>
       {guests.slice(0, MAX_LISTED).map(({ vmid, name = "" }) => (
         <div key={vmid}>
-          <a href={hrefOf({ view: "guest", vmid, tab: "backup" })}>{`${vmid} ${name}`}</a>
+          <a href={hrefOf({ view: "guest", vmid, tab: "backup" })}>{labelOf({ vmid, name })}</a>
         </div>
       ))}
       {guests.length > MAX_LISTED && <div>…</div>}

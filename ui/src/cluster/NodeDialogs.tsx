@@ -11,7 +11,7 @@ import type { Quorum } from "../datacenter/quorum";
 import { useText } from "../i18n/text";
 import { Field, useAttempt } from "../shell/form";
 import { useTaskFocus } from "../tasks/focus";
-import type { Guest } from "../tree/model";
+import { labelOf, type Guest } from "../tree/model";
 import { Dialog } from "../shell/Dialog";
 
 export function RemoveDialog({
@@ -43,11 +43,7 @@ export function RemoveDialog({
     >
       <p>{t.removal.text(node)}</p>
       {guests.length > 0 && (
-        <Alert
-          isInline
-          variant="danger"
-          title={t.removal.guests(guests.map(({ vmid, name }) => `${vmid} ${name}`).join(", "))}
-        >
+        <Alert isInline variant="danger" title={t.removal.guests(guests.map(labelOf).join(", "))}>
           <Checkbox
             id="give-up"
             label={t.removal.giveUp}

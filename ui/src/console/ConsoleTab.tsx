@@ -6,7 +6,7 @@ import type { GuestConfig } from "../api/types";
 import { guestPath } from "../api/paths";
 import { useGuestActions } from "../guest/GuestActions";
 import { useText } from "../i18n/text";
-import type { Guest } from "../tree/model";
+import { labelOf, type Guest } from "../tree/model";
 import { consolesOf, hasSpice } from "./consoles";
 import { DisplayConsole } from "./DisplayConsole";
 import { TerminalConsole } from "./TerminalConsole";
@@ -38,7 +38,7 @@ export default function ConsoleTab({ guest, config, refused }: Props) {
   const consoles = consolesOf(config);
   const active = consoles.find((name) => name === picked) ?? consoles[0];
   if (active === undefined) return <p className="kv-quiet">{t.console.none}</p>;
-  const name = `${guest.vmid} ${guest.name}`;
+  const name = labelOf(guest);
   return (
     <>
       {consoles.length > 1 && (

@@ -2,7 +2,7 @@
 
 import { Button, Modal, ModalBody, ModalFooter, ModalHeader } from "@patternfly/react-core";
 import { useText } from "../i18n/text";
-import type { Guest } from "../tree/model";
+import { labelOf, type Guest } from "../tree/model";
 import type { ConfirmedAction } from "./choices";
 
 interface Props {
@@ -14,7 +14,7 @@ interface Props {
 
 export function ConfirmPower({ guest, action, onConfirm, onClose }: Props) {
   const t = useText();
-  const name = `${guest.vmid} ${guest.name}`;
+  const name = labelOf(guest);
   const { title, text } = {
     shutdown: { title: t.guest.confirmShutdown(name), text: t.guest.confirmShutdownText },
     reboot: { title: t.guest.confirmReboot(name), text: t.guest.confirmRebootText },

@@ -23,7 +23,7 @@ import { hrefOf, type Tab } from "../shell/route";
 import { TaskList } from "../tasks/TaskList";
 import { TasksPanel } from "../tasks/TasksPanel";
 import { GuestIcon, guestState, StateText } from "../tree/icons";
-import { isOffline, stateOf, type Cluster, type Guest } from "../tree/model";
+import { isNamed, isOffline, stateOf, type Cluster, type Guest } from "../tree/model";
 import { ActionButtons } from "./ActionButtons";
 import { reachedBy } from "./bulk";
 import { BulkDialog } from "./BulkButtons";
@@ -99,7 +99,8 @@ export function GuestView({ guest: listedGuest, cluster, tab = "summary" }: Prop
     <>
       <header className="kv-head">
         <h1>
-          <GuestIcon guest={guest} /> <span className="kv-vmid">{guest.vmid}</span> {guest.name}
+          <GuestIcon guest={guest} /> {isNamed(guest) && <span className="kv-vmid">{guest.vmid}</span>}{" "}
+          {guest.name}
         </h1>
         <StateText state={guest.state} text={guestState(guest, t)} />
         <a href={hrefOf({ view: "node", node: guest.node })}>{t.guest.onNode(guest.node)}</a>

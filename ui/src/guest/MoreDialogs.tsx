@@ -11,7 +11,7 @@ import { Field, useAttempt } from "../shell/form";
 import { goTo } from "../shell/route";
 import { CURRENT } from "../snapshots/model";
 import { useTaskFocus } from "../tasks/focus";
-import type { Guest } from "../tree/model";
+import { labelOf, type Guest } from "../tree/model";
 
 interface Props {
   guest: Guest;
@@ -31,7 +31,7 @@ export function RemoveDialog({ guest, onClose }: Props) {
     });
   return (
     <Dialog
-      title={t.guest.removeOf(`${guest.vmid} ${guest.name}`)}
+      title={t.guest.removeOf(labelOf(guest))}
       attempt={{ failure, working }}
       submit={t.guest.removeWord}
       danger
@@ -62,7 +62,7 @@ export function TemplateDialog({ guest, onClose }: Props) {
     });
   return (
     <Dialog
-      title={t.guest.templateOf(`${guest.vmid} ${guest.name}`)}
+      title={t.guest.templateOf(labelOf(guest))}
       attempt={{ failure, working }}
       submit={t.guest.templateWord}
       onSubmit={() => void submit()}
@@ -109,7 +109,7 @@ export function CloneDialog({ guest, onClose }: Props) {
     });
   return (
     <Dialog
-      title={t.guest.cloneOf(`${guest.vmid} ${guest.name}`)}
+      title={t.guest.cloneOf(labelOf(guest))}
       attempt={state}
       submit={t.guest.cloneWord}
       ready={/^\d+$/.test(newid)}

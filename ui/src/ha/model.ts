@@ -15,7 +15,7 @@ import type {
 } from "../api/ha";
 import type { Dictionary } from "../i18n/en";
 import { duration } from "../i18n/units";
-import { labelsOf, type Cluster, type Guest, type Node } from "../tree/model";
+import { labelOf, labelsOf, type Cluster, type Guest, type Node } from "../tree/model";
 
 /** The states that an administrator can request for a guest. */
 export const REQUESTS = ["started", "stopped", "disabled", "ignored"] as const;
@@ -308,7 +308,7 @@ export const vmidOf = (sid: string): number => Number(sid.slice(sid.indexOf(":")
 /** Returns a resource's display name, such as "100 web". For an unknown guest, returns the resource id. */
 export function nameOf(sid: string, guests: readonly Guest[]): string {
   const guest = sid.startsWith("vm:") ? guests.find(({ vmid }) => vmid === vmidOf(sid)) : undefined;
-  return guest ? `${guest.vmid} ${guest.name}` : sid;
+  return guest ? labelOf(guest) : sid;
 }
 
 /** Returns a sentence that describes a rule. */

@@ -24,7 +24,7 @@ import { Loading } from "../shell/Loading";
 import { Panel } from "../shell/parts";
 import { Table, wide } from "../shell/Table";
 import { useTaskFocus } from "../tasks/focus";
-import type { Guest } from "../tree/model";
+import { labelOf, type Guest } from "../tree/model";
 import { isValidName, CURRENT, treeOf } from "./model";
 
 type DialogState = { action: "take" } | { action: "rollback" | "delete" | "describe"; row: SnapshotRow };
@@ -125,7 +125,7 @@ function TakeDialog({ guest, onClose }: { guest: Guest; onClose: () => void }) {
   const nameError = name !== "" && !isValidName(name) ? t.snapshots.nameHint : undefined;
   return (
     <Dialog
-      title={t.snapshots.takeOf(`${guest.vmid} ${guest.name}`)}
+      title={t.snapshots.takeOf(labelOf(guest))}
       attempt={state}
       submit={t.snapshots.take}
       ready={isValidName(name)}

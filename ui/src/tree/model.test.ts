@@ -1,6 +1,6 @@
 import { describe, expect, test } from "vitest";
 import type { ClusterStatusRow, Resource } from "../api/types";
-import { DATACENTER_KEY, looksSame, readCluster, stepOnKey, visibleRows } from "./model";
+import { DATACENTER_KEY, labelOf, looksSame, readCluster, stepOnKey, visibleRows } from "./model";
 
 const status: ClusterStatusRow[] = [
   { type: "cluster", id: "cluster", name: "home", version: 2, nodes: 2, quorate: 1 },
@@ -109,4 +109,9 @@ test("a shared storage is listed once, from a node that can use it", () => {
     ["storage/n10/local", "n10"],
     ["storage/nas", "n2"],
   ]);
+});
+
+test("a label does not repeat the id of a guest without a name", () => {
+  expect(labelOf({ vmid: 100, name: "web" })).toBe("100 web");
+  expect(labelOf({ vmid: 100, name: "VM 100" })).toBe("100");
 });

@@ -103,8 +103,12 @@ export function readCluster(status: ClusterStatusRow[], resources: Resource[]): 
 
 export const isLoopback = (address: string): boolean => address.startsWith("127.") || address === "::1";
 
-/** Returns a guest's id and name, such as "100 web". */
-export const labelOf = ({ vmid, name }: Pick<Guest, "vmid" | "name">): string => `${vmid} ${name}`;
+/** Returns whether a guest has a name of its own. The server calls any other guest "VM 100". */
+export const isNamed = ({ vmid, name }: Pick<Guest, "vmid" | "name">): boolean => name !== `VM ${vmid}`;
+
+/** Returns a guest's id and name, such as "100 web", or only the id if the guest has no name. */
+export const labelOf = (guest: Pick<Guest, "vmid" | "name">): string =>
+  isNamed(guest) ? `${guest.vmid} ${guest.name}` : String(guest.vmid);
 
 /** Returns the labels of the first few guests as a list. */
 export function labelsOf(guests: readonly Guest[], limit = 5): string {
