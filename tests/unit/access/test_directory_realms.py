@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import datetime
 import socket
+import ssl
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 import slapd
 from access_world import World
+from cryptography.hazmat.primitives import serialization
 
 from kvorum.access import sessions
 from kvorum.access.directory import client, link, realm
@@ -259,3 +262,62 @@ def test_a_large_group_of_active_directory_is_read_in_parts() -> None:
 
     attributes = {"member": [], "member;range=0-1": [b"a", b"b"]}
     assert list(client._members(Server(), "cn=all", attributes)) == ["a", "b", "c"]
+
+
+def result(message_id: int, operation: int, code: int) -> bytes:
+    """Returns an LDAP message that has only a result code (RFC 4511, section 4.1.9)."""
+    return bytes([0x30, 12, 2, 1, message_id, operation, 7, 0x0A, 1, code, 4, 0, 4, 0])
+
+
+async def test_an_answer_from_before_the_encryption_does_not_count(world: World, server: slapd.Slapd) -> None:
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(server.authority.with_name("cert.pem"), server.authority.with_name("key.pem"))
+
+    def serve(listener: socket.socket) -> None:
+        """Sends "the password is right" in the clear, and refuses the password after the handshake."""
+        with listener.accept()[0] as plain, contextlib.suppress(OSError):
+            plain.settimeout(10)
+            plain.sendall(result(plain.recv(999)[4], 0x78, 0) + result(2, 0x61, 0) + result(1, 0x61, 0))
+            with context.wrap_socket(plain, server_side=True) as encrypted:
+                encrypted.sendall(result(encrypted.recv(999)[4], 0x61, 49))
+                encrypted.recv(999)
+
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        listener.settimeout(10)
+        await world.call(
+            "POST", "/access/domains", realm="corp", type="ad", server1="127.0.0.1", domain="example.com",
+            port=listener.getsockname()[1], mode="ldap+starttls", capath=server.authority,
+        )  # fmt: skip
+        await world.call("POST", "/access/users", userid="anna@corp")
+        serving = asyncio.create_task(asyncio.to_thread(serve, listener))
+        with pytest.raises(AuthenticationError):
+            await world.login("anna@corp", "wrong")
+        await serving
+
+
+async def test_starttls_checks_the_certificate_and_carries_a_whole_sync(
+    world: World, server: slapd.Slapd, tmp_path: Path
+) -> None:
+    await add(world, server, mode="ldap+starttls", port=server.port)
+    await sync(world, scope="both")
+    assert (await world.login("anna@corp", "annas secret"))["username"] == "anna@corp"
+    other = tmp_path / "other.pem"
+    other.write_bytes(certificates.make_authority(datetime.datetime.now(datetime.UTC)).certificate)
+    with pytest.raises(KvorumError, match="can't encrypt the connection: the certificate is not accepted"):
+        await world.call("PUT", "/access/domains/corp", capath=other, check__connection=1)
+
+
+@pytest.mark.parametrize("first", ["ldap..example", "127.0.0.1:389", "ldaps://127.0.0.1"])
+async def test_a_first_server_with_an_invalid_address_is_skipped(server: slapd.Slapd, first: str) -> None:
+    options = {"server1": first, "server2": "127.0.0.1", "port": str(server.port), "domain": "example.com"}
+    await realm.DirectoryRealm("corp", RealmEntry("ad", options), "").check_connection()
+
+
+def test_a_key_with_a_passphrase_is_refused_without_a_prompt(server: slapd.Slapd, tmp_path: Path) -> None:
+    key = serialization.load_pem_private_key(server.authority.with_name("key.pem").read_bytes(), None)
+    encryption = serialization.BestAvailableEncryption(b"passphrase")
+    pem = key.private_bytes(serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, encryption)
+    (tmp_path / "key.pem").write_bytes(pem)
+    certificate = str(server.authority.with_name("cert.pem"))
+    with pytest.raises(KvorumError, match="has a passphrase"):
+        link.tls_context(Directory((), client_certificate=certificate, client_key=str(tmp_path / "key.pem")))

@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator
 import pytest
 from access_world import World
 
+from kvorum.access.openid.provider import verified
 from kvorum.core.errors import AuthenticationError, KvorumError, ParameterError
 from kvorum.interface import Identity
 from kvorum.store import ClusterLog
@@ -15,7 +16,8 @@ from kvorum.store.memory import MemoryStore
 pytest.importorskip("joserfc")
 
 import openid_provider
-from joserfc.jwk import OctKey, RSAKey
+from joserfc import jwt
+from joserfc.jwk import OctKey, OKPKey, RSAKey
 from openid_provider import OpenIdProvider
 
 PAGE = "https://n1.example.com:8006/"
@@ -232,3 +234,21 @@ async def test_an_address_is_a_user_name_unless_the_provider_calls_it_unverified
     await add(world, provider, username__claim="email", autocreate=1)
     provider.claims |= {"email": "anna@example.com", **claims}
     assert (await log_in(world, provider))["username"] == "anna@example.com@sso"
+
+
+@pytest.mark.parametrize(
+    "other",
+    [
+        {"kty": "EC", "crv": "BP-256", "x": "AA", "y": "AA"},
+        {"kty": "OKP", "crv": "Bls12381G2", "x": "AA"},
+        {"kty": "RSA", "x5c": ["AA"]},
+        {"kty": "RSA", "n": None, "e": 65537},
+    ],
+)
+def test_a_key_that_cannot_be_read_does_not_hide_the_providers_other_keys(other: dict[str, object]) -> None:
+    key, claims = (
+        OKPKey.generate_key("Ed25519"),
+        {"iss": "i", "aud": "c", "sub": "s", "nonce": "n", "exp": 2**40},
+    )
+    token = jwt.encode({"alg": "Ed25519"}, claims, key, algorithms=["Ed25519"])
+    assert verified(token, {"keys": [other, key.as_dict(private=False)]}, "i", "c", "n") == claims

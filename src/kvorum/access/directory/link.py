@@ -12,9 +12,9 @@ import logging
 import socket
 import ssl
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import ExitStack, asynccontextmanager
 from pathlib import Path
-from typing import Any
+from typing import Any, NoReturn
 from urllib.parse import urlsplit
 
 from kvorum.access.directory.settings import Directory
@@ -31,6 +31,7 @@ _VERSIONS = {
     "tlsv1_2": ssl.TLSVersion.TLSv1_2,
     "tlsv1_3": ssl.TLSVersion.TLSv1_3,
 }
+_Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 _log = logging.getLogger(__name__)
 
 
@@ -41,10 +42,19 @@ class Unreachable(KvorumError):
 @asynccontextmanager
 async def connected(directory: Directory, url: str) -> AsyncIterator[Any]:
     """Yield an ``LDAPObject`` for one of the directory's servers. Raises ``Unreachable``."""
+    context = tls_context(directory) if directory.start_tls or url.startswith("ldaps") else None
+    streams = await _connect(url, None if directory.start_tls else context)
+    if directory.start_tls and context is not None:
+        streams = await _encrypted(streams, context, url)
+    async with _relayed(*streams) as connection:
+        yield connection
+
+
+@asynccontextmanager
+async def _relayed(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> AsyncIterator[Any]:
+    """Yield an ``LDAPObject`` that talks through these streams, and close them afterwards."""
     import ldap
 
-    context = tls_context(directory) if directory.start_tls or url.startswith("ldaps") else None
-    reader, writer = await _connect(url, None if directory.start_tls else context)
     relay_end, library_end = socket.socketpair()
     from_library, to_library = await asyncio.open_connection(sock=relay_end)
     relays = [
@@ -54,8 +64,6 @@ async def connected(directory: Directory, url: str) -> AsyncIterator[Any]:
     try:
         connection = ldap.initialize("ldap://", fileno=library_end.detach())  # python-ldap closes this fd
         connection.set_option(ldap.OPT_REFERRALS, 0)
-        if directory.start_tls and context is not None:
-            await _encrypt(connection, writer, context, url)
         yield connection
     finally:
         for task in relays:
@@ -70,7 +78,9 @@ def tls_context(directory: Directory) -> ssl.SSLContext:
     try:
         context = outgoing_tls.new_context(verify=directory.verify, authorities=Path(directory.certificates))
         if directory.client_certificate:
-            context.load_cert_chain(directory.client_certificate, directory.client_key or None)
+            context.load_cert_chain(
+                directory.client_certificate, directory.client_key or None, _refuse_passphrase
+            )
         if directory.minimum_tls:
             context.minimum_version = _VERSIONS[directory.minimum_tls]
     except OSError as error:
@@ -78,26 +88,46 @@ def tls_context(directory: Directory) -> ssl.SSLContext:
     return context
 
 
-async def _connect(
-    url: str, context: ssl.SSLContext | None
-) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-    server = urlsplit(url)
+def _refuse_passphrase() -> NoReturn:
+    """Without this callback, OpenSSL would ask on the terminal, and block the daemon meanwhile."""
+    raise KvorumError(
+        "the realm's 'certkey' has a passphrase; store the key without one, readable by root only"
+    )
+
+
+async def _connect(url: str, context: ssl.SSLContext | None) -> _Streams:
     try:
+        server = urlsplit(url)
         async with asyncio.timeout(CONNECT_TIMEOUT_S):
             return await asyncio.open_connection(server.hostname, server.port, ssl=context)
     except OSError as error:
         raise Unreachable(f"can't connect to the directory: {describe(error)}") from None
+    except ValueError:
+        raise Unreachable(
+            "the address is invalid; write only a host name or an IP address, and the port's number in 'port'"
+        ) from None
 
 
-async def _encrypt(connection: Any, writer: asyncio.StreamWriter, context: ssl.SSLContext, url: str) -> None:
-    """Upgrade the connection to TLS with StartTLS."""
+async def _encrypted(plain: _Streams, context: ssl.SSLContext, url: str) -> _Streams:
+    """Upgrade the connection with StartTLS, and return its new streams.
+
+    The old streams and their ``LDAPObject`` are dropped with all that they have received. Anyone on the way
+    can append a plain "the password is right" to the server's answer, and ``StreamWriter.start_tls`` would
+    leave that in their buffers.
+    """
     import ldap
     from ldap.extop import ExtendedRequest
 
     try:
         async with asyncio.timeout(CONNECT_TIMEOUT_S):
-            await asyncio.to_thread(connection.extop_s, ExtendedRequest(START_TLS, None))
-            await writer.start_tls(context, server_hostname=urlsplit(url).hostname)
+            with ExitStack() as on_error:
+                async with _relayed(*plain) as connection:
+                    kept = on_error.enter_context(plain[1].get_extra_info("socket").dup())
+                    await asyncio.to_thread(connection.extop_s, ExtendedRequest(START_TLS, None))
+                on_error.pop_all()
+            return await asyncio.open_connection(
+                sock=kept, ssl=context, server_hostname=urlsplit(url).hostname
+            )
     except TimeoutError:
         raise Unreachable(
             f"the directory did not start encryption within {CONNECT_TIMEOUT_S:.0f} s"

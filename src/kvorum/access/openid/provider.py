@@ -18,7 +18,8 @@ from kvorum.core import outgoing_tls
 from kvorum.core.connection_errors import describe, excerpt
 from kvorum.core.errors import AuthenticationError, KvorumError
 
-ALGORITHMS = ("RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "EdDSA")
+_EDWARDS = ("EdDSA", "Ed25519", "Ed448")  # RFC 9864 replaces the first name with the other two
+ALGORITHMS = ("RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", *_EDWARDS)
 """The accepted signature algorithms. All are asymmetric, so only the provider can sign."""
 CLOCK_SKEW_S = 120
 """The tolerated clock skew, in seconds."""
@@ -158,7 +159,11 @@ def verified(token: str, keys: Mapping[str, Any], issuer: str, client_id: str, n
         if not isinstance(key, dict) or key.get("kty") not in ("RSA", "EC", "OKP") or key.get("use") == "enc":
             continue
         try:
-            claims = dict(jwt.decode(token, import_key(key), registry=registry).claims)
+            imported = import_key(key)
+        except (JoseError, ValueError, KeyError):  # KeyError is an unknown curve; see RFC 7517, section 5
+            continue
+        try:
+            claims = dict(jwt.decode(token, imported, registry=registry).claims)
         except (JoseError, ValueError) as error:
             cause = error.error.replace("_", " ") if isinstance(error, JoseError) else "it is malformed"
             continue
