@@ -8,7 +8,9 @@ them to the cluster log. Only its own node checks the file of a node or a guest.
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Mapping, Sequence
+import re
+from collections import Counter
+from collections.abc import Callable, Sequence
 
 from kvorum.core import sections
 from kvorum.core.problems import Object, Problem, Severity
@@ -25,23 +27,23 @@ async def watch(store: Store, checks: FileChecks, on_new_error: Callable[[str], 
     If a change introduces a new error, ``on_new_error`` is also called with its message. To avoid duplicates,
     only the online node with the lowest id does this for the files that all nodes check.
     """
-    last = _messages(checks.of_this_node())
-    for messages in last.values():
-        for message in messages:
+    last = dict(checks.of_this_node())
+    for path, problems in last.items():
+        for message in _new_messages(path, (), problems):
             log.warning("%s", message)
     async for change in store.watch():
         declared = None if change.directory else checks.files.find(change.path)
         if declared is None or declared.check is None or not declared.is_checked_here(change.path, store):
             continue
         if declared.defines:  # entries of other files may name what this file defines
-            old, last = last, _messages(checks.of_this_node())
+            old, last = last, dict(checks.of_this_node())
             new = last
         else:
-            old = {change.path: last.pop(change.path, [])}
-            new = _messages({change.path: checks.problems(change.path)})
+            old = {change.path: last.pop(change.path, ())}
+            new = {change.path: found} if (found := checks.problems(change.path)) else {}
             last |= new
-        for path, messages in new.items():
-            for message in (message for message in messages if message not in old.get(path, ())):
+        for path, problems in new.items():
+            for message in _new_messages(path, old.get(path, ()), problems):
                 log.warning("%s", message)
                 if _object(checks, path) != Object.cluster() or is_reporter(store.membership, store.node):
                     on_new_error(message)
@@ -56,8 +58,18 @@ async def find_problems(checks: FileChecks) -> list[Problem]:
     ]
 
 
-def _messages(problems: Mapping[str, Sequence[sections.Problem]]) -> dict[str, list[str]]:
-    return {path: [f"{path} {each}" for each in shown(found)] for path, found in problems.items() if found}
+def _new_messages(path: str, old: Sequence[sections.Problem], now: Sequence[sections.Problem]) -> list[str]:
+    """Returns the messages for a file's new errors. An error that has moved to another line is not new."""
+
+    def identity(problem: sections.Problem) -> tuple[str, str]:
+        return problem.entry, re.sub(r"\bline \d+", "line", problem.cause)
+
+    known, new = Counter(map(identity, old)), []
+    for problem in now:
+        known[identity(problem)] -= 1
+        if known[identity(problem)] < 0:
+            new.append(problem)
+    return [f"{path} {problem}" for problem in shown(new)]
 
 
 def _object(checks: FileChecks, path: str) -> Object:

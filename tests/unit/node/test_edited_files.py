@@ -102,8 +102,13 @@ async def test_an_error_is_reported_once_when_it_is_written(caplog: pytest.LogCa
             await asyncio.sleep(0)
         await store.write("datacenter.cfg", "old rubbish\nkeybord: de\n")
         await store.write("datacenter.cfg", "old rubbish\nkeybord: de\nlanguage: de\n")
-        await store.write("storage.cfg", "dir: a1\n\tpath x\n")
         assert "'keybord'" in await reports.get()
+        twice = "language: de\nlanguage: en\n"
+        await store.write("datacenter.cfg", f"old rubbish\nkeybord: de\n{twice}")
+        assert "already set in line 3" in await reports.get()
+        await store.write("datacenter.cfg", f"console: vv\nold rubbish\nkeybord: de\n{twice}old rubbish\n")
+        assert "line 6: 'old rubbish'" in await reports.get(), "the other errors have only moved"
+        await store.write("storage.cfg", "dir: a1\n\tpath x\n")
         assert "not an absolute path" in await reports.get()
     watching.cancel()
 
