@@ -15,6 +15,7 @@ from kvorum.storage.model import Volume
 from kvorum.storage.storages import Storages
 
 BACKUP = "VM.Backup"
+_RESTORE = ", who can restore it for you (qmrestore with --pool) or delete it"
 
 
 def covers_earlier_vms(ctx: Context, vmid: int, privilege: str, storage: str = "") -> bool:
@@ -24,12 +25,12 @@ def covers_earlier_vms(ctx: Context, vmid: int, privilege: str, storage: str = "
     return ctx.allowed("/vms", privilege) and ctx.allowed(f"/vms/{vmid}", privilege)
 
 
-def refusal_of_earlier(ctx: Context, vmid: int, what: str, needed: str) -> PermissionDenied:
+def refusal_of_earlier(ctx: Context, vmid: int, what: str, needed: str, wish: str = "") -> PermissionDenied:
     """Returns the error for data that is not of the present VM. ``needed`` is a path and a privilege."""
     is_taken = identities.read(ctx.store, vmid) is not None
     reason = "may belong to an earlier VM with the id" if is_taken else "belongs to no VM, as none has the id"
     return PermissionDenied(
-        f"Permission check failed ({needed}): {what} {reason} {vmid}; ask an administrator"
+        f"Permission check failed ({needed}): {what} {reason} {vmid}; ask an administrator{wish}"
     )
 
 
@@ -97,6 +98,8 @@ async def require_backup(ctx: Context, volume: VolumeId) -> None:
     ctx.require(storage, "Datastore.AllocateSpace")
     _, vmid, at = parsed
     if not ctx.allowed(f"/vms/{vmid}", BACKUP):
+        if identities.configuration(ctx.store, vmid) is None:  # a destroyed VM has left its pool and its ACLs
+            raise refusal_of_earlier(ctx, vmid, f"'{volume}'", f"/vms/{vmid}, {BACKUP}", _RESTORE)
         raise PermissionDenied(f"Permission check failed (/vms/{vmid}, {BACKUP}): '{volume}'")
     if covers_earlier_vms(ctx, vmid, BACKUP):
         return
@@ -106,7 +109,7 @@ async def require_backup(ctx: Context, volume: VolumeId) -> None:
     else:  # it does not exist, or its storage no longer lists backups
         is_own = identity is not None and identity.owns(None, at.timestamp())
     if not is_own:
-        raise refusal_of_earlier(ctx, vmid, f"'{volume}'", f"{storage}, Datastore.Allocate")
+        raise refusal_of_earlier(ctx, vmid, f"'{volume}'", f"{storage}, Datastore.Allocate", _RESTORE)
 
 
 def _manages(ctx: Context, storage: str) -> bool:

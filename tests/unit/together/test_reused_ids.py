@@ -85,6 +85,8 @@ async def test_backups_stay_with_their_vm(three_nodes: ThreeNodes, storage: str)
     assert (await listed(cluster, storage, "backup")).keys() == {first, newest} and newest != own
 
     await cluster.run("DELETE", cluster.vm(100), user=ANN)
+    with pytest.raises(PermissionDenied, match=r"belongs to no VM.*administrator, who can restore it"):
+        await cluster.call("POST", CREATE, {"vmid": 100, "pool": "ann", "archive": newest}, user=ANN)
     await cluster.run("POST", CREATE, {"vmid": 100, "pool": "ann", "archive": first})
     assert (await listed(cluster, storage, "backup", ANN)).keys() == {first}
     await back_up(cluster, storage)
