@@ -19,6 +19,7 @@ from kvorum.backup.vzdump.report import InfoLog, clock_time
 from kvorum.backup.vzdump.reporter import BackupReporter
 from kvorum.backup.vzdump.runs import Run, Runs
 from kvorum.backup.vzdump.targets import Target
+from kvorum.core.connection_errors import describe_unexpected
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError
 from kvorum.guests import GuestManager
@@ -73,8 +74,8 @@ class BackupJobs:
         except asyncio.CancelledError:
             await asyncio.shield(self._notify_ended(job, results, command, "interrupted by signal"))
             raise
-        except KvorumError as error:
-            await self._notify_ended(job, results, command, str(error))
+        except Exception as error:
+            await self._notify_ended(job, results, command, describe_unexpected(error))
             raise
         await self._notify_ended(job, results, command)
         if failed := [str(result.vmid) for result in results if not result.file]:

@@ -36,6 +36,7 @@ class Runs:
         self._reporter = reporter
         self._intents = IntentLog(directory, Run)
         self._in_order = asyncio.Lock()
+        """Keeps the jobs in the order of their requests, although threads write their records."""
         self._reported: set[Run] = set()
         """Keeps a record that can't be removed from causing a notification every minute."""
         self.finisher = self._intents.finisher(
