@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from dataclasses import replace
 
 from kvorum.access.directory.settings import CHOICES
 from kvorum.access.files import domains_cfg
-from kvorum.access.files.domains_cfg import RealmConfig
+from kvorum.access.files.domains_cfg import RealmConfig, RealmEntry
 from kvorum.access.files.user_cfg import Grant, UserConfig
 from kvorum.access.methods.realm_settings import REQUIRED, SETTINGS, RealmSettings
-from kvorum.access.realm_factor import RealmFactor
+from kvorum.access.realm_factor import OFF, RealmFactor
 from kvorum.access.rights import roles
 from kvorum.access.rights.privileges import PRIVILEGES
 from kvorum.core.entry_checks import (
@@ -27,10 +28,18 @@ from kvorum.core.entry_checks import (
 )
 from kvorum.core.features import REALM_FACTOR
 from kvorum.core.plain_text import visible
-from kvorum.core.sections import Problem, Section, SectionFile
+from kvorum.core.sections import Problem, Section
 from kvorum.interface.file_entries import keys_of
 
 _VITAL_FLAG = replace(FLAG, vital=True)
+SYNC_JOB_ID, SYNC_JOB_ID_LENGTH = r"^[A-Za-z][A-Za-z0-9_-]+$", 64
+
+
+def _sync_job_name(text: str) -> None:
+    if not re.match(SYNC_JOB_ID, text) or len(text) > SYNC_JOB_ID_LENGTH:
+        raise ValueError(f"use 2 to {SYNC_JOB_ID_LENGTH} letters, digits, '-' and '_', with a letter first")
+
+
 SYNC_JOB = EntryType(
     {
         "realm": Key(names=Named.REALM, required=True),
@@ -43,13 +52,15 @@ SYNC_JOB = EntryType(
         "enabled": _VITAL_FLAG,
         "repeat-missed": FLAG,
         "comment": Key(),
-    }
+    },
+    name=_sync_job_name,
 )
 """A ``realm-sync`` section of jobs.cfg."""
 
 
 def _whole_realm(section: Section, known: Known) -> Iterator[Problem]:
-    if "tfa" in section.options and (old := known.lacking(REALM_FACTOR)):
+    demands_factor = RealmFactor.of(RealmEntry(section.type, section.options)) is not None
+    if demands_factor and (old := known.lacking(REALM_FACTOR)):
         yield Problem(
             section.line_of("tfa"), f"tfa: {', '.join(old)} accept the password alone; upgrade them"
         )
@@ -65,6 +76,8 @@ def _whole_realm(section: Section, known: Known) -> Iterator[Problem]:
 
 
 def _factor(text: str) -> None:
+    if text.lower() in OFF:
+        raise ValueError(f"'{text}' demands no second factor; remove the line")
     try:
         RealmFactor.parse(text)
     except ValueError as error:
@@ -77,7 +90,9 @@ def _realm_type(type: str) -> EntryType:
     names = {*SETTINGS[type], *(("check-connection",) if type in REQUIRED else ())}
     required = REQUIRED.get(type, ())
     return EntryType(
-        {key: replace(keys.get(key, Key()), required=key in required) for key in sorted(names)}, _whole_realm
+        {key: replace(keys.get(key, Key()), required=key in required) for key in sorted(names)},
+        _whole_realm,
+        keys["realm"].parse,
     )
 
 
@@ -86,7 +101,10 @@ _REALM_TYPES = {type: _realm_type(type) for type in SETTINGS}
 
 def realm_problems(text: str, known: Known) -> list[Problem]:
     """Returns the errors in domains.cfg."""
-    listed, found = set(realm_names(text)), check_sections(SectionFile.parse(text), _REALM_TYPES, known)
+    listed, found = (
+        set(realm_names(text)),
+        check_sections(domains_cfg.GUARDS.parse(text), _REALM_TYPES, known),
+    )
     return [each if each.entry in listed else replace(each, entry="") for each in found]
 
 

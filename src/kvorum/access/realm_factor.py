@@ -15,6 +15,8 @@ import pyotp
 from kvorum.access.files.domains_cfg import RealmEntry
 from kvorum.core import property_string
 
+OFF = property_string.NO | {"none"}
+"""The invalid values that clearly ask for no second factor."""
 _NUMBERS = {"digits": range(6, 9), "step": range(10, 3601)}
 _HEX_KEY = re.compile(r"v2-0x((?:[0-9a-fA-F]{2}){10,})|([0-9a-fA-F]{40})")
 _BASE32_KEY = re.compile(r"(?:v2-)?([A-Za-z2-7]{16,})=*")
@@ -44,8 +46,8 @@ class RealmFactor:
 
     @classmethod
     def of(cls, realm: RealmEntry | None) -> RealmFactor | None:
-        """Returns ``None`` if the realm demands no second factor. An invalid value demands one."""
-        if realm is None or (text := realm.options.get("tfa")) is None:
+        """Returns ``None`` if the realm demands no second factor. Most invalid values demand one."""
+        if realm is None or (text := realm.options.get("tfa")) is None or text.lower() in OFF:
             return None
         try:
             return cls.parse(text)

@@ -11,10 +11,12 @@ from kvorum.core.sections import Section
 from kvorum.store.cluster_files import ClusterFile, Listed, NodeOptions, RemovedGuest, change_sections
 from kvorum.tasks import scheduler
 
+_LISTS = ("/cluster/backup", "/cluster/jobs/realm-sync")
 _NODE = NodeOptions(
     ("node",),
     "job '{id}' ran only on node '{node}' and was disabled",
-    orphan=lambda job: job.changed({"enabled": "0"}, {"node"}),
+    parse=scheduler.GUARDS.parse,
+    orphan=lambda job: scheduler.GUARDS.changed(job, {"enabled": "0"}, {"node"}),
 )
 
 
@@ -22,7 +24,9 @@ def _remove_from_jobs(text: str, guest: RemovedGuest) -> str:
     """Remove a purged guest from every backup job that lists it. A job left without guests is deleted."""
     if not guest.purge:
         return text
-    return change_sections(text, lambda job: _without(job, guest.vmid) if job.type == JOB_TYPE else job)
+    return change_sections(
+        text, lambda job: _without(job, guest.vmid) if job.type == JOB_TYPE else job, scheduler.GUARDS.parse
+    )
 
 
 def _without(job: Section, vmid: int) -> Section | None:
@@ -53,7 +57,7 @@ FILES = (
     ClusterFile(
         scheduler.FILE,
         check=checks.problems,
-        lists=(Listed("/cluster/backup", "id"), Listed("/cluster/jobs/realm-sync", "id")),
+        lists=tuple(Listed(path + one, "id") for path in _LISTS for one in ("", "/{id}")),
         report=str,
         rename_node=_NODE.rename,
         remove_node=_NODE.remove,

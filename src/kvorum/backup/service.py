@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
 
 from kvorum.backup.errors import BackupError
-from kvorum.backup.jobs import JOB_TYPE, watch
+from kvorum.backup.jobs import JOB_TYPE, scripts, watch
 from kvorum.backup.methods.vzdump import start_job
 from kvorum.backup.vzdump.reporter import BackupReporter
 from kvorum.core.background import cancelled_on_exit, keep_running
@@ -25,8 +25,12 @@ async def running(
     state_file: Path,
     services: Services,
     reporter: BackupReporter,
+    on_new_error: Callable[[str], None],
 ) -> AsyncIterator[None]:
-    """Start each due job while the context is open. ``state_file`` records the last runs."""
+    """Start each due job while the context is open. ``state_file`` records the last runs.
+
+    ``on_new_error`` gets a message for each hook script that this node can't run.
+    """
 
     async def start(job: Section) -> None:
         try:
@@ -39,7 +43,10 @@ async def running(
             raise
 
     scheduler = Scheduler(store, JOB_TYPE, LocalJobStateStore(state_file), start)
-    async with cancelled_on_exit(keep_running("backup jobs", scheduler.run)):
+    async with cancelled_on_exit(
+        keep_running("backup jobs", scheduler.run),
+        keep_running("hook scripts", lambda: scripts.keep_publishing(store, on_new_error)),
+    ):
         yield
 
 

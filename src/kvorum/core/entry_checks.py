@@ -19,11 +19,13 @@ from typing import Protocol
 from kvorum.core import comments, property_string
 from kvorum.core.calendar_event import CalendarEvent
 from kvorum.core.features import TOLERANT_FILES, Feature
-from kvorum.core.plain_text import indented, key_and_value, visible
-from kvorum.core.sections import Problem, Section, SectionFile, duplicate_problem
+from kvorum.core.plain_text import indented, key_and_value, lines, stripped, visible
+from kvorum.core.sections import Problem, Section, SectionFile, Settings, duplicate_problem
 
 SUGGESTIONS = 20
 """How many unknown names in one file are compared with the known names. Each comparison is slow."""
+_STEM = 7
+"""Words that share this many first letters are near misses, such as ``protected`` and ``protection``."""
 
 
 class Named(enum.StrEnum):
@@ -55,6 +57,9 @@ class Known(Protocol):
 
     def lacking(self, feature: Feature) -> tuple[str, ...]:
         """Returns the nodes that are known to run a version without this feature."""
+
+    def published(self, key: str) -> Mapping[str, bytes]:
+        """Returns what each node has published about itself (see ``Store.publish``)."""
 
     def today(self) -> datetime.date:
         """Returns the date in the node's time zone."""
@@ -108,6 +113,110 @@ class EntryType:
     keys: Mapping[str, Key] = field(default_factory=dict)
     whole: Callable[[Section, Known], Iterable[Problem]] = lambda section, known: ()
     """Returns the errors that concern several options, or the entry's name."""
+    name: Callable[[str], object] = str
+    """Raises ``ValueError`` for a name that the API refuses. Such an entry works, but can't be changed."""
+
+
+@dataclass(frozen=True, slots=True)
+class Guard:
+    """Declares a key that switches an entry off or protects something. A near miss counts as this key."""
+
+    key: str
+    values: str = ""
+    """A pattern for the values with which a near miss counts, in any case. A flag has none, and takes all."""
+    opposite: str = ""
+    """The key with which other files say the opposite of this flag."""
+
+    def value_in(self, word: str, value: str) -> str:
+        """Returns the value that the line ``word value`` gives to this key, or "" if it means another key."""
+        if is_near_miss(word, self.key):
+            if self.values:
+                return value if re.fullmatch(self.values, value, re.IGNORECASE) else ""
+            return value or "1"
+        if not (self.opposite and is_near_miss(word, self.opposite)):
+            return ""
+        if value.lower() in property_string.NO:
+            return "1"
+        return "0" if value.lower() in ("", *property_string.YES) else value
+
+
+ENABLED, DISABLE = Guard("enabled", opposite="disable"), Guard("disable", opposite="enabled")
+BOOLEAN = "|".join(sorted(property_string.YES | property_string.NO))
+"""The ``Guard.values`` of a flag for which an unreadable value would stop the whole entry."""
+
+
+def is_near_miss(word: str, key: str) -> bool:
+    """Returns whether a word is ``key`` apart from its case, its quotes, one typing error or its ending."""
+    word = word.strip("\"'").lower().replace("_", "-")
+    if word == key or (len(key) >= _STEM and word[:_STEM] == key[:_STEM]):
+        return True
+    if abs(len(word) - len(key)) > 1:
+        return False
+    same = next((n for n, pair in enumerate(zip(word, key, strict=False)) if pair[0] != pair[1]), len(key))
+    word, key = word[min(same, len(word)) :], key[min(same, len(word)) :]
+    return word[1:] in (key, key[1:]) or word == key[1:] or word == key[1::-1] + key[2:]
+
+
+@dataclass(frozen=True, slots=True)
+class Guards:
+    """Reads a section file so that ``enable 0`` stops a job, and ``TFA type=oath`` demands a second factor.
+
+    Ignoring such a line would do the opposite of what it says. A line with the correct key always wins. All
+    readers of the file and its check must use ``parse``, and all edits ``changed``.
+    """
+
+    by_type: Mapping[str, tuple[Guard, ...]]
+
+    def parse(self, text: str, parse: Callable[[str], SectionFile] = SectionFile.parse) -> SectionFile:
+        """Parse a file. The near misses appear in ``Section.options``, and the text stays as it is."""
+        file = parse(text)
+        if strays := set(self._strays(file)):
+            written = lines(file.render())
+            file = parse("".join("\t" * (n in strays) + line for n, line in enumerate(written, 1)))
+            bodies = (
+                tuple(written[each.line - 1 : each.line - 1 + len(each.body)]) for each in file.sections
+            )
+            restored = (replace(each, body=body) for each, body in zip(file.sections, bodies, strict=True))
+            file = replace(file, sections=tuple(restored))
+        return replace(file, sections=tuple(map(self._as_meant, file.sections)))
+
+    def changed(self, section: Section, settings: Settings, delete: Collection[str] = ()) -> Section:
+        """Like ``Section.changed``, but also removes the near misses of the keys that it sets or removes."""
+        mistyped = (
+            name for _, name, key, _ in self._near_misses(section) if key in settings or key in delete
+        )
+        return section.changed(settings, {*delete, *mistyped})
+
+    def _as_meant(self, section: Section) -> Section:
+        options, offsets = dict(section.options), dict(section.offsets)
+        for number, name, key, value in self._near_misses(section):
+            if key not in options or offsets[key] == number - section.line:
+                options.pop(name, None)
+                options[key], offsets[key] = value, number - section.line
+        return section if options == section.options else replace(section, options=options, offsets=offsets)
+
+    def _near_misses(self, section: Section) -> Iterator[tuple[int, str, str, str]]:
+        """Yields the line number, the written key, and the key and the value that were meant."""
+        for number, name, written in section.entries():
+            key, value = self._meant(section.type, f"{name} {written}")
+            if key and (key != name or written.startswith(("=", ":"))):
+                yield number, name, key, value
+
+    def _meant(self, type: str, line: str) -> tuple[str, str]:
+        word, value = (*re.split(r"[\s=:]+", stripped(line), maxsplit=1), "")[:2]
+        meanings = ((guard.key, guard.value_in(word, value)) for guard in self.by_type.get(type, ()))
+        return next((meaning for meaning in meanings if meaning[1]), ("", ""))
+
+    def _strays(self, file: SectionFile) -> Iterator[int]:
+        """Yields the numbers of lines such as an unindented ``tfa: type=oath``, which look like headers."""
+        type = ""
+        for section in file.sections:
+            if self._meant(type, comments.split("", section.body[0])[0])[0]:
+                yield section.line
+            else:
+                type = section.type
+            if not all(map(stripped, section.below)):  # a blank line ends the entry
+                type = ""
 
 
 class Speller:
@@ -152,6 +261,7 @@ def check_sections(file: SectionFile, types: Mapping[str, EntryType], known: Kno
             problems.append(replace(duplicate_problem(section, first), entry=section.id))
         else:
             found = (*_options(section, type, known, speller), *type.whole(section, known))
+            found += tuple(_name(section, type))
             problems += (replace(each, entry=section.id) for each in (*found, *check_layout(section, known)))
     return sorted(problems, key=lambda problem: problem.line)
 
@@ -160,7 +270,7 @@ def check_layout(section: Section, known: Known) -> Iterator[Problem]:
     """Yields the lines that probably don't mean what they seem to, here or on an older node."""
     old_nodes = known.lacking(TOLERANT_FILES)
     for number, key, value in section.entries():
-        if cause := comments.doubt(key, value):
+        if (cause := comments.doubt(key, value)) and not _is_corrected(section, number, key, value):
             yield Problem(number, cause)
     for number, line in enumerate(section.body, section.line) if old_nodes else ():
         key, written = key_and_value(line)
@@ -181,7 +291,12 @@ def _options(section: Section, type: EntryType, known: Known, speller: Speller) 
     yield from (
         each for each in section.problems if not (each.line in repeated and "set twice" in each.cause)
     )
-    for number, name, value in section.entries():
+    meant = {section.line_of(name): name for name in section.options}
+    for number, written, text in section.entries():
+        name, value = written, text
+        if number in meant and (meant[number], section.options[meant[number]]) != (written, text):
+            name, value = meant[number], section.options[meant[number]]
+            yield Problem(number, read_as(written, name, value, known.lacking(TOLERANT_FILES)))
         if (key := type.keys.get(name)) is None:
             yield Problem(number, unknown_key(name, type.keys, speller))
         elif not value:
@@ -196,6 +311,19 @@ def _options(section: Section, type: EntryType, known: Known, speller: Speller) 
     for name, key in type.keys.items():
         if key.required and name not in section.options:
             yield Problem(section.line, f"{name}: it is missing or empty", fatal=True)
+
+
+def _is_corrected(section: Section, line: int, key: str, value: str) -> bool:
+    """Returns whether ``Guards`` has read a line such as ``enabled = 0`` without its ``=``."""
+    return line == section.line_of(key) and section.options.get(key, value) != value
+
+
+def _name(section: Section, type: EntryType) -> Iterator[Problem]:
+    try:
+        type.name(section.id)
+    except ValueError as error:
+        cause = f"the API and the commands refuse the name '{section.id}' ({error}); rename the entry here"
+        yield Problem(section.line, visible(cause))
 
 
 def _is_valid(key: Key, value: str) -> bool:
@@ -224,6 +352,13 @@ def _doubts(line: int, name: str, value: str, key: Key) -> Iterator[Problem]:
 def no_value(key: str) -> str:
     """Returns the message for a known key that stands alone on its line."""
     return f"{key}: it has no value, so it is ignored; add the value, or remove the line"
+
+
+def read_as(written: str, key: str, value: str, old_nodes: Collection[str] = ()) -> str:
+    """Returns the message for a near miss of a ``Guard``. Only a flag's value is certainly not secret."""
+    line = f"{key} {value if re.fullmatch(BOOLEAN, value.lower()) else '…'}"
+    old = f", but the older Kvorum on {', '.join(old_nodes)} ignores it" if old_nodes else ""
+    return visible(f"'{re.sub('(?<=[=:]).*', '', written)}' is read as '{line}'{old}; write it that way")
 
 
 def unknown_key(name: str, keys: Collection[str], speller: Speller) -> str:

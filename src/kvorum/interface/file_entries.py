@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import functools
 from collections import defaultdict
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Sequence
 from typing import Annotated, Any
 
 from pydantic import TypeAdapter, ValidationError
@@ -15,6 +15,9 @@ from kvorum.interface.declare import Context, Parameters
 from kvorum.interface.decode import error_message
 from kvorum.interface.result_schema import TROUBLE
 from kvorum.store.file_checks import FileChecks, shown
+
+WHOLE_FILE = ""
+"""The ``Listed.name`` of a method that returns a whole file as one object, which gets all of its errors."""
 
 
 def keys_of(model: type[Parameters], without: Collection[str] = (), *, vital: bool = False) -> dict[str, Key]:
@@ -47,8 +50,13 @@ def mark(checks: FileChecks, ctx: Context, api_path: str, result: object) -> obj
     An error in an entry that no list can show becomes a warning of the answer. The messages quote the file,
     so they need ``Sys.Audit`` on ``/``, unless the list has a field for errors.
     """
-    for path, listed in checks.files.listed_by(api_path):
+    for template, listed in checks.files.listed_by(api_path):
+        path = template.format(node=ctx.store.node)  # the method of a node's file runs on that node
         if not (problems := checks.problems(path)):
+            continue
+        if listed.name == WHOLE_FILE:
+            if isinstance(result, dict) and ctx.allowed("/", "Sys.Audit"):
+                result = {**result, TROUBLE: _text(path, problems)}
             continue
         by_entry = defaultdict[str, list[Problem]](list)
         for problem in problems:
@@ -61,11 +69,14 @@ def mark(checks: FileChecks, ctx: Context, api_path: str, result: object) -> obj
         rows: list[Any] = list(result) if isinstance(result, list) else [result]
         for index, row in enumerate(rows):
             if isinstance(row, dict) and (found := by_entry.get(f"{listed.prefix}{row.get(listed.name)}")):
-                text = "\n".join(f"{path} {problem}" for problem in shown(found))
-                rows[index] = {TROUBLE: text, **row}
+                rows[index] = {TROUBLE: _text(path, found), **row}
                 if listed.error and (fatal := next((each for each in found if each.fatal), None)):
                     rows[index][listed.error] = f"{path} {fatal}"
                     if listed.failures:
                         rows[index][listed.failures] = row.get(listed.failures) or 1
         result = rows if isinstance(result, list) else rows[0]
     return result
+
+
+def _text(path: str, problems: Sequence[Problem]) -> str:
+    return "\n".join(f"{path} {problem}" for problem in shown(problems))

@@ -82,12 +82,13 @@ _TYPES = {
     "gotify": EntryType(_keys(Gotify, SECRETS["gotify"])),
     "webhook": EntryType(_keys(Webhook, SECRETS["webhook"]), _webhook),
 }
+_TYPES = {type: replace(each, name=keys_of(Matcher)["name"].parse) for type, each in _TYPES.items()}
 _PRIVATE_TYPES = {type: EntryType({key: Key(repeated=key in LISTS)}) for type, key in SECRETS.items()}
 
 
 def problems(text: str, known: Known) -> list[Problem]:
     """Returns the errors in notifications.cfg."""
-    return check_sections(SectionFile.parse(text), _TYPES, known)
+    return check_sections(configuration.GUARDS.parse(text), _TYPES, known)
 
 
 def private_problems(text: str, known: Known) -> Iterator[Problem]:

@@ -6,7 +6,8 @@ from kvorum.core.entry_checks import Named
 from kvorum.notifications import checks, conditions, configuration, wording
 from kvorum.store.cluster_files import ClusterFile, Listed, change_sections
 
-_LISTS = ("matchers", "targets", *(f"endpoints/{type}" for type in configuration.TARGETS))
+_KINDS = ("matchers", *(f"endpoints/{type}" for type in configuration.TARGETS))
+_LISTS = ("targets", *_KINDS, *(f"{kind}/{{name}}" for kind in _KINDS))
 _HOSTNAMES = "exact:hostname="
 
 

@@ -17,6 +17,7 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Literal
 
+from kvorum.core.entry_checks import DISABLE, Guard, Guards
 from kvorum.core.errors import ParameterError
 from kvorum.core.sections import Section, SectionFile, Settings
 
@@ -31,6 +32,7 @@ LISTS = frozenset(
     {"header", "mailto", "mailto-user", "match-calendar", "match-field", "match-severity", "secret", "target"}
 )
 """The keys that may be repeated."""
+GUARDS = Guards({**dict.fromkeys(TARGETS, (DISABLE,)), MATCHER: (DISABLE, Guard("invert-match"))})
 
 Origin = Literal["user-created", "builtin", "modified-builtin"]
 
@@ -115,7 +117,7 @@ class Configuration:
 
         This never fails.
         """
-        return cls(SectionFile.parse(text), SectionFile.parse(private))
+        return cls(GUARDS.parse(text), SectionFile.parse(private))
 
     @property
     def targets(self) -> dict[str, Entry]:
@@ -149,9 +151,8 @@ class Configuration:
             options = _values(entry.section.changed(settings, delete))
             changed = replace(self, file=self.file.with_section(entry.type, entry.name, options))
         else:
-            changed = replace(
-                self, file=self.file.replaced(entry.section, entry.section.changed(settings, delete))
-            )
+            section = GUARDS.changed(entry.section, settings, delete)
+            changed = replace(self, file=self.file.replaced(entry.section, section))
         return changed if secrets is None else changed._with_secrets(entry.type, entry.name, secrets)
 
     def without(self, entry: Entry) -> Configuration:

@@ -42,6 +42,7 @@ FILES = (
         check=checks.problems,
         lists=(
             Listed("/cluster/replication", "id"),
+            Listed("/cluster/replication/{id}", "id"),
             Listed("/nodes/{node}/replication", "id", error="error", failures="fail_count"),
             Listed("/nodes/{node}/replication/{id}/status", "id", error="error", failures="fail_count"),
         ),

@@ -485,7 +485,7 @@ def _backup(base: _Base, guests: _Guests, notifications: _Notifications) -> _Pac
     jobs = add(BackupJobs, BackupJobs(manager, backups, reporter, state / "backup-runs"))
     backup_watch.register(notifications.conditions, store)
     base.services.checks.add("backups", lambda: backup_watch.find_problems(store))
-    part = backup_service.running(store, state / "backup-jobs.json", base.services, reporter)
+    part = backup_service.running(store, state / "backup-jobs.json", base.services, reporter, base.warn)
     return _Package([holds.finisher, tests.finisher, jobs.finisher], part)
 
 

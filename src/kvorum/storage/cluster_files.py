@@ -102,7 +102,7 @@ FILES = (
     ClusterFile(
         FILE,
         check=_problems,
-        lists=(Listed("/storage", "storage"),),
+        lists=(Listed("/storage", "storage"), Listed("/storage/{storage}", "storage")),
         defines={Named.STORAGE: _names, Named.BACKUP_STORAGE: lambda text: _names(text, "backup")},
         report=str,
         rename_node=_NODES.rename,

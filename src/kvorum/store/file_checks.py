@@ -56,6 +56,9 @@ class _Questions:
 
         return self._ask(feature, find)
 
+    def published(self, key: str) -> Mapping[str, bytes]:
+        return self._ask(("published", key), lambda: dict(self._store.published(key)))
+
     def today(self) -> datetime.date:
         return self._ask("today", datetime.date.today)
 

@@ -22,8 +22,9 @@ from pathlib import Path
 
 import msgspec
 
-from kvorum.core import durable, sections
+from kvorum.core import durable
 from kvorum.core.calendar_event import CalendarEvent
+from kvorum.core.entry_checks import BOOLEAN, ENABLED, Guard, Guards
 from kvorum.core.errors import Conflict, KvorumError
 from kvorum.core.sections import Section, SectionFile
 from kvorum.store import Expect, File, Store, Write, edit_file
@@ -32,6 +33,12 @@ from kvorum.tasks.schedule import JobState, due, next_run
 log = logging.getLogger(__name__)
 
 FILE = "jobs.cfg"
+GUARDS = Guards(
+    {
+        "vzdump": (ENABLED, Guard("remove", BOOLEAN), Guard("protected", BOOLEAN)),
+        "realm-sync": (ENABLED, Guard("enable-new")),
+    }
+)
 SHARED_FILE = "job-runs.json"
 LONGEST_WAIT_S = 60.0
 """The longest sleep between two checks for due jobs, in seconds.
@@ -44,16 +51,18 @@ Start = Callable[[Section], Awaitable[None]]
 
 def jobs_of_type(store: Store, type: str) -> dict[str, Section]:
     """Returns the jobs of one type by their ids."""
-    file = store.read(FILE)
-    parsed = sections.parse(file.text) if file is not None else ()
-    return {section.id: section for section in parsed if section.type == type}
+    file, jobs = store.read(FILE), dict[str, Section]()
+    for section in GUARDS.parse(file.text).sections if file is not None else ():
+        if section.id and section.type == type:
+            jobs.setdefault(section.id, section)
+    return jobs
 
 
 async def change_jobs(
     store: Store, edit: Callable[[SectionFile], SectionFile], *, who: str, digest: str | None = None
 ) -> None:
     """Change jobs.cfg with ``edit_file``. ``edit`` must look up its job anew each time it is called."""
-    await edit_file(store, FILE, lambda text: edit(SectionFile.parse(text)).render(), who=who, digest=digest)
+    await edit_file(store, FILE, lambda text: edit(GUARDS.parse(text)).render(), who=who, digest=digest)
 
 
 class JobStateStore(ABC):

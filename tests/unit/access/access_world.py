@@ -72,7 +72,7 @@ class World:
         self.authority = AccessAuthority(store, self.clock)
         self.authentication = Authentication(Keys(store), self.authority, self.clock)
         self.factor = SecondFactor(store, self.clock)
-        services = Services()
+        services = self.services = Services()
         services.add(Authentication, self.authentication)
         services.add(AccessAuthority, self.authority)
         services.add(Providers, Providers())

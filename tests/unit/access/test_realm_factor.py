@@ -41,7 +41,7 @@ async def answer(world: World, ticket: str, generator: pyotp.OTP) -> str:
 
 
 @pytest.mark.parametrize(
-    "value", ["type=oath", "type=oath,digits=8,step=60", "type=yubico,id=1", "oath", "0"]
+    "value", ["type=oath", "type=oath,digits=8,step=60", "type=yubico,id=1", "oath", "1"]
 )
 async def test_a_user_of_a_copied_realm_sets_up_a_generator_once(world: World, value: str) -> None:
     old = str((await world.login(JOE, SECRET))["ticket"])
@@ -130,3 +130,16 @@ def test_keys_are_read_in_each_notation() -> None:
     base32 = "GEZDGNBVGY3TQOJQGEZDGNBVGY3TQOJQ"
     keys = f"{base32} {base32.lower()};{raw.hex()},v2-0x{raw.hex()} v2-{base32} x ccccccbchvth x!oath"
     assert [pyotp.parse_uri(uri).byte_secret() for uri in RealmFactor().uris_of(keys, JOE, "n1")] == [raw] * 5
+
+
+@pytest.mark.parametrize("line", ["\ttfa: type=oath", "tfa: type=oath", "\tTFA type=oath", "\t2fa yes"])
+async def test_a_mistyped_key_demands_a_second_factor_and_locks_nobody_out(world: World, line: str) -> None:
+    await world.store.write("domains.cfg", f"pve: pve\n{line}\n")
+    ticket, offer = await challenged(world)
+    assert await answer(world, ticket, pyotp.parse_uri(offer["setup"]))
+
+
+@pytest.mark.parametrize("line", ["tfa 0", "tfa none", "MFA Off"])
+async def test_a_line_that_declines_a_second_factor_demands_none(world: World, line: str) -> None:
+    await world.store.write("domains.cfg", f"pve: pve\n\t{line}\n")
+    assert "NeedTFA" not in await world.login(JOE, SECRET)

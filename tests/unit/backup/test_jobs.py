@@ -88,7 +88,7 @@ async def test_a_job_is_created_changed_and_deleted() -> None:
     ctx = context()
     params = {
         "schedule": "21:00",
-        "storage": "nas",
+        "storage": "local",
         "vmid": "100 101",
         "prune-backups": "keep-last=3",
         "zstd": "0",

@@ -10,6 +10,7 @@ from access_world import World
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
 from kvorum.interface import Caller, Identity, NoAudit, Services, Work
 from kvorum.node import realm_sync
+from kvorum.server.cluster_files import add_file_checks
 from kvorum.store.memory import MemoryStore
 
 JOBS = "/cluster/jobs/realm-sync"
@@ -21,7 +22,9 @@ async def world() -> World:
     store = MemoryStore("n1")
     await store.write("domains.cfg", f"pam: pam\n\npve: pve\n\n{CORP}")
     await store.write("user.cfg", "user:root@pam:1:0:::::\nuser:joe@pve:1:0:::::\n")
-    return World(store)
+    world = World(store)
+    add_file_checks(world.services, store)
+    return world
 
 
 async def test_a_job_is_made_shown_changed_and_deleted(world: World) -> None:

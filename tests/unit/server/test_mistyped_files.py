@@ -31,6 +31,7 @@ from kvorum.guests import GuestConfig, firewall
 from kvorum.guests.config.document import Document
 from kvorum.ha import config as ha
 from kvorum.interface import Identity, plain
+from kvorum.interface.file_entries import WHOLE_FILE
 from kvorum.interface.result_schema import TROUBLE, result_schema
 from kvorum.notifications.configuration import Configuration
 from kvorum.replication.jobs import jobs
@@ -55,7 +56,8 @@ SAMPLES = {
     "\tdisable 0\n\nlocal: 101-0\n\ttarget bravo\n\tdisable 1\n\tpoints 3\n\tcomment rack #2\n",
     "jobs.cfg": "vzdump: nightly\n\tschedule sat 02:00\n\tvmid 100,101\n\tstorage local\n\tnode alpha\n"
     "\tenabled 0\n\tmode snapshot\n\nvzdump: rest\n\tschedule daily\n\tall 1\n\texclude 100\n\tenabled 1\n"
-    "\tprune-backups keep-last=2\n\nvzdump: sites\n\tschedule daily\n\tpool web\n\tall 0\n\n"
+    "\tprune-backups keep-last=2\n\tfleecing enabled=1\n\tperformance max-workers=4\n\n"
+    "vzdump: sites\n\tschedule daily\n\tpool web\n\tall 0\n\n"
     "realm-sync: people\n\trealm corp\n\tschedule hourly\n\tscope both\n\tenable-new 0\n",
     "vzdump.cron": "0 2 * * * root vzdump 100 --storage local\n",
     "user.cfg": "user:eva@pve:0:0::::::\ntoken:eva@pve!ci:0:1::\ngroup:admins:eva@pve::\n"
@@ -91,7 +93,7 @@ removed-nodes.json renamed-nodes.json replicated/{vmid} sessions.json
 """The store itself checks corosync.conf, and SSH its own files. Only Kvorum writes the others."""
 OPEN_VALUES = frozenset({"agent", "from-address", "server", "server1", "user_attr", "wakeonlan"})
 """The options that name something outside the cluster. No check can know that such a name is mistyped."""
-MAY_BE_EMPTY = frozenset({"exclude", "group", "prune-backups"})
+MAY_BE_EMPTY = frozenset({"exclude", "fleecing", "group", "performance", "prune-backups"})
 """The options for which the API accepts an empty value, which means "not set"."""
 
 _LINE = re.compile(r"(?P<indent>\s*)(?P<key>[\w-]+)(?P<separator>:? |:)(?P<value>.*)")
@@ -287,7 +289,9 @@ async def test_a_file_from_a_windows_editor_means_the_same(template: str, store:
         assert (meaning(template, store, Edit(store).text(path)), checks.problems(path)) == (meant, ())
 
 
-@pytest.mark.parametrize("path", [file.path for file in CLUSTER_FILES.declared if file.lists])
+@pytest.mark.parametrize(
+    "path", [file.path for file in CLUSTER_FILES.declared if file.lists and file.lists[0].name]
+)
 async def test_a_list_shows_each_error_in_a_row_or_as_a_warning(
     path: str, store: MemoryStore, tmp_path: Path
 ) -> None:
@@ -374,7 +378,7 @@ def test_each_list_of_a_file_declares_the_mark_and_the_entrys_name() -> None:
         schema = result_schema(results[listed.path])
         row = schema.get("items", schema)
         assert TROUBLE in row["properties"], f"declare the rows of {listed.path} as Marked"
-        assert listed.name in row["properties"] or len(row["properties"]) == 1, listed.path
+        assert listed.name in (WHOLE_FILE, *row["properties"]) or len(row["properties"]) == 1, listed.path
 
 
 def calls(function: Callable[[], object]) -> int:
@@ -434,6 +438,15 @@ async def test_lines_that_an_older_node_misreads_are_reported_until_its_upgrade(
         ("jobs.cfg", "vzdump: a\n\tall 1\n\tschedule */48:00\n", "every 48 hours"),
         ("domains.cfg", "pve: pve\n\ttfa type=yubico\n", "Yubico OTP is not supported"),
         ("domains.cfg", "pve: pve\n\ttfa\n", "tfa: it has no value"),
+        ("domains.cfg", "pve: pve\n\ttfa off\n", "demands no second factor"),
+        ("domains.cfg", f"ad: {'a' * 33}\n\tserver1 a\n\tdomain a.b\n", "refuse the name"),
+        ("jobs.cfg", "vzdump: a b\n\tall 1\n\tschedule daily\n", "refuse the name 'a b'"),
+        ("jobs.cfg", "realm-sync: a\n\trealm corp\n\tschedule daily\n", "refuse the name 'a'"),
+        ("notifications.cfg", "sendmail: x\n\tmailto a@b.example\n\nmatcher: all\n\ttarget x\n", "name 'x'"),
+        ("notifications.cfg", "matcher: all\n\ttarget mail-to-root\n\ttarget x\n", "no target 'x'"),
+        ("jobs.cfg", "vzdump: a\n\tall 1\n\tschedule daily\n\tfleecing maybe\n", "neither true nor false"),
+        ("jobs.cfg", "vzdump: a\n\tall 1\n\tschedule daily\n\tperformance max-workers=0\n", "above 0"),
+        (path_of(GUEST), "hookscript: nsa:snippets/a.sh\n", "hookscript: there is no storage 'nsa'"),
         ("jobs.cfg", "vzdump: a\n\tall 1\n\tschedule daily\n\tmaxfiles 2\n", "keep-last=2"),
         ("jobs.cfg", "vzdump: a\n\tall 1\n\tschedule daily\n\tmailto a@@b\n", "not an e-mail address"),
     ],
@@ -462,7 +475,7 @@ async def test_an_enabled_job_whose_schedule_has_no_further_day_is_without_effec
     checks = FileChecks(store, CLUSTER_FILES)
     for path, job, off in (
         ("jobs.cfg", "vzdump: a\n\tall 1", "enabled 0"),
-        ("jobs.cfg", "realm-sync: a\n\trealm corp", "enabled 0"),
+        ("jobs.cfg", "realm-sync: ab\n\trealm corp", "enabled 0"),
         ("replication.cfg", "local: 100-0\n\ttarget bravo", "disable 1"),
     ):
         await store.write(path, f"{job}\n\tschedule {schedule}\n")
@@ -514,3 +527,110 @@ def test_an_edit_keeps_comments_and_every_hash_that_belongs_to_a_value() -> None
     assert [each.value for each in guest.settings().values()] == [
         "a #b", "local:iso/a #2.iso,media=cdrom", "-name a #b",
     ]  # fmt: skip
+
+
+LDAP = "ldap: corp\n\tserver1 192.0.2.7\n\tbase_dn dc=example\n"
+GUARDED = [
+    ("jobs.cfg", "vzdump: a\n\tall 1\n", "\tschedule daily\n", "enabled 0,remove 0,protected 1"),
+    ("jobs.cfg", "realm-sync: ab\n\trealm corp\n", "\tschedule daily\n", "enabled 0,enable-new 0"),
+    ("domains.cfg", f"{LDAP}\tuser_attr uid\n\npve: pve\n", "\tdefault 1\n", "tfa type=oath"),
+    ("domains.cfg", LDAP, "\tuser_attr uid\n", "tfa type=oath,mode ldaps,secure 1,verify 1"),
+    ("domains.cfg", LDAP, "\tuser_attr uid\n", "capath /etc/ca.pem,sslversion tlsv1_3"),
+    ("notifications.cfg", "matcher: all\n", "\ttarget mail-to-root\n", "disable 1,invert-match 1"),
+    ("notifications.cfg", "sendmail: ops\n", "\tmailto a@example.com\n", "disable 1"),
+]
+"""A file, the text above and below a line, and the lines that switch something off or protect something."""
+
+
+def near_misses(line: str) -> Iterator[str]:
+    key, value = line.split(" ")
+    keys = {key.upper(), key.capitalize(), f'"{key}"', key.replace("-", "_"), f"{key}s"}
+    for at in range(len(key)):
+        before, after = key[:at], key[at + 1 :]
+        keys |= {before + after, f"{before}2{after}", before + after[:1] + key[at] + after[1:]}
+    yield from (f"\t{other} {value}" for other in sorted(keys - {key}))
+    yield from (f"{indent}{key}{other}{value}" for indent in ("\t", "") for other in ("=", " = ", ": ", ":"))
+    if opposites := {"enabled 0": "disable 1,disabled,Disabled: yes", "disable 1": "enabled 0,enable=no"}.get(
+        line
+    ):
+        yield from (f"\t{other}" for other in opposites.split(","))
+
+
+@pytest.mark.parametrize(("path", "above", "below", "lines"), GUARDED)
+async def test_a_near_miss_of_a_key_that_switches_off_or_protects_works_and_is_reported(
+    store: MemoryStore, path: str, above: str, below: str, lines: str
+) -> None:
+    checks, wrong = FileChecks(store, CLUSTER_FILES), []
+    for line in lines.split(","):
+        await store.write(path, text := f"{above}\t{line}\n{below}")
+        meant = meaning(path, store, text)
+        assert checks.problems(path) == () and not isinstance(meant, Exception)
+        for changed in near_misses(line):
+            await store.write(path, text := f"{above}{changed}\n{below}")
+            reported = {(each.line, each.fatal) for each in checks.problems(path)}
+            if meaning(path, store, text) != meant or reported != {(above.count("\n") + 1, False)}:
+                wrong.append((changed, [str(each) for each in checks.problems(path)]))
+    assert not wrong, "\n".join(map(repr, wrong))
+
+
+@pytest.mark.parametrize("line", ["node n1", "Mode tls", "sslversions 1.2", "TFA", "secret x", "domain a.b"])
+def test_a_line_that_only_resembles_a_protection_locks_nobody_out(line: str) -> None:
+    plain_text = f"{LDAP}\tuser_attr uid\n"
+    before, after = (
+        RealmConfig.parse(text).realms["corp"] for text in (plain_text, f"{plain_text}\t{line}\n")
+    )
+    assert Directory.of(after) == Directory.of(before) and "tfa" not in after.options
+
+
+async def test_the_correct_key_wins_over_a_near_miss(store: MemoryStore) -> None:
+    await store.write("jobs.cfg", "vzdump: a\n\tenable 1\n\tenabled 0\n\tall 1\n\tschedule daily\n")
+    (problem,) = FileChecks(store, CLUSTER_FILES).problems("jobs.cfg")
+    assert not enabled(backup_jobs(store)["a"]) and "unknown and ignored" in problem.cause
+
+
+@pytest.mark.parametrize("indent", ["\t", ""])
+@pytest.mark.parametrize(
+    ("path", "api", "above", "line", "below"),
+    [
+        ("domains.cfg", "/access/domains/pve", "pve: pve\n", "tfa: type=oath", "\tdefault 1\n"),
+        ("jobs.cfg", "/cluster/backup/a", "vzdump: a\n\tall 1\n", "enabled: 0", "\tschedule daily\n"),
+        ("notifications.cfg", "/cluster/notifications/matchers/all", "matcher: all\n", "disable: 1", ""),
+    ],
+)
+async def test_an_update_keeps_a_near_miss_unless_it_names_the_key(
+    store: MemoryStore, tmp_path: Path, indent: str, path: str, api: str, above: str, line: str, below: str
+) -> None:
+    daemon = daemon_in(tmp_path, store)
+    await store.write(path, text := f"{above}{indent}{line}\n{below}")
+    await daemon.caller.call(daemon.router.match("PUT", api), Identity("root@pam"), [("comment", "ours")])
+    assert Edit(store).text(path) == f"{text}\tcomment ours\n"
+    delete = [("delete", line.partition(":")[0])]
+    await daemon.caller.call(daemon.router.match("PUT", api), Identity("root@pam"), delete)
+    assert Edit(store).text(path) == f"{above}{below}\tcomment ours\n"
+
+
+@pytest.mark.parametrize(
+    ("path", "api"),
+    [
+        ("datacenter.cfg", "/cluster/options"),
+        ("nodes/{node}/config", "/nodes/alpha/config"),
+        ("jobs.cfg", "/cluster/jobs/realm-sync/people"),
+        ("storage.cfg", "/storage/nas"),
+        ("replication.cfg", "/cluster/replication/101-0"),
+        ("notifications.cfg", "/cluster/notifications/matchers/default-matcher"),
+    ],
+)
+async def test_a_single_object_shows_its_errors_like_a_list(
+    store: MemoryStore, tmp_path: Path, path: str, api: str
+) -> None:
+    daemon = daemon_in(tmp_path, store)
+
+    async def trouble(user: str = "root@pam") -> str:
+        row = await daemon.caller.call(daemon.router.match("GET", api), Identity(user), [])
+        return str(plain(row).get(TROUBLE, ""))
+
+    assert await trouble() == ""
+    await store.write(path_of(path), f"{SAMPLES[path]}\trubbish 1\n")
+    assert (await trouble()).startswith(f"{path_of(path)} line {SAMPLES[path].count(chr(10)) + 1}: ")
+    if path == "datacenter.cfg":
+        assert await trouble("nobody@pve") == "", "the message quotes the file"

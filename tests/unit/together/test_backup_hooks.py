@@ -13,10 +13,12 @@ import pytest
 from stream_server import unix_server
 from three_nodes import ThreeNodes, until
 
-from kvorum.backup.jobs import watch
+from kvorum.backup.jobs import scripts, watch
+from kvorum.backup.vzdump.guest import GuestBackups
 from kvorum.backup.vzdump.job import BackupJobs
 from kvorum.core.errors import KvorumError
 from kvorum.interface import Identity
+from kvorum.notifications.delivery import Deliveries
 from kvorum.notifications.notifier import Notifier
 from kvorum.tasks import TaskRunner, scheduler
 
@@ -158,6 +160,57 @@ async def test_a_job_that_died_with_its_node_is_reported_once(
     assert "pvedaemon; not backed up: VM 101'" in str(events[1])
     states = watch.last_backups(three_nodes.store)
     assert not states[100].last_failure and states[101].last_failure > failed_before
+
+
+@pytest.mark.parametrize("end", ["restart", "restart with a slow script", "bug"])
+async def test_a_job_that_ends_early_is_reported_once(
+    three_nodes: ThreeNodes, monkeypatch: pytest.MonkeyPatch, end: str
+) -> None:
+    node, events, queue = three_nodes["n1"], [], Deliveries.put
+
+    async def put(self: Deliveries, notification: Any, *arguments: Any) -> None:
+        await queue(self, notification, *arguments)
+        events.extend(
+            [notification] if "interrupted" in str(notification) or "Error" in str(notification) else []
+        )
+
+    monkeypatch.setattr(Deliveries, "put", put)
+    await three_nodes.create(100)
+    began = three_nodes.root / "began"
+    phases = "job-start|job-abort" if "slow" in end else "job-start"
+    hook = script(
+        three_nodes.root / "hook", f"#!/bin/sh\ncase $1 in {phases}) : >{began}; exec sleep 3; esac\n"
+    )
+    options = {"vmid": "100", "storage": "shared"}
+    if end == "bug":
+        monkeypatch.setattr(GuestBackups, "target", lambda *arguments: 1 / 0)
+        await three_nodes.wait(await three_nodes.call("POST", "/nodes/n1/vzdump", options))
+    else:
+        monkeypatch.setattr(TaskRunner.shut_down, "__defaults__", (0.5,))
+        await three_nodes.call("POST", "/nodes/n1/vzdump", {**options, "script": hook})
+        await until(began.exists)
+        await node.restart_daemon()
+    await until(lambda: not list((node.paths.state / "backup-runs").iterdir()))
+    assert len(events) == 1 and watch.last_backups(three_nodes.store)[100].last_failure
+
+
+async def test_a_script_that_a_node_cannot_run_is_reported_before_the_job_is_due(
+    three_nodes: ThreeNodes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(scripts, "EVERY_S", 0.5)
+    await three_nodes.create(100, "n2")
+    hook = three_nodes.root / "hook"
+    job = {"id": "nightly", "schedule": "2199-1-1", "all": 1, "storage": "shared", "script": str(hook)}
+    await three_nodes.call("POST", "/cluster/backup", job)
+    await until(lambda: b"false" in three_nodes["n1"].store.published(scripts.KEY).get("n2", b""))
+    (row,) = await three_nodes.call("GET", "/cluster/backup")
+    assert "is no executable file on n2, so" in row["kvorum-trouble"] and "next-run" not in row
+    assert len(await three_nodes.call("GET", "/cluster/backup-info/not-backed-up")) == 1
+    assert "no executable file" in str(await three_nodes.call("POST", "/cluster/problems"))
+    assert "no executable file" in str(await three_nodes.call("GET", "/cluster/log", on="n2"))
+    script(hook, "#!/bin/sh\n")
+    await until(lambda: b"true" in three_nodes["n1"].store.published(scripts.KEY).get("n2", b""))
+    assert "kvorum-trouble" not in await three_nodes.call("GET", "/cluster/backup/nightly")
 
 
 async def test_a_storage_says_that_maxfiles_has_no_effect(three_nodes: ThreeNodes) -> None:

@@ -63,7 +63,7 @@ READ_ONLY = {
 SECRETS = {"password", "token", "secret"}
 ADDRESS = {"server", "port", "mode", "url"}
 """The settings whose change needs the ``SECRETS`` again."""
-DERIVED = {"schedule": {"next-run"}, "cidr": {"address"}}
+DERIVED = {"schedule": {"next-run"}, "exclude": {"kvorum-trouble"}, "cidr": {"address"}}
 """The fields that follow from a setting."""
 
 

@@ -65,6 +65,9 @@ async def test_jobs_and_matchers_that_never_work_say_so(
     assert list(marked) == ["cron", "legacy", "gone", "later", "nas"]
     assert marked["legacy"].endswith("write 'schedule sat 02:00'")
     assert marked["gone"] == "jobs.cfg line 13: node: there is no node 'n9'"
+    assert (await three_nodes.call("GET", "/cluster/backup/gone"))[TROUBLE] == marked["gone"]
+    rows = await three_nodes.call("GET", "/cluster/backup")
+    assert [row["id"] for row in rows if "next-run" in row] == ["paused"]
     uncovered = "/cluster/backup-info/not-backed-up"
     assert [row["vmid"] for row in await three_nodes.call("GET", uncovered)] == [100]
     listed = await file_problems(three_nodes, "jobs.cfg")

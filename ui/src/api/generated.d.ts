@@ -276,6 +276,7 @@ export interface Answers {
       type: string;
       digest?: string;
       "next-run"?: number;
+      "kvorum-trouble"?: string;
     };
   };
   "PUT /cluster/backup/{}": { data: null };
@@ -496,6 +497,7 @@ export interface Answers {
       realm?: string;
       "last-run"?: number;
       "next-run"?: number;
+      "kvorum-trouble"?: string;
     };
   };
   "POST /cluster/jobs/realm-sync/{}": { data: null };
@@ -539,6 +541,7 @@ export interface Answers {
       server?: string;
       origin?: "user-created" | "builtin" | "modified-builtin";
       digest?: string;
+      "kvorum-trouble"?: string;
     };
   };
   "PUT /cluster/notifications/endpoints/gotify/{}": { data: null };
@@ -569,6 +572,7 @@ export interface Answers {
       "from-address"?: string;
       origin?: "user-created" | "builtin" | "modified-builtin";
       digest?: string;
+      "kvorum-trouble"?: string;
     };
   };
   "PUT /cluster/notifications/endpoints/sendmail/{}": { data: null };
@@ -607,6 +611,7 @@ export interface Answers {
       "from-address"?: string;
       origin?: "user-created" | "builtin" | "modified-builtin";
       digest?: string;
+      "kvorum-trouble"?: string;
     };
   };
   "PUT /cluster/notifications/endpoints/smtp/{}": { data: null };
@@ -639,6 +644,7 @@ export interface Answers {
       url?: string;
       origin?: "user-created" | "builtin" | "modified-builtin";
       digest?: string;
+      "kvorum-trouble"?: string;
     };
   };
   "PUT /cluster/notifications/endpoints/webhook/{}": { data: null };
@@ -673,6 +679,7 @@ export interface Answers {
       target?: Array<string>;
       origin?: "user-created" | "builtin" | "modified-builtin";
       digest?: string;
+      "kvorum-trouble"?: string;
     };
   };
   "PUT /cluster/notifications/matchers/{}": { data: null };
@@ -713,6 +720,7 @@ export interface Answers {
       u2f?: { [key: string]: string | 0 | 1 } | string;
       "user-tag-access"?: { [key: string]: string | 0 | 1 } | string;
       webauthn?: { [key: string]: string | 0 | 1 } | string;
+      "kvorum-trouble"?: string;
     };
   };
   "PUT /cluster/options": { data: null };
@@ -775,6 +783,7 @@ export interface Answers {
       guest: number;
       jobnum: number;
       digest?: string;
+      "kvorum-trouble"?: string;
     };
   };
   "PUT /cluster/replication/{}": { data: null };
@@ -1887,6 +1896,7 @@ export interface Answers {
       storage: string;
       type: string;
       digest?: string;
+      "kvorum-trouble"?: string;
     };
   };
   "PUT /storage/{}": { data: { storage: string; type: string } };

@@ -12,6 +12,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 
 from kvorum.core import property_string
+from kvorum.core.entry_checks import Guard, Guards
 from kvorum.core.errors import Conflict, KvorumError
 from kvorum.core.plain_text import stripped
 from kvorum.core.sections import Section, SectionFile
@@ -29,6 +30,19 @@ FLAGS = frozenset({
     "query-userinfo", "secure", "verify",
 })  # fmt: skip
 """The options that are booleans."""
+
+_FACTOR = Guard("tfa", ".+")
+_ENCRYPTION = (
+    Guard("mode", r"ldaps|ldap\+starttls"),
+    Guard("secure"),
+    Guard("verify"),
+    Guard("capath", "/.*"),
+    Guard("sslversion", "tlsv1_[23]"),
+)
+GUARDS = Guards(
+    dict.fromkeys(("pam", "pve", "openid"), (_FACTOR,))
+    | dict.fromkeys(("ldap", "ad"), (_FACTOR, *_ENCRYPTION))
+)
 
 _NAME = re.compile(r"[A-Za-z][A-Za-z0-9.\-_]+")
 
@@ -77,7 +91,7 @@ class RealmConfig:
     @classmethod
     def parse(cls, text: str) -> RealmConfig:
         """Parse the text of the file. This never fails."""
-        file = SectionFile.parse(text)
+        file = GUARDS.parse(text)
         realms = {
             id: RealmEntry(section.type, section.options) for id, section in _effective_sections(file).items()
         }
@@ -102,7 +116,7 @@ class RealmConfig:
             elif options != section.options:
                 settings = {key: value for key, value in options.items() if section.options.get(key) != value}
                 file = file.replaced(
-                    section, section.changed(settings, section.options.keys() - options.keys())
+                    section, GUARDS.changed(section, settings, section.options.keys() - options.keys())
                 )
         for name, realm in self.realms.items():
             if name not in sections and (name not in BUILT_IN or realm.options):

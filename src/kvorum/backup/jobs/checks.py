@@ -6,16 +6,18 @@ import re
 import shlex
 from collections.abc import Iterator
 from dataclasses import replace
+from functools import partial
 
 from kvorum.access.checks import SYNC_JOB
-from kvorum.backup.jobs import JOB_TYPE, coverage
-from kvorum.backup.methods.jobs import JobParameters
+from kvorum.backup.jobs import JOB_TYPE, coverage, scripts, settings
+from kvorum.backup.methods.jobs import JobId, JobParameters
 from kvorum.backup.methods.options import CHOOSE_GUESTS, MAXFILES, BackupParameters
 from kvorum.core.calendar_event import CalendarEvent
 from kvorum.core.entry_checks import SCHEDULE, EntryType, Key, Known, Named, check_sections, missing, words
 from kvorum.core.plain_text import lines, stripped, visible
-from kvorum.core.sections import Problem, Section, SectionFile
+from kvorum.core.sections import Problem, Section
 from kvorum.interface.file_entries import keys_of
+from kvorum.tasks.scheduler import GUARDS
 
 CRON_FILE = "vzdump.cron"
 _DAYS = ("sun", "mon", "tue", "wed", "thu", "fri", "sat", "sun")
@@ -31,6 +33,7 @@ def _whole(job: Section, known: Known) -> Iterator[Problem]:
         yield Problem(job.line, CHOOSE_GUESTS, fatal=True)
     if "maxfiles" in options:
         yield Problem(job.line_of("maxfiles"), visible(MAXFILES.format(options["maxfiles"])))
+    yield from scripts.problems(job, known)
     for key in ("vmid", "exclude"):  # the job still backs up the other guests
         vmids = filter(str.isdecimal, words(options.get(key, "")))
         yield from missing(job.line_of(key), key, Named.GUEST, vmids, known)
@@ -45,7 +48,8 @@ def _job_type() -> EntryType:
     keys["mailto"] = replace(keys["mailto"], vital=False)  # a run leaves out an invalid address
     keys["exclude-path"] = Key(repeated=True)
     keys["schedule"] = SCHEDULE
-    return EntryType(keys, _whole)
+    keys |= {name: Key(partial(settings.check, name)) for name in settings.UNUSED}
+    return EntryType(keys, _whole, keys_of(JobId)["id"].parse)
 
 
 _TYPES = {JOB_TYPE: _job_type(), "realm-sync": SYNC_JOB}
@@ -53,7 +57,7 @@ _TYPES = {JOB_TYPE: _job_type(), "realm-sync": SYNC_JOB}
 
 def problems(text: str, known: Known) -> list[Problem]:
     """Returns the errors in jobs.cfg."""
-    return check_sections(SectionFile.parse(text), _TYPES, known)
+    return check_sections(GUARDS.parse(text), _TYPES, known)
 
 
 def cron_problems(text: str, known: Known) -> Iterator[Problem]:

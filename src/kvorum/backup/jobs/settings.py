@@ -3,13 +3,34 @@
 from __future__ import annotations
 
 import contextlib
+from collections.abc import Callable, Mapping
 
-from kvorum.core import property_string
+from kvorum.core import ids, property_string
 from kvorum.core.sections import Section
 
 _DEFAULT_KEYS = {"fleecing": "enabled", "performance": None, "prune-backups": None}
 """The settings that are property strings, each with the key of a value that is written without a key."""
 _FLAGS = frozenset({"enabled", "keep-all"})
+
+
+def _count(text: str) -> None:
+    if not (text.isascii() and text.isdigit() and text.strip("0")):
+        raise ValueError(f"'{text}' is not a whole number above 0")
+
+
+UNUSED: Mapping[str, Mapping[str, Callable[[str], object]]] = {
+    "fleecing": {"enabled": property_string.boolean, "storage": ids.storage_name},
+    "performance": {"max-workers": _count, "pbs-entries-max": _count},
+}
+"""The settings that a run ignores, with their properties. A job runs even if such a value is invalid."""
+
+
+def check(name: str, text: str) -> None:
+    """Raise ``ValueError`` if the value of a setting in ``UNUSED`` is invalid."""
+    for key, value in property_string.parse(text, _DEFAULT_KEYS[name]).items():
+        if key not in UNUSED[name]:
+            raise ValueError(f"'{key}' is not one of its properties; known: {', '.join(UNUSED[name])}")
+        UNUSED[name][key](value)
 
 
 def structured(job: Section) -> dict[str, object]:

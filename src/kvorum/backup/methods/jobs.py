@@ -25,7 +25,7 @@ from kvorum.interface.formats import TextList
 from kvorum.interface.result_schema import Marked
 from kvorum.store.file_checks import FileChecks
 from kvorum.tasks.schedule import enabled
-from kvorum.tasks.scheduler import FILE, change_jobs, upcoming_run
+from kvorum.tasks.scheduler import FILE, GUARDS, change_jobs, upcoming_run
 
 Row = dict[str, object]
 AUDIT, MODIFY = Privilege("/", "Sys.Audit"), Privilege("/", "Sys.Modify")
@@ -136,16 +136,16 @@ class Uncovered(TypedDict):
 @method("GET", "/cluster/backup", permission=AUDIT)
 async def backup_list(ctx: Context, p: NoParameters) -> list[Marked[JobRow]]:
     """List the cluster's backup jobs, with their settings and the time of their next run."""
-    defaults = await _defaults(ctx)
-    return [_row(job, defaults) for job in backup_jobs(ctx.store).values()]
+    defaults, broken = await _defaults(ctx), ctx.service(FileChecks).without_effect(FILE)
+    return [_row(job, defaults, broken) for job in backup_jobs(ctx.store).values()]
 
 
 @method("GET", "/cluster/backup/{id}", permission=AUDIT)
-async def backup_job(ctx: Context, p: JobId) -> JobRow:
+async def backup_job(ctx: Context, p: JobId) -> Marked[JobRow]:
     """Get the settings of a backup job, and the time of its next run."""
-    defaults = await _defaults(ctx)
+    defaults, broken = await _defaults(ctx), ctx.service(FileChecks).without_effect(FILE)
     file = ctx.store.read(FILE)
-    return {**_row(_job(ctx, p.id), defaults), "digest": file.digest if file else ""}
+    return {**_row(_job(ctx, p.id), defaults, broken), "digest": file.digest if file else ""}
 
 
 @method("POST", "/cluster/backup", permission=MODIFY, protected=True)
@@ -201,7 +201,7 @@ def _updated(
         raise ParameterError(dict.fromkeys(conflicts, "can't be set and deleted at the same time"))
     if "schedule" in deleted:
         raise ParameterError({"schedule": "can't be deleted; to switch the job off, set 'enabled' to 0"})
-    changed = job.changed(settings, deleted)
+    changed = GUARDS.changed(job, settings, deleted)
     _check_selection(changed.options)
     return file.replaced(job, changed)
 
@@ -270,7 +270,7 @@ async def _defaults(ctx: Context) -> dict[str, object]:
     return {**BUILT_IN, "storage": DEFAULT_STORAGE, **configured}
 
 
-def _row(job: Section, defaults: Mapping[str, object]) -> Row:
+def _row(job: Section, defaults: Mapping[str, object], broken: set[str]) -> Row:
     """Returns a job as the API lists it. Mode and storage are always set, because clients expect them."""
     row: Row = {"mode": defaults["mode"], "storage": defaults["storage"]}
     if defaults.get("dumpdir") and "storage" not in job.options:
@@ -282,7 +282,7 @@ def _row(job: Section, defaults: Mapping[str, object]) -> Row:
             row[key] = int(text) if key in _NUMBERS and text.isdecimal() else text
     row |= structured(job)
     row |= {"id": job.id, "type": "vzdump", "enabled": enabled(job)}
-    if (next_run := upcoming_run(job)) is not None:
+    if job.id not in broken and (next_run := upcoming_run(job)) is not None:
         row["next-run"] = int(next_run)
     return row
 

@@ -12,7 +12,7 @@ from kvorum.guests.config.model import GuestConfig
 
 
 def problems(text: str, known: Known) -> Iterator[Problem]:
-    """Yields the faults of the current and the pending settings, and the drives on unknown storages."""
+    """Yields the faults of the current and the pending settings, and the volumes on unknown storages."""
     config = GuestConfig.parse(0, text)
     for fault in config.faults:
         yield Problem(int(fault.location.rpartition(" ")[2]), _without_secret(fault.cause))
@@ -20,6 +20,9 @@ def problems(text: str, known: Known) -> Iterator[Problem]:
     for key, disk in config.disks.items():
         if disk.volume is not None:
             yield from missing(settings[key].line, key, Named.STORAGE, [disk.volume.storage], known)
+    if script := config.settings.get("hookscript"):
+        storage = script.partition(":")[0]
+        yield from missing(settings["hookscript"].line, "hookscript", Named.STORAGE, [storage], known)
     for key, setting in settings.items():
         if cause := comments.doubt(key, setting.value):
             yield Problem(setting.line, cause)

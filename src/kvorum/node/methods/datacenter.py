@@ -21,6 +21,7 @@ from kvorum.interface import (
     TextList,
     method,
 )
+from kvorum.interface.result_schema import Marked
 from kvorum.node import datacenter
 from kvorum.node.methods.models import CLUSTER_MODIFY, Row
 from kvorum.node.methods.option_edits import option_edit
@@ -149,7 +150,7 @@ OptionsRow = Annotated[Row, Fields({}, Options, datacenter.api_types(), hidden=(
 
 
 @method("GET", "/cluster/options", permission=LoggedIn())
-async def read_options(ctx: Context, p: NoParameters) -> OptionsRow:
+async def read_options(ctx: Context, p: NoParameters) -> Marked[OptionsRow]:
     """Get the options that apply to the whole cluster, from datacenter.cfg.
 
     Without Sys.Audit on /, you get only 'console', 'consent-text', 'description', 'keyboard', 'language' and

@@ -8,6 +8,7 @@ from typing import Annotated, Literal
 from pydantic import Field
 
 from kvorum.access.changes import read_realms
+from kvorum.access.checks import SYNC_JOB_ID, SYNC_JOB_ID_LENGTH
 from kvorum.access.configured_realms import DIRECTORIES
 from kvorum.access.directory.sync import SyncOptions
 from kvorum.core.errors import KvorumError, ParameterError
@@ -27,8 +28,9 @@ from kvorum.interface.formats import TextList
 from kvorum.interface.result_schema import Marked
 from kvorum.node.methods.models import CLUSTER_AUDIT, CLUSTER_MODIFY, Row
 from kvorum.node.realm_sync import OPTIONS, TYPE
+from kvorum.store.file_checks import FileChecks
 from kvorum.tasks.schedule import enabled
-from kvorum.tasks.scheduler import FILE, change_jobs, jobs_of_type, shared_runs, upcoming_run
+from kvorum.tasks.scheduler import FILE, GUARDS, change_jobs, jobs_of_type, shared_runs, upcoming_run
 
 _SYNC = AllOf(
     (Privilege("/access/realm/{realm}", "Realm.AllocateUser"), Privilege("/access/groups", "User.Modify"))
@@ -38,8 +40,8 @@ _FLAGS = ("enabled", "enable-new")
 
 class JobId(Parameters):
     id: str = Field(
-        max_length=64,
-        pattern=r"^[A-Za-z][A-Za-z0-9_-]+$",
+        max_length=SYNC_JOB_ID_LENGTH,
+        pattern=SYNC_JOB_ID,
         description="The name of the sync job, which you choose when you create it.",
     )
 
@@ -124,19 +126,19 @@ JobRow = Annotated[
 @method("GET", "/cluster/jobs/realm-sync", permission=CLUSTER_AUDIT)
 async def list_jobs(ctx: Context, p: NoParameters) -> list[Marked[JobRow]]:
     """List the jobs that sync a realm's users and groups, with their last and next run times."""
-    runs = shared_runs(ctx.store)
+    runs, broken = shared_runs(ctx.store), ctx.service(FileChecks).without_effect(FILE)
     rows = []
     for job in jobs_of_type(ctx.store, TYPE).values():
         row = _row(job)
         if job.id in runs and runs[job.id].last_run:
             row["last-run"] = int(runs[job.id].last_run)
-        next_time = upcoming_run(job) if enabled(job) else None
+        next_time = upcoming_run(job) if enabled(job) and job.id not in broken else None
         rows.append(row if next_time is None else {**row, "next-run": int(next_time)})
     return rows
 
 
 @method("GET", "/cluster/jobs/realm-sync/{id}", permission=CLUSTER_AUDIT)
-async def read_job(ctx: Context, p: JobId) -> JobRow:
+async def read_job(ctx: Context, p: JobId) -> Marked[JobRow]:
     """Get the realm, the schedule and the options of a sync job."""
     return _row(_job(ctx, p.id))
 
@@ -177,7 +179,7 @@ def _updated(ctx: Context, p: ChangedJob, file: SectionFile) -> SectionFile:
                 )
             }
         )
-    changed = job.changed(p.settings(), set(p.delete) - {"realm"})
+    changed = GUARDS.changed(job, p.settings(), set(p.delete) - {"realm"})
     _check(ctx, changed.options)
     return file.replaced(job, changed)
 

@@ -12,6 +12,7 @@ from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.options_file import OptionsFile
 from kvorum.guests.lifecycle.host_boot import LONGEST_DELAY_S
 from kvorum.interface import Command, Context, Fields, LoggedIn, Privilege, TextList, Where, method
+from kvorum.interface.result_schema import Marked
 from kvorum.node import facts, node_config, record, report, wake
 from kvorum.node.methods.models import AUDIT, CLUSTER_AUDIT, CLUSTER_MODIFY, NodePath, Row
 from kvorum.node.methods.option_edits import option_edit
@@ -188,7 +189,7 @@ async def node_report(ctx: Context, p: NodePath) -> str:
     where=Where.NODE,
     commands=(Command("pvenode config get"),),
 )
-async def read_config(ctx: Context, p: ConfigQuery) -> Row:
+async def read_config(ctx: Context, p: ConfigQuery) -> Marked[Row]:
     """Get the options of a node, such as its notes and its MAC address for wake on LAN."""
     file = ctx.store.read(node_config.path(p.node))
     values = node_config.api_options(OptionsFile.parse(file.text if file else ""))

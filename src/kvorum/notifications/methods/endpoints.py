@@ -11,7 +11,7 @@ from pydantic import AfterValidator, Field
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.stored_secrets import require_again
 from kvorum.interface import Context, Fields, NoParameters, Parameters, Requirement, SchemaPattern, method
-from kvorum.interface.result_schema import Marked
+from kvorum.interface.result_schema import TROUBLE
 from kvorum.notifications import webhook
 from kvorum.notifications.configuration import SECRETS, Configuration, Entry, Origin
 from kvorum.notifications.mail import checked_address
@@ -242,11 +242,8 @@ def _declare(kind: _Kind) -> None:
         kind.create,
         hidden=("password", "token"),
     )
-    shown_row: Any = Annotated[Row, fields]
-    read.__annotations__["return"], list_targets.__annotations__["return"] = (
-        shown_row,
-        list[Marked[shown_row]],
-    )
+    shown_row: Any = Annotated[Row, fields, TROUBLE]
+    read.__annotations__["return"], list_targets.__annotations__["return"] = shown_row, list[shown_row]
     create.__annotations__["p"], change.__annotations__["p"] = kind.create, kind.change
     for verb, route, handler, permission, summary in (
         ("GET", path, list_targets, kind.list_permission, f"List the targets of the type {kind.name}."),

@@ -86,7 +86,7 @@ async def matchers(ctx: Context, p: NoParameters) -> list[Marked[MatcherRow]]:
 
 
 @method("GET", f"{_PATH}/{{name}}", permission=READ, protected=True)
-async def matcher(ctx: Context, p: Named) -> MatcherRow:
+async def matcher(ctx: Context, p: Named) -> Marked[MatcherRow]:
     """Get a matcher's rules and targets."""
     return with_digest(ctx, row(find(configuration(ctx.store).matchers, p.name, MATCHER)))
 

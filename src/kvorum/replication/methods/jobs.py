@@ -154,7 +154,7 @@ async def replication_jobs(ctx: Context, p: NoParameters) -> list[Marked[JobRow]
 
 
 @method("GET", "/cluster/replication/{id}", permission=LoggedIn(), commands=(Command("pvesr read", "id"),))
-async def replication_job(ctx: Context, p: ReplicationId) -> JobRow:
+async def replication_job(ctx: Context, p: ReplicationId) -> Marked[JobRow]:
     """Get the settings of a replication job, such as its target and schedule."""
     file = ctx.store.read(FILE)
     return {**job_row(ctx, p.id), "digest": file.digest if file else ""}

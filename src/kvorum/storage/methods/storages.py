@@ -256,7 +256,7 @@ async def create(ctx: Context, p: CreateParameters) -> Stored:
     permission=Privilege("/storage/{storage}", "Datastore.Allocate"),
     protected=True,
 )
-async def read(ctx: Context, p: StoragePath) -> EntryRow:
+async def read(ctx: Context, p: StoragePath) -> Marked[EntryRow]:
     """Get the settings of a storage, without its passwords."""
     return _row(ctx, ctx.service(Storages).config().get(p.storage))
 
