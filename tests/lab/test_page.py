@@ -145,11 +145,21 @@ def test_a_change_on_another_node_is_pushed_to_the_page(
 ) -> None:
     vmid = guest("n2", "--name", "told")
     page = open_page("n1")
+    urls: list[str] = []
+    page.on("request", lambda request: urls.append(request.url))
+    polled = "/cluster/(problems|ha/status|backups)"  # events don't carry these
+
+    def lists_read() -> list[str]:
+        return [url for url in urls if "/cluster/" in url and not re.search(polled, url)]
+
     in_tree(page, "told")
     state(page, "stopped", "n2")
     row = page.get_by_role("treeitem").filter(has_text="told")
-    urls: list[str] = []
-    page.on("request", lambda request: urls.append(request.url))
+    for _ in range(5):  # the view's cards read their lists once, some of them after the header is shown
+        urls.clear()
+        page.wait_for_timeout(2000)
+        if not lists_read():
+            break
     cluster.run_ok("n2", "qm", "start", str(vmid))
     ended = time.monotonic()
     expect(row).to_contain_text("running", timeout=UPDATE_MS)
@@ -157,10 +167,7 @@ def test_a_change_on_another_node_is_pushed_to_the_page(
     expect(page.locator(".kv-head .kv-state")).to_have_text("running", timeout=UPDATE_MS)
     latest = page.locator(".kv-latest")
     expect(latest).to_contain_text(f"Start VM {vmid}", timeout=UPDATE_MS)
-    polled = "/cluster/(problems|ha/status|backups)"  # events don't carry these
-    assert [url for url in urls if "/cluster/" in url and not re.search(polled, url)] == [], (
-        "events must update the lists"
-    )
+    assert lists_read() == [], "events must update the lists"
     print(f"the page showed it {took * 1000:.0f} ms after the command had ended")
 
 
