@@ -45,3 +45,16 @@ def test_a_removal_keeps_a_folder_that_is_not_empty(tmp_path: Path) -> None:
     assert not disk_files.remove(disk, True), "it is gone"
     assert disk_files.remove(other, True) and not other.parent.exists()
     assert not disk_files.remove(other, True), "the folder is gone too"
+
+
+def test_a_rename_into_a_new_folder_survives_a_power_cut(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    old, new = (tmp_path / str(vmid) / f"vm-{vmid}-disk-0.raw" for vmid in (100, 101))
+    old.parent.mkdir()
+    old.touch()
+    old.with_name("other").touch()
+    synced: list[Path] = []
+    monkeypatch.setattr(durable, "sync_folder", synced.append)
+    disk_files.rename(old, new)
+    assert synced[:2] == [new.parent, tmp_path], "the new name must be on the disk before the old one is gone"

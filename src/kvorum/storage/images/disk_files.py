@@ -53,6 +53,7 @@ def rename(old: Path, new: Path) -> None:
         elif not new.exists():
             raise StorageError(f"'{old}' no longer exists")
         durable.sync_folder(new.parent)
+        durable.sync_folder(new.parent.parent)  # the guest's folder may be new
         lock_generations.forget(old)
         with contextlib.suppress(OSError):
             old.parent.rmdir()
