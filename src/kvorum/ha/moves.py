@@ -63,6 +63,7 @@ async def ask_to_move(store: Store, sid: str, move: Move, *, who: str) -> Affect
     refuse_in_error(sid, record)
     _check_target(store, sid, move.target, record)
     for member in (sid, *affected.companions):
+        _check_rule(rules, member, move.target)
         _check_fit(facts, member, move, record)
     await queue_order(store, ResourceOrder(sid, move), who=who)
     return replace(affected, caution=_moves_back(facts, files, rules, record, sid, move.target))
@@ -95,6 +96,15 @@ def _check_target(store: Store, sid: str, target: str, record: ManagerStatus) ->
         ).because(ErrorCode.NODE_IN_MAINTENANCE, node=target)
 
 
+def _check_rule(rules: Constraints, sid: str, target: str) -> None:
+    rule = rules.nodes.get(sid)
+    if rule is not None and rule.strict and target not in rule.nodes:
+        raise KvorumError(
+            f"{sid} can't move to {target}, because the strict rule '{rule.id}' keeps it off that node. "
+            "Change or disable the rule first."
+        ).because(ErrorCode.HA_CANNOT_MOVE, vmid=vmid_of(sid), node=target)
+
+
 def _check_fit(facts: GuestFacts, sid: str, move: Move, record: ManagerStatus) -> None:
     """Raise ``KvorumError`` if the target is known to refuse the guest, or could not start it again."""
     status = record.resources.get(sid)
@@ -119,8 +129,7 @@ def _moves_back(
     rule, resource = rules.nodes.get(sid), config.resources(files.resources).entries.get(sid)
     if rule is None or resource is None or resource.request is not Request.STARTED:
         return ""
-    is_allowed = target in rule.nodes or not rule.strict
-    if is_allowed and not obey_group(resource, config.groups(files.groups).entries).failback:
+    if not obey_group(resource, config.groups(files.groups).entries).failback:
         return ""
     for home, file in facts.configs([sid]).values():
         copies = facts.replicas.copies(vmid_of(sid), file)
@@ -134,9 +143,9 @@ def _moves_back(
             and record.nodes.get(node) is NodeState.ONLINE
         ]
         if better:
-            remedy = f", or run: ha-manager set {sid} --failback 0" if is_allowed else "."
             return (
                 f"HA will move {sid} from {target} back to {' or '.join(better)}, because of the rule "
-                f"'{rule.id}'. To keep it on {target}, change the rule{remedy}"
+                f"'{rule.id}'. To keep it on {target}, change the rule, or run: "
+                f"ha-manager set {sid} --failback 0"
             )
     return ""

@@ -166,3 +166,19 @@ async def test_a_guest_in_error_keeps_its_reason_and_takes_no_orders(three_nodes
     rule = {"rule": "home", "type": "node-affinity", "resources": "vm:100", "nodes": "n1"}
     await cluster.call("POST", "/cluster/ha/rules", rule)
     assert "from n2 back to n1" in await warnings_of(cluster, "POST", f"{path}/migrate", node="n2")
+
+
+async def test_no_order_moves_a_guest_to_a_node_that_a_strict_rule_excludes(three_nodes: ThreeNodes) -> None:
+    cluster, rules = three_nodes, "/cluster/ha/rules"
+    await cluster.create(100, scsi0=SHARED)
+    await cluster.manage(100)
+    for nodes in ({"nodes": "n1,n3"}, {"nodes": "n2", "affinity": "negative"}):
+        rule = {"rule": "away", "type": "node-affinity", "resources": "vm:100", "strict": 1}
+        await cluster.call("POST", rules, rule | nodes)
+        for order in ("migrate", "relocate"):
+            with pytest.raises(KvorumError, match="the strict rule 'away' keeps it off that node"):
+                await cluster.call("POST", f"/cluster/ha/resources/vm:100/{order}", {"node": "n2"})
+        with pytest.raises(TaskFailed, match="the strict rule 'away'"):
+            await cluster.run("POST", "/nodes/n1/qemu/100/migrate", {"target": "n2", "online": 1})
+        assert cluster.runs_on(100) == "n1"
+        await cluster.call("DELETE", f"{rules}/away")
