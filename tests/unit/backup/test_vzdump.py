@@ -66,6 +66,7 @@ INFO: backup mode: stop
 INFO: ionice priority: 7
 INFO: creating vzdump archive '(?P<file>/.*/dump/vzdump-qemu-100-\d{4}_\d\d_\d\d-\d\d_\d\d_\d\d\.vma\.zst)'
 INFO: started backup task '[0-9a-f-]{36}'
+INFO: reading the archive back to check it
 INFO: 100% \(16\.0 MiB of 16\.0 MiB\) in \d+s, read: .*/s, write: .*/s
 INFO: backup is sparse: 8\.0 MiB \(50%\) total zero data
 INFO: transferred 0\.02 GiB in \d+ seconds \(.* MiB/s\)

@@ -26,7 +26,7 @@ from kvorum.backup.errors import BackupError
 from kvorum.backup.restic import reading
 from kvorum.backup.restic.filesystem import BackupFiles, mounted
 from kvorum.backup.restic.manifest import EMPTY, FILE, PIECE_BYTES, DiskState, Manifest, Piece, next_manifest
-from kvorum.backup.worker.archives import Pace, SendReport
+from kvorum.backup.worker.archives import Pace, SendReport, Step, announce_search
 from kvorum.backup.worker.jobs import Notice, Packed, Save
 from kvorum.backup.worker.priority import yield_to_guests
 from kvorum.core.errors import KvorumError
@@ -70,6 +70,7 @@ def save(job: Save, report: SendReport) -> Packed:
         clients, states = {}, {}
         for disk in job.disks:
             clients[disk.device] = client = stack.enter_context(disk.open())
+            announce_search(disk, 0.0, report)
             changed = None
             if disk.bitmap:
                 changed = stack.enter_context(disk.open(disk.bitmap)).extents()
@@ -203,10 +204,11 @@ def _read_back(job: Save, summary: _Summary, source: _Source, report: SendReport
     manifest = source.manifest
     pieces = manifest.pieces if summary.warned else manifest.pieces_to_verify
     size = sum(piece.size for piece in pieces())
-    report(Notice(text=f"reading {size >> 20} MiB back from the repository"))
+    step = Step(f"reading {size >> 20} MiB back from the repository", size, report)
     with reading.opened(snapshot, report) as backup:
         if backup.manifest != manifest:
             raise backup.damage_error(FILE, "it differs from what was written")
         for piece, data in backup.read_all(pieces()):
+            step.advance(piece.size)
             if piece.generation == manifest.generation and not source.matches_checksum(piece, data):
                 raise backup.damage_error(piece.path, "it differs from the disk")

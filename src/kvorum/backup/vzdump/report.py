@@ -60,6 +60,8 @@ class ProgressLines:
     _logged_at: float = 0.0
     _logged_done_bytes: int = 0
     _logged_data_bytes: int = 0
+    _step: str = ""
+    _step_logged_at: float = 0.0
 
     def __post_init__(self) -> None:
         self._started_at = self._logged_at = self.clock()
@@ -68,10 +70,13 @@ class ProgressLines:
         """Handle a message from the worker process that writes the backup.
 
         A ``Notice`` is logged at once. A ``Progress`` message updates the task's progress, and is logged at
-        most every ``LOG_EVERY_S`` seconds.
+        most every ``LOG_EVERY_S`` seconds. So does the repeated notice of a step.
         """
         if isinstance(progress, Notice):
-            self.log.line(progress.text)
+            if progress.fraction is None:
+                self.log.line(progress.text)
+            else:
+                self._on_step(progress.text, progress.fraction)
             return
         self.log.progress(progress.done / (progress.total or 1))
         if self.clock() - self._logged_at >= LOG_EVERY_S:
@@ -93,6 +98,14 @@ class ProgressLines:
         file = packed.file_bytes
         file_size = f"{file / _GIB:.2f}GB" if file >= _GIB else f"{file // _MIB}MB"
         self.log.line(f"archive file size: {file_size}")
+
+    def _on_step(self, text: str, fraction: float) -> None:
+        self.log.progress(fraction, text)
+        is_new = text != self._step
+        if is_new or self.clock() - self._step_logged_at >= LOG_EVERY_S:
+            # Monitoring programs take a line that begins with a percentage for the progress of the copying.
+            self.log.line(text if is_new else f"{text}: {fraction:.0%}")
+            self._step, self._step_logged_at = text, self.clock()
 
     def _log_progress(self, progress: Progress) -> None:
         now, data = self.clock(), progress.done - progress.zero - progress.reused

@@ -114,6 +114,29 @@ def named_errors(path: str) -> Iterator[None]:
         raise
 
 
+class Step:
+    """Reports a step besides the copying when it begins, and its progress at intervals."""
+
+    def __init__(self, text: str, total: int, report: SendReport) -> None:
+        self._text, self._total, self._report = text, total, report
+        self._done, self._last_report_at = 0, time.monotonic()
+        report(Notice(text=text, fraction=0.0))
+
+    def advance(self, size: int) -> None:
+        """Count ``size`` of the ``total`` bytes as done."""
+        self._done += size
+        if (now := time.monotonic()) - self._last_report_at >= REPORT_EVERY_S:
+            self._last_report_at = now
+            self._report(Notice(text=self._text, fraction=min(1.0, self._done / (self._total or 1))))
+
+
+def announce_search(disk: Disk, fraction: float, report: SendReport) -> None:
+    """Say that the search for a disk's data begins, if it will take long. ``fraction`` is the progress."""
+    if disk.by_blocks:
+        text = f"looking for the data on {disk.export}, which is slow with QEMU before version 9"
+        report(Notice(text=text, fraction=fraction))
+
+
 class Pace:
     """Limits the data rate of a backup or restore, and reports its progress at intervals."""
 
@@ -126,6 +149,11 @@ class Pace:
         self._rate = rate_bytes_s
         self._report = report
         self._started_at = self._last_report_at = time.monotonic()
+
+    @property
+    def fraction(self) -> float:
+        """The progress from 0 to 1."""
+        return min(1.0, self._done_bytes / (self.total or 1))
 
     def skip(self, *, zero: int, reused: int = 0) -> None:
         """Count bytes as done without reading them, because they are zeros or unchanged (``reused``)."""

@@ -131,6 +131,11 @@ class Notice(msgspec.Struct, frozen=True, kw_only=True, tag="notice"):
     """A line for the task's log."""
 
     text: str
+    fraction: float | None = None
+    """Set if ``text`` names a step besides the copying: how far that step is, from 0 to 1.
+
+    The worker repeats such a notice as the step goes on.
+    """
 
 
 class Extracted(msgspec.Struct, frozen=True, kw_only=True, tag="extracted"):

@@ -21,7 +21,7 @@ from kvorum.backup.archive.compression import PartWriter, writer_of
 from kvorum.backup.archive.extents import CLUSTER_BYTES, ExtentWriter
 from kvorum.backup.archive.header import Device, Header
 from kvorum.backup.errors import BackupError
-from kvorum.backup.worker.archives import Pace, SendReport, opened
+from kvorum.backup.worker.archives import Pace, SendReport, Step, announce_search, opened
 from kvorum.backup.worker.jobs import Pack, Packed
 from kvorum.backup.worker.priority import yield_to_guests
 from kvorum.backup.worker.writeback import Writeback
@@ -43,11 +43,12 @@ def pack(job: Pack, report: SendReport) -> Packed:
             clients = [stack.enter_context(disk.open()) for disk in job.disks]
             with _create_private_file(partial) as file:
                 pace = _write(job, clients, file, report)
+                check = Step("reading the archive back to check it", pace.total, report)
                 file.flush()
                 os.fsync(file.fileno())
                 # Drop the file from the page cache, so that ``_read_back`` reads it from the disk.
                 os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
-        _read_back(partial)
+        _read_back(partial, check)
         size = partial.stat().st_size
         partial.rename(archive)
         durable.sync_folder(archive.parent)
@@ -75,7 +76,8 @@ def _write(job: Pack, clients: list[NbdClient], file: BinaryIO, report: SendRepo
     ):
         parts = _Parts(writer, writeback)
         parts.write(header.render(archive, padded_blobs=job.padded_blobs))
-        for device, client in zip(devices, clients, strict=True):
+        for disk, device, client in zip(job.disks, devices, clients, strict=True):
+            announce_search(disk, pace.fraction, report)
             _write_disk(device.number, client, extents, parts, pace)
         if extent := extents.finish():
             parts.write(extent)
@@ -144,11 +146,11 @@ def _parts_with_data(client: NbdClient) -> list[tuple[int, int]]:
     return parts
 
 
-def _read_back(path: Path) -> None:
+def _read_back(path: Path, step: Step) -> None:
     """Read the new archive to its end, and check that no disk data is missing."""
     with opened(str(path)) as archive:
-        for _ in archive.extents():
-            continue
+        for extent in archive.extents():
+            step.advance(extent.size)
         if missing := archive.missing():
             raise BackupError(f"'{path}' was written, but data of {', '.join(missing)} is missing")
 
