@@ -10,17 +10,17 @@ takes about 1 MB for 2,000 guests.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator, Mapping
 
 import msgspec
-from msgspec import UNSET, UnsetType
+from msgspec import UNSET
 
 from kvorum.access import Pool, UserConfig
 from kvorum.access.files import user_cfg
 from kvorum.core.memo import Memo
-from kvorum.guests import GuestRecord, config_path, owners
+from kvorum.guests import GuestRecord, owners
 from kvorum.guests.lifecycle.stray_qemus import KEY as STRAYS
+from kvorum.guests.status.labels import configured_labels
 from kvorum.guests.status.statistics import KEY as GUESTS
 from kvorum.guests.status.statistics import decode_records
 from kvorum.ha.managed import GuestStates
@@ -39,8 +39,6 @@ Published = Mapping[str, bytes]
 
 _encoder = msgspec.json.Encoder()
 _storage_records = msgspec.msgpack.Decoder(list[StorageRecord])
-_NAME = re.compile(r"^name:[ \t]*(\S+)", re.MULTILINE)
-_TAGS = re.compile(r"^tags:[ \t]*(\S.*?)\s*$", re.MULTILINE)
 _Notes = Mapping[int, Note]
 
 
@@ -93,13 +91,6 @@ class ResourceRows:
         yield from ((f"qemu/{vmid}", row) for vmid, row in self.guests().items())
         yield from ((f"storage/{node}/{name}", row) for (node, name), row in self.storages().items())
 
-    def _configured_labels(self, node: str, vmid: int) -> tuple[str | UnsetType, str | UnsetType]:
-        """Returns the name and the tags in a guest's file, so that the guests of a dead node keep them."""
-        file = self._store.read(config_path(node, vmid))
-        current_section = f"\n{file.data.decode(errors='replace')}".partition("\n[")[0] if file else ""
-        name, tags = _NAME.search(current_section), _TAGS.search(current_section)
-        return name[1] if name else UNSET, tags[1] if tags else UNSET
-
     def _make_guests(
         self, inputs: tuple[Published, Published, Mapping[str, str], _Notes]
     ) -> dict[int, bytes]:
@@ -123,10 +114,10 @@ class ResourceRows:
                     for node_rows in rows_by_node.values()
                     for other_vmid, (name, _) in node_rows.items()
                 }
-            name, tags = self._configured_labels(node, vmid)
+            name, tags = configured_labels(self._store, node, vmid)
             rows[vmid] = _encoder.encode(
                 resources.silent_guest_row(
-                    vmid, node, names.get(vmid) or name, notes.get(vmid, NO_NOTE), tags
+                    vmid, node, names.get(vmid) or name or UNSET, notes.get(vmid, NO_NOTE), tags or UNSET
                 )
             )
         stray_rows = {

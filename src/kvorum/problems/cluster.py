@@ -5,6 +5,7 @@ These problems need no check, so they are found also for nodes that are offline 
 
 from __future__ import annotations
 
+import re
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
@@ -17,6 +18,9 @@ from kvorum.notifications.cluster_state import FULL_USAGE
 from kvorum.problems import report
 from kvorum.storage import StorageRecord
 from kvorum.store import Membership
+
+_FORECASTS = frozenset({"ha-no-majority", "ha-unprotected", "ha-no-room", "ha-old-replica", "slow-watchdog"})
+"""The codes whose messages begin with "If node ... fails"."""
 
 
 class Finding(NamedTuple):
@@ -45,18 +49,29 @@ def reported(
         elif (problems := report.decode(node, reports.get(node, b""))) is None:
             yield Finding(_silent(node), (node,))
         else:
-            yield from (Finding(problem, (node,)) for problem in problems)
+            current = (problem for problem in problems if not _is_overtaken(problem, membership))
+            yield from (Finding(problem, (node,)) for problem in current)
+
+
+def _is_overtaken(problem: Problem, membership: Membership) -> bool:
+    """Returns whether a problem predicts the failure of a node that is offline already.
+
+    A node's report is older than the membership, and may not be renewed while the node has no quorum.
+    """
+    node = problem.values.get("node")
+    return problem.code in _FORECASTS and node in membership.nodes and not membership.is_online(str(node))
 
 
 def _read_only(node: str, reason: str) -> Problem:
     reason = reason.rstrip(".") or "no quorum"
+    cause = {"cause": "no-quorum"} if re.match(r"no quorum($|: \d+ of)", reason) else {}
     return Problem(
         code="read-only",
         severity=Severity.ERROR,
         object=Object.node(node),
         message=f"Node {node} can't change the configuration or start guests: {reason}.",
         remedy=f"Run 'pvecm status' on {node}. It says which nodes have to come back, or what else is wrong.",
-        values={"node": node, "reason": reason},
+        values={"node": node, "reason": reason, **cause},
     )
 
 

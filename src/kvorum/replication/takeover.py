@@ -59,9 +59,13 @@ class Takeovers(Participant):
         inventory: Inventory,
         last_states: LastStates,
         max_age_s: Callable[[int], int | None],
+        on_switched: Callable[[str], None],
     ) -> None:
-        """``max_age_s`` returns a guest's limit for the loss that a start may accept without asking."""
-        self._max_age_s = max_age_s
+        """``max_age_s`` returns a guest's limit for the loss that a start may accept without asking.
+
+        ``on_switched`` gets a sentence for the history of failovers, whenever a guest has switched to a copy.
+        """
+        self._max_age_s, self._on_switched = max_age_s, on_switched
         self._manager, self._store, self._storages = manager, manager.store, storages
         self._unfinished, self._receiver = unfinished, receiver
         self._inventory, self._last_states = inventory, last_states
@@ -193,6 +197,7 @@ class Takeovers(Participant):
         local = await self._named(local, before, operation)  # only now are the other copies safe
         offline = survey.owner if survey.owner in survey.offline else ""
         record = await self._switch.run(file, local, record, who=who, log=log, offline=offline)
+        self._on_switched(_history_sentence(copy, record, source))
         if copy.kind == "last-state":
             await self._last_states.release_used(vmid, copy.id)
         if survey.owner == node:
@@ -290,6 +295,15 @@ class Takeovers(Participant):
 
         if inherited and self._manager.registry.owner(vmid) is None:
             await edit_files(store, change, who=who)
+
+
+def _history_sentence(copy: KeptCopy, record: Failover, source: str) -> str:
+    """Returns the entry for the history of failovers. The web page translates it by its wording."""
+    what = "its replica" if copy.kind == "replica" else "a copy of its disks"
+    sentence = f"vm:{record.vmid} was switched by hand to {what} on {copy.node}"
+    if lost_s := round(record.lost_s) if source else 0:
+        return f"{sentence}: it lacks up to {lost_s} s of its writes on node {source}"
+    return sentence
 
 
 def _check_replaceable(config: GuestConfig, copy: KeptCopy) -> None:

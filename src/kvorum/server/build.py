@@ -151,6 +151,7 @@ from kvorum.replication.target import Receiver
 from kvorum.server import packages
 from kvorum.server.cluster_files import CLUSTER_FILES, add_file_checks
 from kvorum.server.machine import Machine
+from kvorum.server.own_warnings import OwnWarnings
 from kvorum.server.peers import NodePeers
 from kvorum.storage import IncompleteVolumes, Storages
 from kvorum.storage import service as storage_service
@@ -265,6 +266,7 @@ def build(
     followers = Followers()
     ha = ManagedGuests(store, followers, lambda vmid: vmid in node_guests.running())
     services.add(Fencing, ha)
+    services.add(FailureHistory, FailureHistory(store))
     marks, requirements = Marks(store), Requirements(store, storages)
     closing = Closing(store)
     guests: _Guests = _guests(
@@ -447,9 +449,11 @@ def _replication(
         LastStates(manager, storages, receiver, state / "last-states", lambda vmid: inventory.doubt(vmid)),
     )
     inventory: Inventory = add(Inventory, Inventory(manager, storages, base.peers, receiver, last_states))
+    history = base.services.get(FailureHistory)
     takeovers = Takeovers(
-        manager, storages, guests.unfinished, receiver, inventory, last_states, ha.max_replica_age
-    )
+        manager, storages, guests.unfinished, receiver, inventory, last_states, ha.max_replica_age,
+        on_switched=lambda sentence: history.note_ha(f"HA: {sentence}"),
+    )  # fmt: skip
     add(Takeovers, takeovers)
     failovers = add(Failovers, Failovers(manager, storages, guests.unfinished, receiver, last_states))
     sender = add(Sender, Sender(manager, storages, points, base.peers, folder))
@@ -520,13 +524,13 @@ def _ha(
     services.add(Measurements, Measurements(base.paths.state))
     prospects = services.add(Prospects, Prospects(store))
     gaps = GapWatch(store, prospects, base.warn)
-    services.observers.append(gaps)
+    services.observers.append(OwnWarnings(store, gaps))
     services.checks.add("ha-guests", partial(ha_problems.guest_problems, store, Gaps(store, prospects)))
     services.checks.add("ha-replica-age", partial(replica_age.find_problems, store))
     services.checks.add("watchdog", partial(ha_problems.watchdog_problems, store))
     services.checks.add("fence-agents", partial(ha_problems.fence_problems, store), every_s=30)
     ha_notices.register(notifications.conditions, store)
-    history = FailureHistory(store)
+    history = services.get(FailureHistory)
 
     def log_event(text: str, severity: Severity) -> None:
         base.cluster_log.note(ROOT, text, severity)

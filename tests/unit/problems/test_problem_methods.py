@@ -263,3 +263,13 @@ async def test_a_full_shared_storage_is_one_entry(cluster: Cluster) -> None:
         ({"storage": "nas", "percent": 95}, ["n1", "n3"]),
         ({"storage": "other", "percent": 90}, ["n3"]),
     ]
+
+
+async def test_no_entry_predicts_the_failure_of_a_node_that_is_offline(cluster: Cluster) -> None:
+    forecast = Problem("ha-no-majority", Severity.WARNING, Object.cluster(), "If.", "Mend.", {"node": "n2"})
+    cluster.reports("n1", forecast)
+    assert await seen(cluster) == ["ha-no-majority"]
+    cluster.lose("n2", "n3", reason="no quorum: 1 of 3 votes are here (n1), 2 are needed")
+    by_code = {row["code"]: row for row in await rows(cluster)}
+    assert by_code.keys() == {"read-only", "node-offline"}
+    assert by_code["read-only"]["values"]["cause"] == "no-quorum"

@@ -18,8 +18,9 @@ from kvorum.backup.vzdump.defaults import BUILT_IN, DEFAULT_STORAGE, DefaultsFil
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
 from kvorum.core.sections import Section, SectionFile
-from kvorum.guests import GuestConfig, config_path, owners, read_records
+from kvorum.guests import GuestConfig, config_path, owners
 from kvorum.guests.config.drives import is_cloudinit
+from kvorum.guests.status.labels import guest_names
 from kvorum.interface import Boolean, Context, Fields, NoParameters, Parameters, Privilege, Schedule, method
 from kvorum.interface.formats import TextList
 from kvorum.interface.result_schema import Marked
@@ -232,7 +233,7 @@ async def included_volumes(ctx: Context, p: JobId) -> Row:
 async def not_backed_up(ctx: Context, p: NoParameters) -> list[Uncovered]:
     """List the guests that no enabled backup job backs up. A job that can't run does not count."""
     owner_of = owners(ctx.store.guests())
-    names = {guest.vmid: guest.name for guests in read_records(ctx.store).values() for guest in guests}
+    names = guest_names(ctx.store)
     users = ctx.store.read("user.cfg")
     broken = ctx.service(FileChecks).without_effect(FILE)
     working = [job for job in backup_jobs(ctx.store).values() if job.id not in broken]

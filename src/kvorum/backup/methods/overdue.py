@@ -7,7 +7,8 @@ from typing import NotRequired, TypedDict
 
 from kvorum.backup.jobs.watch import last_backups, overdue_now
 from kvorum.backup.restore_test.isolation import is_test_vm
-from kvorum.guests import owners, read_records
+from kvorum.guests import owners
+from kvorum.guests.status.labels import guest_names
 from kvorum.interface import Context, LoggedIn, NoParameters, method
 
 
@@ -29,7 +30,7 @@ async def backups(ctx: Context, p: NoParameters) -> list[Row]:
     If the guest's last backup has failed, 'failed' is the time of that failure.
     """
     states, overdue = last_backups(ctx.store), overdue_now(ctx.store, time.time())
-    names = {guest.vmid: guest.name for guests in read_records(ctx.store).values() for guest in guests}
+    names = guest_names(ctx.store)
     rows = []
     for vmid, node in sorted(owners(ctx.store.guests()).items()):
         if is_test_vm(vmid) or not ctx.allowed(f"/vms/{vmid}", "VM.Audit"):

@@ -173,6 +173,8 @@ class Preparation:
                 announcer=session.announcer if request.online else None,
             )
             session.guest = guest
+            if not request.online:
+                starter.update_record(guest, msgspec.structs.replace(guest.record, only_disks=True))
             self._manager.adopt(guest)
         finally:
             await asyncio.wait({saving})

@@ -71,6 +71,8 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
     """
     cpu: str = ""
     """QEMU's ``-cpu`` argument. Records from older versions lack it; see ``with_cpu``."""
+    only_disks: bool = False
+    """Whether QEMU only receives the disks of a stopped guest that migrates. It never runs the guest."""
 
 
 def decode_record(data: bytes) -> RunRecord:

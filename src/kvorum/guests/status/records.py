@@ -1,8 +1,8 @@
 """Reports the status of this node's guests, as records and as JSON for the API, and measures their usage.
 
-A guest counts as running as long as its QEMU process exists. ``GuestRecord.problem`` describes any problem.
-For example, the guest's configuration may be invalid, or the guest may run here although its configuration is
-on another node.
+A guest counts as running as long as its QEMU process exists, unless that QEMU only receives its disks.
+``GuestRecord.problem`` describes any problem. For example, the guest's configuration may be invalid, or the
+guest may run here although its configuration is on another node.
 """
 
 from __future__ import annotations
@@ -120,7 +120,7 @@ class Records:
 
     def _record(self, config: GuestConfig, guest: RunningGuest | None, config_error: str = "") -> GuestRecord:
         record = self._switched_off.of(config.vmid, config)
-        if guest is None:
+        if guest is None or guest.record.only_disks:
             return record
         unresponsive = "" if self._is_responsive(guest) else guest.unresponsive_message
         problems = [
