@@ -102,7 +102,7 @@ def test_errors_are_german_and_have_buttons_and_warnings_stay_in_sight(
     dialog.get_by_label("Name").fill("vorher")
     german.keyboard.press("Enter")
     warnings = german.get_by_role("region", name="Ihre Änderung wurde ausgeführt")
-    says(warnings, "vm:100 can't migrate")
+    says(warnings, "VM 100 lässt sich im Betrieb nicht migrieren")
     visit(german, "100/replication")
     main.get_by_role("button", name="Replikation nach n2 deaktivieren").click()
     says(warnings, "100-0 is disabled")

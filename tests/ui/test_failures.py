@@ -189,3 +189,36 @@ def test_the_page_notices_that_its_node_has_died_without_closing_a_connection(pa
     expect(page.get_by_role("main")).not_to_contain_text("All is well")
     page.unroute_all(behavior="ignoreErrors")
     expect(banner).to_be_empty()
+
+
+def test_replicas_are_described_truly_while_either_node_is_offline(page: Page, server: Any) -> None:
+    off = {"replica_state": "unusable", "replica_unusable": "target-off", "error": "node pve2 is offline"}
+    server.world.replication += [{"id": "100-0", "target": "pve2", **off}, {"id": "110-0", "target": "pve"}]
+    copy = {"kind": "replica", "node": "pve", "job": "110-0", "copy": "a", "time": 1_773_435_604}
+    page.route("**/kvorum/copies/110", lambda route: route.fulfill(json={"data": [copy]}))
+    page.reload()
+    visit(page, "110")
+    protection = page.get_by_role("region", name="Protection")
+    expect(protection).to_contain_text("on pve, not complete yet")
+    server.world.online.discard("pve2")
+    expect(protection).to_contain_text("on pve, as of")
+    visit(page, "100")
+    expect(protection).to_contain_text("on pve2, which is offline")
+    visit(page, "100/replication")
+    expect(page.get_by_role("region", name="Replication")).to_contain_text("waits for its target")
+    expect(page.get_by_role("button", name="Run now")).to_have_count(0)
+
+
+def test_a_problems_cause_and_a_switch_by_hand_are_german(
+    open_page: Any, logged_in: Any, server: Any
+) -> None:
+    server.world.problems = [
+        problem("no-kvm", "node/pve", "No KVM.", node="pve", reason="r", remedy="r", cause="firmware")
+    ]
+    text = "vm:100 was switched by hand to its replica on pve: it lacks up to 9 s of its writes on node pve2"
+    server.world.ha.failures = [{"kind": "ha", "guests": [100], "message": text}]
+    main = logged_in(open_page(locale="de-DE")).get_by_role("main")
+    expect(main).to_contain_text("Aktivieren Sie VT-x")
+    expect(main).to_contain_text(
+        "VM 100 wurde von Hand auf ihr Replikat auf pve umgestellt. Es fehlen bis zu 9"
+    )

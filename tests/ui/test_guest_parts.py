@@ -136,3 +136,26 @@ def test_a_password_is_never_shown_and_a_missing_drive_is_reported(page: Page, s
     field.fill("x")
     press(page, "OK")
     expect(page.locator("#cipassword-help")).to_contain_text("is too short")
+
+
+def test_a_usb_device_is_added_by_its_model_or_its_port(page: Page, server: Any) -> None:
+    common = {"busnum": 1, "devnum": 1, "level": 1, "port": 0, "speed": "480", "vendid": "0781"}
+    devices = [
+        {**common, "class": 9, "prodid": "0001", "usbpath": "1", "product": "Hub"},
+        {**common, "class": 0, "prodid": "5567", "usbpath": "2", "product": "Stick"},
+    ]
+    page.route("**/hardware/usb", lambda route: route.fulfill(json={"data": devices}))
+    visit(page, "100/hardware")
+    for key, host in (("usb0", "0781:5567"), ("usb1", "1-2")):
+        add(page, "USB device")
+        expect(page.get_by_role("dialog").get_by_role("option")).to_have_text(["Stick (0781:5567, port 1-2)"])
+        page.get_by_label("Use whatever is plugged into this port").set_checked(key == "usb1")
+        press(page, "Add")
+        expect(row(page, key)).to_be_visible()
+        assert last_request(server)[2] == {key: f"host={host}"}
+
+
+def test_the_minimum_of_memory_promises_no_automatic_ballooning(page: Page) -> None:
+    visit(page, "100/hardware")
+    choose(page, "Memory", "Edit")
+    expect(page.locator("#balloon-help")).to_contain_text("The VM always has only this much")

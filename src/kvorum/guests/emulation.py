@@ -19,7 +19,7 @@ async def check_kvm(manager: GuestManager) -> list[Problem]:
                 object=Object.node(node),
                 message=f"Node {node} runs its VMs without KVM, about ten times slower: {facts.reason}.",
                 remedy=f"To use KVM, {facts.remedy}.",
-                values={"node": node, "reason": facts.reason, "remedy": facts.remedy},
+                values={"node": node, "reason": facts.reason, "remedy": facts.remedy, "cause": facts.cause},
             )
         ]
     return [

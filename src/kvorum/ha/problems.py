@@ -92,6 +92,7 @@ def _of_gap(gap: Gap) -> Problem:
             )
         case _:
             message = f"If node {node} fails, HA can't start VM {vmid} on another node."
+            values["cause"] = str(gap.cause)
             return Problem("ha-unprotected", Severity.WARNING, guest, message, gap.reason, values)
 
 

@@ -6,6 +6,7 @@ from collections.abc import Iterable
 
 from kvorum.core.problems import Object, Problem, Severity
 from kvorum.notifications.notifier import configuration
+from kvorum.notifications.senders import SENDMAIL, no_sendmail
 from kvorum.notifications.states import TargetState, TargetStates
 from kvorum.notifications.waiting import Waiting
 from kvorum.store import Store
@@ -22,6 +23,7 @@ async def undelivered(store: Store, queue: Iterable[Waiting], states: TargetStat
 def _problem(target: str, state: TargetState) -> Problem:
     # The sentences name no node, so that the list shows the same failure of several nodes once.
     reason = state.error.rstrip(".") or "the last attempt failed"
+    cause = {"cause": "no-sendmail"} if reason.startswith(no_sendmail(SENDMAIL)) else {}
     if not target:
         return Problem(
             code="backup-mail-undelivered",
@@ -29,7 +31,7 @@ def _problem(target: str, state: TargetState) -> Problem:
             object=Object.cluster(),
             message=f"The mails that backups send to 'mailto' can't be delivered: {reason}.",
             remedy="'pvecm notifications status' names the node. Repair its mail server.",
-            values={"reason": reason},
+            values={"reason": reason, **cause},
         )
     if state.paused is not None:
         return Problem(
@@ -46,5 +48,5 @@ def _problem(target: str, state: TargetState) -> Problem:
         object=Object.cluster(),
         message=f"Notifications can't be delivered to the target '{target}': {reason}.",
         remedy=f"Correct or disable the target. 'pvecm notifications test {target}' tries it at once.",
-        values={"target": target, "reason": reason},
+        values={"target": target, "reason": reason, **cause},
     )

@@ -110,10 +110,7 @@ class Senders:
                 stdin=PIPE, stdout=DEVNULL, stderr=PIPE,
             )  # fmt: skip
         except OSError:
-            raise DeliveryError(
-                f"this node has no '{self._sendmail}' to send mails; install the package 'postfix', or "
-                "use a target of type smtp"
-            ) from None
+            raise DeliveryError(no_sendmail(self._sendmail)) from None
         try:
             _, stderr = await process.communicate(message.as_bytes().replace(b"\r\n", b"\n"))
         finally:
@@ -253,3 +250,9 @@ async def _close(client: aiosmtplib.SMTP) -> None:
         async with asyncio.timeout(1.0):
             await client.quit()
     client.close()
+
+
+def no_sendmail(path: Path) -> str:
+    """Returns the error of a node that lacks the program ``path``."""
+    remedy = "install the package 'postfix', or use a target of type smtp"
+    return f"this node has no '{path}' to send mails; {remedy}"

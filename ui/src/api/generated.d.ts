@@ -1229,6 +1229,22 @@ export interface Answers {
   "GET /nodes/{}/disks": { data: Array<{ name: string; subdir: string }> };
   "PUT /nodes/{}/dns": { data: null };
   "GET /nodes/{}/firewall": { data: Array<{ name: string; subdir: string }> };
+  "GET /nodes/{}/hardware/usb": {
+    data: Array<{
+      busnum: number;
+      devnum: number;
+      level: number;
+      port: number;
+      class: number;
+      vendid: string;
+      prodid: string;
+      speed: string;
+      usbpath?: string;
+      manufacturer?: string;
+      product?: string;
+      serial?: string;
+    }>;
+  };
   "POST /nodes/{}/hosts": { data: null };
   "GET /nodes/{}/journal": { data: Array<string> };
   "POST /nodes/{}/migrateall": { data: string };

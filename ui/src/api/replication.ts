@@ -97,7 +97,11 @@ export function useGuestJobs(
 ): ReplicationRow[] | undefined {
   const { data } = useQuery({
     enabled,
-    refetchInterval: ({ state }) => (state.data?.length ? SLOW_POLL_MS : false),
+    refetchInterval: ({ state: { data: jobs = [] } }) => {
+      if (jobs.length === 0) return false;
+      // A first run soon changes what the summary says.
+      return jobs.some((job) => job.pid !== undefined && !job.last_sync) ? POLL_MS : SLOW_POLL_MS;
+    },
     queryKey: ["replication", node, vmid],
     queryFn: () => readJobs(node, vmid),
   });

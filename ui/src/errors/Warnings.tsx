@@ -7,6 +7,7 @@ import { useTasks } from "../api/live";
 import { taskPath } from "../api/paths";
 import type { TaskRow } from "../api/types";
 import { addWarnings, dismissWarnings, startedTasks, useWarnings } from "../api/warnings";
+import { currentLanguage } from "../i18n/current";
 import { useText } from "../i18n/text";
 import { taskState } from "../tasks/model";
 
@@ -48,5 +49,8 @@ export function Warnings() {
 
 async function warningsOf({ node, upid }: TaskRow): Promise<string[]> {
   const lines = await call("GET", `${taskPath(node, upid)}/log`, { limit: 0 });
-  return lines.filter((line) => line.t.startsWith(PREFIX)).map((line) => line.t.slice(PREFIX.length));
+  const texts = lines.filter((line) => line.t.startsWith(PREFIX)).map((line) => line.t.slice(PREFIX.length));
+  if (texts.length === 0) return texts;
+  const sentences = await import("../i18n/errors").catch(() => undefined);
+  return texts.map((text) => sentences?.taskWarningText(text, currentLanguage()) ?? text);
 }

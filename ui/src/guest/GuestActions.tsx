@@ -13,7 +13,7 @@ import { ErrorHelp } from "../errors/Failure";
 import { useText } from "../i18n/text";
 import { laterDialog } from "../shell/later";
 import { useTaskFocus } from "../tasks/focus";
-import type { Cluster, Guest } from "../tree/model";
+import { labelOf, type Cluster, type Guest } from "../tree/model";
 import { needsConfirmation, runsAtOnce, type GuestAction, type ImmediateAction } from "./choices";
 import { ConfirmPower } from "./ConfirmPower";
 
@@ -82,7 +82,7 @@ interface Failure {
 function FailureAlert({ failure, onClose }: { failure: Failure; onClose: () => void }) {
   const t = useText();
   const { guest, action, error } = failure;
-  const subject = `${guest.vmid} ${guest.name}: ${t.guest[action]}`;
+  const subject = `${labelOf(guest)}: ${t.guest[action]}`;
   const unanswered = isUnanswered(error);
   return (
     <Alert

@@ -7,9 +7,10 @@ import { stateLabel } from "../ha/model";
 import { useLanguage } from "../i18n/text";
 import { dateAndTime } from "../i18n/units";
 import { Act, Facts, Panel } from "../shell/parts";
-import { newestPoint } from "../replication/model";
+import { KeptReplicas } from "../replication/KeptReplicas";
+import { newestPoint, stateOf } from "../replication/model";
 import { hrefOf } from "../shell/route";
-import { isHibernated, type Cluster, type Guest } from "../tree/model";
+import { isHibernated, isOffline, type Cluster, type Guest } from "../tree/model";
 import { privilegeFor } from "./choices";
 import { useGuestActions } from "./GuestActions";
 import { useRefusal } from "./refusal";
@@ -36,15 +37,24 @@ export function Protection({ guest, cluster }: { guest: Guest; cluster: Cluster 
     return backup.overdue ? link("backup", t.guest.backupOverdue(last), "kv-late") : link("backup", last);
   };
   const replicaFact = (row: ReplicationRow) => {
-    const { target, error, disable } = row;
+    const { target } = row;
     const newest = newestPoint(row);
-    if (error) return link("replication", t.guest.replicaFailed(target), "kv-bad");
+    const jobState = stateOf(row, 0); // The server says whether the job is overdue.
+    if (jobState === "offline" || isOffline(cluster, target))
+      return link("replication", t.guest.replicaOffline(target), "kv-late");
+    if (jobState === "failed") return link("replication", t.guest.replicaFailed(target), "kv-bad");
     if (newest === undefined) return link("replication", t.guest.replicaPending(target), "kv-late");
+    if (row.replica_state === "unusable")
+      return link("replication", t.guest.replicaUnusable(target), "kv-bad");
     return link(
       "replication",
       t.guest.replicaOn(target, dateAndTime(newest, language)),
-      disable ? "kv-late" : undefined,
+      jobState === "overdue" ? "kv-late" : undefined,
     );
+  };
+  const replicaFacts = () => {
+    if (isOffline(cluster, guest.node)) return <KeptReplicas guest={guest} cluster={cluster} />;
+    return jobs?.length === 0 ? link("replication", t.guest.notReplicated) : jobs?.map(replicaFact);
   };
   if (backup === undefined && !canMove) return null;
   const { hastate } = resource;
@@ -66,10 +76,7 @@ export function Protection({ guest, cluster }: { guest: Guest; cluster: Cluster 
       <Facts
         facts={[
           [t.tab.backup, backupFact()],
-          [
-            t.tab.replication,
-            jobs?.length === 0 ? link("replication", t.guest.notReplicated) : jobs?.map(replicaFact),
-          ],
+          [t.tab.replication, replicaFacts()],
           [t.tab.ha, canMove ? ha : undefined],
         ]}
       />

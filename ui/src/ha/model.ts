@@ -255,6 +255,13 @@ function logSentence(message: string, { outage: { log } }: Dictionary): string {
       (vmid = "", node = "", lost = "", former = "") =>
         log.replica(vmid, node, duration(Number(lost)), former),
     ],
+    [
+      /^vm:(\d+) was switched by hand to (its replica|a copy of its disks) on ([^\s:]+)(?:: it lacks up to (\d+) s of its writes on node (\S+))?$/,
+      (vmid = "", copy = "", node = "", lost = "", former = "") =>
+        [log.switched(vmid, node, copy === "its replica"), lost && log.lacks(duration(Number(lost)), former)]
+          .filter(Boolean)
+          .join(" "),
+    ],
   ];
   for (const [pattern, sentence] of patterns) {
     const match = pattern.exec(message);

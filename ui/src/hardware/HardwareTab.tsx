@@ -3,6 +3,7 @@
 import { useState } from "react";
 import { Alert, Button, DropdownItem } from "@patternfly/react-core";
 import { setOptions, usePending, type PendingRow } from "../api/guest";
+import { useSession } from "../api/session";
 import { Failure } from "../errors/Failure";
 import { rightFor, type Refusal } from "../guest/refusal";
 import { useText } from "../i18n/text";
@@ -27,6 +28,7 @@ import {
   type Device,
 } from "./model";
 import { MoveDialog } from "./MoveDialog";
+import { UsbDialog } from "./UsbDialog";
 
 const COMMON_KINDS: readonly DeviceKind[] = ["disk", "cd", "nic", "serial"];
 /** The devices that a guest can have only once, each with the key of its setting. */
@@ -41,6 +43,7 @@ export default function HardwareTab({ guest, refusal }: { guest: Guest; refusal:
   const pending = usePending(guest.node, guest.vmid);
   const [request, setRequest] = useState<DeviceRequest>();
   const [specialKind, setSpecialKind] = useState<SpecialKind>();
+  const [addsUsb, setAddsUsb] = useState(false);
   const [move, setMove] = useState<{ disk: string; toGuest: boolean }>();
   const [failure, setFailure] = useState<Error>();
   if (pending.data === undefined) return <Loading error={pending.error} />;
@@ -74,6 +77,7 @@ export default function HardwareTab({ guest, refusal }: { guest: Guest; refusal:
             specialKinds={specialKinds}
             onAdd={(kind) => setRequest({ action: "add", kind })}
             onAddSpecial={setSpecialKind}
+            onAddUsb={() => setAddsUsb(true)}
           />
         )
       }
@@ -98,6 +102,7 @@ export default function HardwareTab({ guest, refusal }: { guest: Guest; refusal:
       {specialKind && (
         <MakeDialog guest={guest} rows={rows} kind={specialKind} onClose={() => setSpecialKind(undefined)} />
       )}
+      {addsUsb && <UsbDialog guest={guest} rows={rows} onClose={() => setAddsUsb(false)} />}
       {move && <MoveDialog guest={guest} {...move} onClose={() => setMove(undefined)} />}
       {request && (
         <DeviceDialog guest={guest} rows={rows} request={request} onClose={() => setRequest(undefined)} />
@@ -219,10 +224,13 @@ interface AddMenuProps {
   specialKinds: readonly SpecialKind[];
   onAdd: (kind: DeviceKind) => void;
   onAddSpecial: (kind: SpecialKind) => void;
+  onAddUsb: () => void;
 }
 
-function AddMenu({ refusal, specialKinds, onAdd, onAddSpecial }: AddMenuProps) {
+function AddMenu({ refusal, specialKinds, onAdd, onAddSpecial, onAddUsb }: AddMenuProps) {
   const t = useText();
+  const session = useSession();
+  const isRoot = session.state === "in" && session.user === "root@pam";
   const isRefused = (kind: DeviceKind) => refusal(rightFor(kind)) !== undefined;
   const isSpecialRefused = (kind: SpecialKind) =>
     isRefused(kind === "import" || kind === "cloudinit" ? "disk" : "other");
@@ -236,6 +244,13 @@ function AddMenu({ refusal, specialKinds, onAdd, onAddSpecial }: AddMenuProps) {
           {t.hardware.kinds[kind]}
         </DropdownItem>
       ))}
+      <DropdownItem
+        isDisabled={!isRoot || isRefused("other")}
+        description={isRoot ? undefined : t.parts.usb.rootOnly}
+        onClick={onAddUsb}
+      >
+        {t.hardware.others.usb}
+      </DropdownItem>
       {specialKinds.map((kind) => (
         <DropdownItem key={kind} isDisabled={isSpecialRefused(kind)} onClick={() => onAddSpecial(kind)}>
           {t.parts.kinds[kind]}

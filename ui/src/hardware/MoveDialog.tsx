@@ -8,7 +8,7 @@ import { Dialog } from "../shell/Dialog";
 import { CheckField, plain, SelectField } from "../shell/fields";
 import { Field, useAttempt } from "../shell/form";
 import { useTaskFocus } from "../tasks/focus";
-import type { Guest } from "../tree/model";
+import { labelOf, type Guest } from "../tree/model";
 import { FORMATS, StorageField } from "./drives";
 
 interface Props {
@@ -108,7 +108,10 @@ function MoveToGuest({ guest, disk, onClose }: DiskProps) {
         value={target}
         options={[
           { value: "", label: t.hardware.choose },
-          ...guests.map(({ vmid, name }) => ({ value: String(vmid), label: `${vmid} ${name ?? ""}`.trim() })),
+          ...guests.map(({ vmid, name }) => ({
+            value: String(vmid),
+            label: labelOf({ vmid: Number(vmid), name: name ?? "" }),
+          })),
         ]}
         onChange={setTarget}
         error={errors["target-vmid"]}

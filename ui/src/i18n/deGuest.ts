@@ -232,13 +232,15 @@ export const deGuest: Shape<typeof enGuest> = {
       ok: "OK",
       waiting: "wartet auf den ersten Lauf",
       unusable: "kein nutzbares Replikat",
+      offline: "wartet auf das Ziel",
     },
     complete: "Das Replikat ist auf dem neuesten Stand.",
     behind: (age) => `Das Replikat liegt ${age} zurück.`,
     unusable: {
       "no-point": "Das Ziel hat noch keinen Wiederherstellungspunkt.",
       "other-target": "Die Wiederherstellungspunkte liegen auf einem früheren Ziel.",
-      "target-off": "Das Ziel ist offline.",
+      "target-off":
+        "Das Ziel ist offline. Sein Replikat ist wieder nutzbar und wird aktualisiert, sobald es zurück ist.",
       "lacks-disk": "Dem Replikat fehlt eine Festplatte.",
       "disk-replaced": "Eine Festplatte wurde nach dem letzten Lauf ersetzt oder verschoben.",
       "other-guest": "Das Replikat gehört zu einer früheren VM mit dieser ID.",

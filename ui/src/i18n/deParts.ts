@@ -19,6 +19,17 @@ export const deParts: Shape<typeof enParts> = {
         "Eine CD, die der VM Benutzer, Schlüssel und Adressen übergibt. Sie legen sie unter Cloud-Init fest.",
       rng: "Die VM bekommt Zufallszahlen vom Knoten.",
     },
+    usb: {
+      text: (node) =>
+        `Die VM bekommt ein Gerät von ${node}. Sie lässt sich dann im Betrieb nicht migrieren und startet ohne das Gerät womöglich nicht.`,
+      none: (node) => `An ${node} ist kein USB-Gerät angeschlossen.`,
+      device: "Gerät",
+      port: (port) => `Port ${port}`,
+      byPort: "Verwenden, was an diesem Port steckt",
+      byPortText: "Sonst bekommt die VM dieses Gerätemodell, an jedem Port.",
+      twin: "Der Knoten hat mehrere Geräte dieses Modells. Die VM bekommt das an diesem Port.",
+      rootOnly: "Das kann nur root@pam hinzufügen.",
+    },
     needsOvmf: "Wird nur mit der Firmware OVMF (UEFI) verwendet.",
     keys: "Secure-Boot-Schlüssel eintragen",
     keysText:

@@ -171,6 +171,36 @@ export const deProblems: Shape<typeof enProblems> = {
       "Storage {storage} hat vielleicht Probleme, die einige Knoten nicht melden.|Bleibt dieser Eintrag, wenden Sie sich an den Administrator dieser Knoten.",
     "guest-unreachable":
       "VM {vmid} lässt sich nicht verwalten: Ihr Knoten {node} ist offline oder schreibgeschützt.|Wenden Sie sich an den Administrator des Knotens.",
+    "read-only/no-quorum":
+      "Knoten {node} hat kein Quorum. Er kann nichts ändern und keine VMs starten.|Starten Sie die fehlenden Knoten, oder prüfen Sie das Netzwerk zu ihnen.",
+    "no-kvm/not-nested":
+      "Die VMs auf {node} laufen ohne KVM, etwa zehnmal langsamer: Der Prozessor bietet keine Virtualisierung.|Der Knoten ist selbst eine VM. Aktivieren Sie auf seinem Host die verschachtelte Virtualisierung.",
+    "no-kvm/firmware":
+      "Die VMs auf {node} laufen ohne KVM, etwa zehnmal langsamer: Der Prozessor bietet keine Virtualisierung.|Aktivieren Sie VT-x oder AMD-V (SVM) in der Firmware des Servers.",
+    "no-kvm/pvm":
+      "Die VMs auf {node} laufen ohne KVM, etwa zehnmal langsamer: /dev/kvm gehört zum Modul kvm_pvm.|Führen Sie „modprobe -r kvm_pvm“ aus, und laden Sie dann kvm_intel oder kvm_amd.",
+    "no-kvm/permissions":
+      "Die VMs auf {node} laufen ohne KVM, etwa zehnmal langsamer: Sie dürfen /dev/kvm nicht öffnen.|Führen Sie als root „chgrp kvm /dev/kvm“ und „chmod g+rw /dev/kvm“ aus.",
+    "no-kvm/no-device":
+      "Die VMs auf {node} laufen ohne KVM, etwa zehnmal langsamer: /dev/kvm fehlt, obwohl das Modul geladen ist.|Ist der Knoten ein Container, muss sein Host das Gerät durchreichen.",
+    "no-kvm/no-module":
+      "Die VMs auf {node} laufen ohne KVM, etwa zehnmal langsamer: Das Modul kvm_intel oder kvm_amd ist nicht geladen.|Laden Sie es mit „modprobe“, und prüfen Sie, ob /etc/modprobe.d oder die Kernel-Parameter es sperren.",
+    "no-kvm/module-fails":
+      "Die VMs auf {node} laufen ohne KVM, etwa zehnmal langsamer: Das Kernelmodul lässt sich nicht laden.|Lesen Sie „dmesg“, und prüfen Sie, ob die Virtualisierung in der Firmware aktiviert ist. Details: {reason}.",
+    "no-kvm/test-hangs":
+      "Die VMs auf {node} laufen ohne KVM, etwa zehnmal langsamer: KVM konnte keine Test-VM starten.|Lesen Sie „dmesg“, und prüfen Sie die verschachtelte Virtualisierung des Hosts, falls der Knoten eine VM ist.",
+    "no-kvm/test-fails":
+      "Die VMs auf {node} laufen ohne KVM, etwa zehnmal langsamer: KVM konnte keine Test-VM starten.|Lesen Sie „dmesg“, und prüfen Sie die verschachtelte Virtualisierung des Hosts, falls der Knoten eine VM ist. Details: {reason}.",
+    "notification-undelivered/no-sendmail":
+      "Benachrichtigungen an das Ziel {target} kommen nicht an, weil /usr/sbin/sendmail fehlt.|Führen Sie „apt install postfix“ aus, oder verwenden Sie ein SMTP-Ziel.",
+    "backup-mail-undelivered/no-sendmail":
+      "Die Mails von Backups an „mailto“ kommen nicht an, weil /usr/sbin/sendmail fehlt.|Führen Sie „apt install postfix“ aus.",
+    "ha-unprotected/alone":
+      "Fällt Knoten {node} aus, kann HA VM {vmid} nicht starten: Kein anderer Knoten ist online und führt HA aus.|Starten Sie einen anderen Knoten oder dessen HA-Dienste.",
+    "ha-unprotected/rules":
+      "Fällt Knoten {node} aus, kann HA VM {vmid} nicht starten: Ihre Regel erlaubt keinen anderen verfügbaren Knoten.|Lockern Sie die Regel, oder starten Sie einen ihrer Knoten.",
+    "ha-unprotected/replica":
+      "Fällt Knoten {node} aus, kann HA VM {vmid} nicht starten: Kein anderer Knoten hat ein nutzbares Replikat.|Replizieren Sie die VM, oder prüfen Sie ihre Replikationsjobs. Details: {reason}",
   },
   outage: {
     title: (nodes, count) =>
@@ -188,6 +218,9 @@ export const deProblems: Shape<typeof enProblems> = {
       back: (node) => `Knoten ${node} ist wieder online.`,
       fenced: (node) => `Fencing von ${node} abgeschlossen: Seine VMs durften anderswo starten.`,
       recovered: (vmid, from, to) => `HA hat VM ${vmid} von ${from} nach ${to} übernommen.`,
+      switched: (vmid, node, isReplica) =>
+        `VM ${vmid} wurde von Hand auf ${isReplica ? "ihr Replikat" : "eine Kopie ihrer Festplatten"} auf ${node} umgestellt.`,
+      lacks: (lost, former) => `Es fehlen bis zu ${lost} ihrer Schreibzugriffe auf ${former}.`,
       replica: (vmid, node, lost, former) =>
         `VM ${vmid} ist aus ihrem Replikat auf ${node} gestartet. Die letzten ${lost} vor dem Ausfall von ${former} sind verloren.`,
     },

@@ -15,6 +15,17 @@ export const enParts = {
       cloudinit: "A CD that gives the VM its user, keys and addresses. You set them under Cloud-Init.",
       rng: "The VM gets random numbers from the node.",
     },
+    usb: {
+      text: (node: string) =>
+        `The VM gets a device of ${node}. It then can't migrate while it runs, and may not start without the device.`,
+      none: (node: string) => `No USB device is plugged into ${node}.`,
+      device: "Device",
+      port: (port: string) => `port ${port}`,
+      byPort: "Use whatever is plugged into this port",
+      byPortText: "Otherwise the VM gets this model of device, on any port.",
+      twin: "The node has several devices of this model, so the VM gets the one on this port.",
+      rootOnly: "Only root@pam can add one.",
+    },
     needsOvmf: "It is used only with the firmware OVMF (UEFI).",
     keys: "Enroll Secure Boot keys",
     keysText: "The keys of Microsoft and of Linux distributions. The VM then boots only signed systems.",

@@ -30,6 +30,7 @@ export const enProblems = {
   },
   /**
    * Maps a problem's code to "MESSAGE|REMEDY", with {name} for each of its values.
+   * An entry "CODE/CAUSE" takes precedence for a problem with that value `cause`.
    * English has no entries, because the server's sentences are English.
    */
   problemTexts: {} as Readonly<Record<string, string>>,
@@ -51,6 +52,9 @@ export const enProblems = {
       back: (node: string) => `Node ${node} is back.`,
       fenced: (node: string) => `Node ${node} was fenced, so its VMs could start elsewhere.`,
       recovered: (vmid: string, from: string, to: string) => `HA took VM ${vmid} from ${from} to ${to}.`,
+      switched: (vmid: string, node: string, isReplica: boolean) =>
+        `VM ${vmid} was switched by hand to ${isReplica ? "its replica" : "a copy of its disks"} on ${node}.`,
+      lacks: (lost: string, former: string) => `It lacks up to ${lost} of its writes on ${former}.`,
       replica: (vmid: string, node: string, lost: string, former: string) =>
         `VM ${vmid} started from its replica on ${node}. The last ${lost} before ${former} failed are lost.`,
     },

@@ -6,7 +6,7 @@ import { missingDaemons, nodesToEnable, riskOf, splitList, vmidOf, type HaStatus
 import type { Dictionary } from "../i18n/en";
 import { fill } from "../i18n/fill";
 import type { Route, Tab } from "../shell/route";
-import { labelOf, type Cluster } from "../tree/model";
+import { isOffline, labelOf, type Cluster } from "../tree/model";
 
 const SEVERITIES: readonly Severity[] = ["error", "warning", "notice"];
 /** The server's entries about a guest that replace those from HA's status. Kvorum 0.2 reports none. */
@@ -27,7 +27,10 @@ export function allProblems(
 
 /** Fills the dictionary's sentences with the values. Keeps the server's sentences if anything is missing. */
 function translated(row: Problem, t: Dictionary): Problem {
-  const texts = Object.hasOwn(t.problemTexts, row.code) ? t.problemTexts[row.code] : undefined;
+  const key = [`${row.code}/${row.values.cause ?? ""}`, row.code].find((each) =>
+    Object.hasOwn(t.problemTexts, each),
+  );
+  const texts = key === undefined ? undefined : t.problemTexts[key];
   if (texts === undefined) return row;
   const [message, remedy] = texts.split("|").map((text) => fill(text, row.values));
   if (message === undefined || remedy === undefined) return row;
@@ -61,7 +64,8 @@ function haProblems(ha: HaStatus, cluster: Cluster, t: Dictionary): Problem[] {
   for (const managed of ha.managed) {
     const guest = guests.get(vmidOf(managed.sid));
     if (guest === undefined) continue;
-    const risk = riskOf(managed, t);
+    // A forecast for the failure of a node is pointless once the node has failed.
+    const risk = isOffline(cluster, guest.node) ? undefined : riskOf(managed, t);
     const lacksReplica = managed.failover !== undefined || managed.shortage === "replica";
     if (managed.state === "error")
       add("ha-error", "error", guest.vmid, t.problems.haError(labelOf(guest)), t.problems.haErrorRemedy);
@@ -110,7 +114,9 @@ export function remedyOf({ code, object, values }: Problem, cluster: Cluster): R
   if (code === "guest-bridge-missing" && values.bridge === "vmbr0")
     return { kind: "bridge", node: guest.node };
   if (code === "replication-failed" || code === "replica-outdated")
-    return { kind: "replicate", node: guest.node, job: String(values.job) };
+    return isOffline(cluster, String(values.target))
+      ? undefined
+      : { kind: "replicate", node: guest.node, job: String(values.job) };
   if (PROTECTION_CODES.has(code)) return { kind: "guest", vmid: guest.vmid, action: "protect" };
   if (code === "guest-without-kvm") return { kind: "guest", vmid: guest.vmid, action: "reboot" };
   return code === "ha-error" || code === "ha-replica-age"

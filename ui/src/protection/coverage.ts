@@ -101,7 +101,8 @@ function replicaFinding(
   if (row === undefined) return finding("gap", t.unknown);
   const state = stateOf(row, now);
   if (state === "failed") return finding("broken", p.runFailed);
-  if (state === "unusable" || state === "overdue") return finding("broken", t.replication.states[state]);
+  if (state === "unusable" || state === "overdue" || state === "offline")
+    return finding("broken", t.replication.states[state]);
   if (state === "disabled" || state === "removing") return finding("gap", t.replication.states[state]);
   if (!row.last_sync) return finding("gap", p.notYet);
   if (row.replica_state === "complete") return finding("fine", p.complete);

@@ -23,7 +23,8 @@ import { Loading } from "../shell/Loading";
 import { Act, Panel } from "../shell/parts";
 import { Table, wide } from "../shell/Table";
 import { Trouble } from "../shell/Trouble";
-import type { Cluster, Guest } from "../tree/model";
+import { isOffline, labelOf, type Cluster, type Guest } from "../tree/model";
+import { KeptReplicas } from "./KeptReplicas";
 import { newestPoint, nextId, stateOf } from "./model";
 import { PointsDialog } from "./PointsDialog";
 
@@ -44,6 +45,14 @@ export default function ReplicationTab({ guest, cluster, refusal }: Props) {
   const [pointsJob, setPointsJob] = useState<ReplicationRow>();
   const { failure, attempt } = useAttempt();
   const refused = refusal("VM.Replicate");
+  // Only the guest's node knows the states of its jobs, so its last answer says nothing about the present.
+  if (isOffline(cluster, guest.node))
+    return (
+      <Panel title={t.tab.replication}>
+        <p className="kv-quiet">{t.outage.offline(guest.node)}</p>
+        <KeptReplicas guest={guest} cluster={cluster} />
+      </Panel>
+    );
   if (jobs.data === undefined) return <Loading error={jobs.error} />;
   const now = Math.max(jobs.dataUpdatedAt, jobs.errorUpdatedAt) / 1000;
   const scheduleLabels: Readonly<Partial<Record<string, string>>> = t.replication.schedules;
@@ -98,6 +107,7 @@ export default function ReplicationTab({ guest, cluster, refusal }: Props) {
                   </Button>
                   {actionButton(t.ha.edit, t.replication.editOf(row.target), () => setEditedJob(row))}
                   {!row.disable &&
+                    stateOf(row, now) !== "offline" &&
                     actionButton(t.replication.run, t.replication.runOf(row.target), () =>
                       runJob(guest.node, row.id),
                     )}
@@ -164,9 +174,10 @@ export function JobStateCell({ row, now }: { row: ReplicationRow; now: number })
 /** The age of the newest restore point, highlighted if it is overdue. */
 export function NewestPointCell({ row, now }: { row: ReplicationRow; now: number }) {
   const t = useText();
-  const isLate = ["failed", "unusable", "overdue"].includes(stateOf(row, now));
+  const isLate = ["failed", "unusable", "overdue", "offline"].includes(stateOf(row, now));
   const newest = newestPoint(row);
-  if (newest === undefined) return <td>{t.replication.never}</td>;
+  if (newest === undefined)
+    return <td>{row.replica_unusable === "target-off" ? t.unknown : t.replication.never}</td>;
   const testAge = row.boot_tested !== undefined && t.replication.ago(duration(now - row.boot_tested));
   return (
     <td>
@@ -222,7 +233,7 @@ function JobDialog({
     });
   return (
     <Dialog
-      title={job ? t.replication.editOf(job.target) : t.replication.addOf(`${guest.vmid} ${guest.name}`)}
+      title={job ? t.replication.editOf(job.target) : t.replication.addOf(labelOf(guest))}
       attempt={state}
       submit={job ? t.ha.save : t.replication.add}
       ready={target !== ""}

@@ -6,12 +6,13 @@ import type { ReplicationRow } from "../api/replication";
 const GRACE_S = 30;
 
 export type JobState =
-  "removing" | "disabled" | "running" | "failed" | "unusable" | "overdue" | "ok" | "waiting";
+  "removing" | "disabled" | "offline" | "running" | "failed" | "unusable" | "overdue" | "ok" | "waiting";
 
 /** Returns the state of a job. `now` is in Unix seconds. */
 export function stateOf(row: ReplicationRow, now: number): JobState {
   if (row.remove_job !== undefined) return "removing";
   if (row.disable) return "disabled";
+  if (row.replica_unusable === "target-off") return "offline";
   const isOverdue = row.replica_neglect === "overdue";
   const isAboutReplica = !row.fail_count && (isOverdue || row.replica_state === "unusable");
   if (row.error !== undefined && !isAboutReplica) return "failed";

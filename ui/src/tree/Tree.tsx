@@ -15,6 +15,7 @@ import {
   isBranch,
   looksSame,
   nodeKey,
+  isNamed,
   stepOnKey,
   storageKey,
   visibleRows,
@@ -233,7 +234,7 @@ function RowLabel({ row, name }: { row: Row; name: string }) {
   return (
     <>
       <GuestIcon guest={row.guest} />
-      <span className="kv-vmid">{row.guest.vmid}</span>
+      {isNamed(row.guest) && <span className="kv-vmid">{row.guest.vmid}</span>}
       <span className="kv-label">{row.guest.name}</span>
       <Tags guest={row.guest} asDots />
     </>

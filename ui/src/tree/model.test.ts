@@ -115,3 +115,7 @@ test("a label does not repeat the id of a guest without a name", () => {
   expect(labelOf({ vmid: 100, name: "web" })).toBe("100 web");
   expect(labelOf({ vmid: 100, name: "VM 100" })).toBe("100");
 });
+
+test("an empty name is no name", () => {
+  expect(labelOf({ vmid: 100, name: "" })).toBe("100");
+});

@@ -104,7 +104,8 @@ export function readCluster(status: ClusterStatusRow[], resources: Resource[]): 
 export const isLoopback = (address: string): boolean => address.startsWith("127.") || address === "::1";
 
 /** Returns whether a guest has a name of its own. The server calls any other guest "VM 100". */
-export const isNamed = ({ vmid, name }: Pick<Guest, "vmid" | "name">): boolean => name !== `VM ${vmid}`;
+export const isNamed = ({ vmid, name }: Pick<Guest, "vmid" | "name">): boolean =>
+  name !== "" && name !== `VM ${vmid}`;
 
 /** Returns a guest's id and name, such as "100 web", or only the id if the guest has no name. */
 export const labelOf = (guest: Pick<Guest, "vmid" | "name">): string =>

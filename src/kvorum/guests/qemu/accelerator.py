@@ -45,6 +45,8 @@ class Accelerator(msgspec.Struct, frozen=True):
     remedy: str = ""
     processor: Processor = Processor()
     """What the processor offers to guests under KVM."""
+    cause: str = ""
+    """A code for the reason, as in ``kvm_host.Obstacle``. Rare reasons have none."""
 
 
 class _Cached(msgspec.Struct, frozen=True):
@@ -70,7 +72,7 @@ class KvmTest:
         """
         failures_before = self._failures
         if obstacle := await kvm_host.prepare(load_module=load_module):
-            return Accelerator("tcg", obstacle.reason, obstacle.remedy)
+            return Accelerator("tcg", obstacle.reason, obstacle.remedy, cause=obstacle.cause)
         async with self._lock:
             boot, version = await asyncio.to_thread(_boot_and_binary, self._binary)
             version += f":{kvm_host.device_identity()}"
@@ -130,7 +132,9 @@ async def probe(binary: str, accelerator: str = "kvm", deadline_s: float = DEADL
             if not kvm_test.done() and accelerator == "kvm":
                 await _wait_while_busy(binary, kvm_test)
             if not kvm_test.done():
-                return Accelerator("tcg", "KVM could not start a guest in 64-bit mode", _TEST_REMEDY)
+                return Accelerator(
+                    "tcg", "KVM could not start a guest in 64-bit mode", _TEST_REMEDY, cause="test-hangs"
+                )
         finally:
             if process.returncode is None:
                 process.kill()
@@ -140,7 +144,7 @@ async def probe(binary: str, accelerator: str = "kvm", deadline_s: float = DEADL
         return Accelerator(accelerator)
     lines = errors.decode(errors="replace").strip().splitlines()
     detail = lines[-1] if lines else f"status {process.returncode}"
-    return Accelerator("tcg", f"KVM does not work: {detail}", _TEST_REMEDY)
+    return Accelerator("tcg", f"KVM does not work: {detail}", _TEST_REMEDY, cause="test-fails")
 
 
 async def _wait_while_busy(binary: str, kvm_test: asyncio.Task[tuple[bytes, bytes]]) -> None:

@@ -69,6 +69,8 @@ class NodeFacts:
     """What the administrator can do to make KVM work."""
     processor: Processor = field(default_factory=Processor)
     """What the processor offers to guests under KVM."""
+    cause: str = ""
+    """A code for ``reason``, if it has one."""
 
 
 @dataclass(frozen=True, slots=True)

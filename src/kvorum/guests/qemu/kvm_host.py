@@ -29,6 +29,8 @@ class Obstacle:
 
     reason: str
     remedy: str
+    cause: str = ""
+    """A code for the reason, by which the web page chooses its own sentences."""
 
 
 def processor_obstacle() -> Obstacle | None:
@@ -43,11 +45,13 @@ def processor_obstacle() -> Obstacle | None:
             "enable nested virtualization on the host, because this node is itself a VM"
             if "hypervisor" in flags
             else "enable VT-x or AMD-V (SVM) in the server's firmware",
+            "not-nested" if "hypervisor" in flags else "firmware",
         )
     if (_MODULES / "kvm_pvm").exists():
         return Obstacle(
             "/dev/kvm belongs to the module kvm_pvm, which runs only modified kernels",
             f"run 'modprobe -r kvm_pvm', then 'modprobe {_vendor_module()}'",
+            "pvm",
         )
     return None
 
@@ -69,7 +73,9 @@ async def prepare(*, load_module: bool = True) -> Obstacle | None:
         await _run("udevadm", "wait", "--timeout=10", str(DEVICE))
     if not _guests_have_access():
         return Obstacle(
-            "guests may not open /dev/kvm", "run 'chgrp kvm /dev/kvm' and 'chmod g+rw /dev/kvm' as root"
+            "guests may not open /dev/kvm",
+            "run 'chgrp kvm /dev/kvm' and 'chmod g+rw /dev/kvm' as root",
+            "permissions",
         )
     return None
 
@@ -110,16 +116,19 @@ def _missing_device(module: str, error: str) -> Obstacle:
         return Obstacle(
             f"this node has no /dev/kvm, although the module {module} is loaded",
             "let the host pass the device, if this node is a container",
+            "no-device",
         )
     if error:
         return Obstacle(
             f"the module {module} can't be loaded ({error})",
             "see 'dmesg | grep -i kvm', and check that virtualization is enabled in the server's firmware",
+            "module-fails",
         )
     return Obstacle(
         f"the module {module} is not loaded",
         f"run 'modprobe {module}', and check that neither /etc/modprobe.d nor the kernel's command line "
         "blacklists it",
+        "no-module",
     )
 
 

@@ -107,7 +107,7 @@ class QemuStarter:
             log.info("guests now start with %s%s", found.name, f": {found.reason}" if found.reason else "")
         self.facts = replace(
             self.facts, accelerator=found.name, reason=found.reason, remedy=found.remedy,
-            processor=found.processor,
+            processor=found.processor, cause=found.cause,
         )  # fmt: skip
         return self.facts
 

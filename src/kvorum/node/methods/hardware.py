@@ -3,14 +3,27 @@
 from __future__ import annotations
 
 import asyncio
+from typing import Annotated
 
 from pydantic import Field
 
-from kvorum.interface import Boolean, Context, LoggedIn, Privilege, TextList, Where, method
+from kvorum.interface import Boolean, Context, Fields, LoggedIn, Privilege, TextList, Where, method
 from kvorum.node import hardware
 from kvorum.node.methods.models import NodePath, Row
 
 _AUDIT_OR_MODIFY = Privilege("/", "Sys.Audit", "Sys.Modify", any_of=True)
+
+UsbRow = Annotated[
+    Row,
+    Fields(
+        {
+            **dict.fromkeys(("busnum", "devnum", "level", "port", "class"), int),
+            **dict.fromkeys(("vendid", "prodid", "speed"), str),
+            **dict.fromkeys(("usbpath", "manufacturer", "product", "serial"), str | None),
+        }
+    ),
+]
+"""A USB device. A root hub has no ``usbpath``."""
 
 
 class PciFilter(NodePath):
@@ -41,7 +54,7 @@ async def index(ctx: Context, p: NodePath) -> list[Row]:
     "GET", "/nodes/{node}/hardware/usb", permission=Privilege("/", "Sys.Modify"),
     where=Where.NODE, protected=True,
 )  # fmt: skip
-async def usb(ctx: Context, p: NodePath) -> list[Row]:
+async def usb(ctx: Context, p: NodePath) -> list[UsbRow]:
     """List the USB devices of a node, including hubs, sorted by bus and port."""
     return await asyncio.to_thread(hardware.usb_devices)
 

@@ -1,0 +1,30 @@
+"""Tests that the codes and sentences by which the web page translates are those that the server sends."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+from kvorum.ha.protection import Kind
+from kvorum.notifications.problems import _problem
+from kvorum.notifications.senders import SENDMAIL, no_sendmail
+from kvorum.notifications.states import TargetState
+
+ROOT = Path(__file__).parents[3]
+
+
+def test_the_page_knows_each_sentence_of_has_warnings() -> None:
+    known = (ROOT / "ui/src/i18n/taskWarnings.ts").read_text()
+    assert [kind for kind in Kind if kind.replace("{sid}", "vm:{vmid}") + " {reason}" not in known] == []
+
+
+def test_each_german_cause_of_missing_kvm_exists() -> None:
+    causes = re.findall(r'"no-kvm/([\w-]+)"', (ROOT / "ui/src/i18n/deProblems.ts").read_text())
+    folder = ROOT / "src/kvorum/guests/qemu"
+    source = (folder / "kvm_host.py").read_text() + (folder / "accelerator.py").read_text()
+    assert causes and [cause for cause in causes if f'"{cause}"' not in source] == []
+
+
+def test_a_missing_sendmail_has_its_cause() -> None:
+    for target in ("", "mail-to-root"):
+        assert _problem(target, TargetState(error=no_sendmail(SENDMAIL))).values["cause"] == "no-sendmail"
