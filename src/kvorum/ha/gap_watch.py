@@ -46,7 +46,8 @@ class GapWatch:
     def begin(self, context: Context, vmids: Sequence[int]) -> Callable[[], Sequence[str]]:
         """Note the gaps before a call. Returns a function that words the new gaps that the user may see.
 
-        A call that names guests gets only their gaps. A guest that the call adds to HA is left out.
+        A call that names guests gets only their gaps. A guest that the call adds to HA is left out. Any
+        other call gets none if a node fails or returns meanwhile, because that has caused them.
         """
         managed = self._managed()
         named = [vmid for vmid in vmids if vmid in managed]
@@ -86,8 +87,13 @@ class GapWatch:
                 for replica in self._prospects.replicas(gap.vmid)
             )
 
+        members = self._store.membership
+
         def compare() -> list[str]:
-            if cluster_closers(self._store):
+            now = self._store.membership
+            staying = set(members.nodes) & set(now.nodes)  # the call itself may add or remove a node
+            is_disturbed = any(members.is_online(node) != now.is_online(node) for node in staying)
+            if cluster_closers(self._store) or (is_disturbed and not vmids):
                 return []
             known = set(before)
             gaps = [gap for gap in self._find(named) or () if gap not in known and not is_passing(gap)]

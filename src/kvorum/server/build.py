@@ -151,7 +151,6 @@ from kvorum.replication.target import Receiver
 from kvorum.server import packages
 from kvorum.server.cluster_files import CLUSTER_FILES, add_file_checks
 from kvorum.server.machine import Machine
-from kvorum.server.own_warnings import OwnWarnings
 from kvorum.server.peers import NodePeers
 from kvorum.storage import IncompleteVolumes, Storages
 from kvorum.storage import service as storage_service
@@ -524,7 +523,7 @@ def _ha(
     services.add(Measurements, Measurements(base.paths.state))
     prospects = services.add(Prospects, Prospects(store))
     gaps = GapWatch(store, prospects, base.warn)
-    services.observers.append(OwnWarnings(store, gaps))
+    services.observers.append(gaps)
     services.checks.add("ha-guests", partial(ha_problems.guest_problems, store, Gaps(store, prospects)))
     services.checks.add("ha-replica-age", partial(replica_age.find_problems, store))
     services.checks.add("watchdog", partial(ha_problems.watchdog_problems, store))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -182,3 +183,16 @@ async def test_no_order_moves_a_guest_to_a_node_that_a_strict_rule_excludes(thre
             await cluster.run("POST", "/nodes/n1/qemu/100/migrate", {"target": "n2", "online": 1})
         assert cluster.runs_on(100) == "n1"
         await cluster.call("DELETE", f"{rules}/away")
+
+
+async def test_a_call_without_guests_is_not_blamed_for_a_node_that_fails_meanwhile(
+    three_nodes: ThreeNodes,
+) -> None:
+    cluster = three_nodes
+    await cluster.create(100, scsi0="local:0.01,format=qcow2")
+    await protect_by_replica(cluster)
+    (watch,), root = cluster["n1"].daemon.services.observers, SimpleNamespace(allowed=lambda *_: True)
+    of_any_guest, of_this_guest = watch.begin(root, []), watch.begin(root, [100])
+    await cluster["n2"].kill()
+    await until(of_this_guest)
+    assert of_any_guest() == []
