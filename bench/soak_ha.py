@@ -2,17 +2,20 @@
 
     .venv/bin/python bench/soak_ha.py --first 0 --seeds 100000
 
-The seeds cycle through the cluster setups in ``SHAPES``. The exit status is 1 if a seed failed. To replay a
-seed, use ``--first SEED --seeds 1``. ``--log FILE`` appends a line to FILE for every hundred seeds.
+The seeds cycle through the cluster setups in ``SHAPES``, on all processors. The exit status is 1 if a seed
+failed. To replay a seed, use ``--first SEED --seeds 1``.
+``--log FILE`` appends a line to FILE for every hundred seeds.
 """
 
 from __future__ import annotations
 
 import argparse
 import json
+import multiprocessing
 import sys
 import time
 from collections import Counter
+from functools import partial
 from pathlib import Path
 
 from kvorum.ha.simulate.faults import walk
@@ -44,6 +47,19 @@ SHAPES = (
 PART = 100
 
 
+def walk_all(batch: range, seconds: float) -> tuple[Counter[str], dict[int, str]]:
+    """Returns the event counts of these seeds, and the error of each seed that failed."""
+    counts, failures = Counter[str](), dict[int, str]()
+    for seed in batch:
+        shape = SHAPES[seed % len(SHAPES)]
+        try:
+            counts += walk(seed, seconds, shape).counts
+        except Exception as error:
+            failures[seed] = f"{type(error).__name__}: {error}"
+            print(f"seed {seed}, {shape}: {failures[seed]}", file=sys.stderr, flush=True)
+    return counts, failures
+
+
 def main() -> int:
     """Runs the seeds and prints the summary."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
@@ -54,22 +70,15 @@ def main() -> int:
     options = parser.parse_args()
     began, counts, failures = time.monotonic(), Counter[str](), dict[int, str]()
     end = options.first + options.seeds
-    for first in range(options.first, end, PART):
-        batch = range(first, min(first + PART, end))
-        for seed in batch:
-            try:
-                counts += walk(seed, options.seconds, SHAPES[seed % len(SHAPES)]).counts
-            except Exception as error:
-                failures[seed] = f"{type(error).__name__}: {error}"
-                print(
-                    f"seed {seed}, {SHAPES[seed % len(SHAPES)]}: {failures[seed]}",
-                    file=sys.stderr,
-                    flush=True,
-                )
-        if options.log is not None:
-            failed = [seed for seed in batch if seed in failures]
-            with options.log.open("a") as file:
-                file.write(f"{batch.start}-{batch.stop - 1} failed: {failed}\n")
+    batches = [range(first, min(first + PART, end)) for first in range(options.first, end, PART)]
+    with multiprocessing.Pool() as pool:
+        results = pool.imap(partial(walk_all, seconds=options.seconds), batches)
+        for batch, (counted, failed) in zip(batches, results, strict=True):
+            counts += counted
+            failures |= failed
+            if options.log is not None:
+                with options.log.open("a") as file:
+                    file.write(f"{batch.start}-{batch.stop - 1} failed: {list(failed)}\n")
     seconds = round(time.monotonic() - began, 1)
     summary = {"first": options.first, "seeds": options.seeds, "seconds": seconds, "failures": failures}
     print(json.dumps({**summary, "counts": dict(sorted(counts.items()))}, indent=1))
