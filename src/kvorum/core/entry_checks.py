@@ -147,7 +147,7 @@ BOOLEAN = "|".join(sorted(property_string.YES | property_string.NO))
 
 def is_near_miss(word: str, key: str) -> bool:
     """Returns whether a word is ``key`` apart from its case, its quotes, one typing error or its ending."""
-    word = word.strip("\"'").lower().replace("_", "-")
+    word, key = word.strip("\"'").lower().replace("_", "-"), key.replace("_", "-")
     if word == key or (len(key) >= _STEM and word[:_STEM] == key[:_STEM]):
         return True
     if abs(len(word) - len(key)) > 1:
@@ -291,11 +291,11 @@ def _options(section: Section, type: EntryType, known: Known, speller: Speller) 
     yield from (
         each for each in section.problems if not (each.line in repeated and "set twice" in each.cause)
     )
-    meant = {section.line_of(name): name for name in section.options}
+    corrected = corrections(section)
     for number, written, text in section.entries():
         name, value = written, text
-        if number in meant and (meant[number], section.options[meant[number]]) != (written, text):
-            name, value = meant[number], section.options[meant[number]]
+        if number in corrected:
+            _, name, value = corrected[number]
             yield Problem(number, read_as(written, name, value, known.lacking(TOLERANT_FILES)))
         if (key := type.keys.get(name)) is None:
             yield Problem(number, unknown_key(name, type.keys, speller))
@@ -311,6 +311,16 @@ def _options(section: Section, type: EntryType, known: Known, speller: Speller) 
     for name, key in type.keys.items():
         if key.required and name not in section.options:
             yield Problem(section.line, f"{name}: it is missing or empty", fatal=True)
+
+
+def corrections(section: Section) -> dict[int, tuple[str, str, str]]:
+    """Returns the near misses that ``Guards`` has followed, by line: written key, meant key, value."""
+    meant = {section.line_of(name): (name, value) for name, value in section.options.items()}
+    return {
+        number: (written, *meant[number])
+        for number, written, text in section.entries()
+        if meant.get(number, (written, text)) != (written, text)
+    }
 
 
 def _is_corrected(section: Section, line: int, key: str, value: str) -> bool:

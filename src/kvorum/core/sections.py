@@ -254,10 +254,10 @@ class SectionFile:
         )
 
 
-def parse(text: str) -> tuple[Section, ...]:
+def parse(text: str, parser: Callable[[str], SectionFile] = SectionFile.parse) -> tuple[Section, ...]:
     """Returns the sections that have a name, in order. Of two with one type and name, the first counts."""
     first: dict[tuple[str, str], Section] = {}
-    for section in SectionFile.parse(text).sections:
+    for section in parser(text).sections:
         first.setdefault((section.type, section.id), section)
     return tuple(section for section in first.values() if section.id)
 

@@ -17,7 +17,7 @@ from dataclasses import dataclass, replace
 from typing import Generic, TypeVar
 
 from kvorum.core import ids, property_string
-from kvorum.core.entry_checks import no_value
+from kvorum.core.entry_checks import BOOLEAN, DISABLE, Guard, Guards, corrections, no_value, read_as
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError
 from kvorum.core.plain_text import visible
@@ -42,6 +42,19 @@ _KEYS: Mapping[str, Mapping[str, tuple[str, ...]]] = {
     FENCING: {"device": ("node", "agent", "options", "level", "timeout", "required", "comment")},
 }
 """Maps each file to its section types, and each section type to its allowed keys."""
+_GUARDS = Guards(
+    {
+        "vm": (
+            Guard("state", "stopped|disabled|ignored"),
+            Guard("failback", BOOLEAN),
+            Guard("max_replica_age", r"\d+"),
+        ),
+        "node-affinity": (DISABLE, Guard("strict")),
+        "resource-affinity": (DISABLE,),
+        "group": (Guard("restricted"), Guard("nofailback")),
+        "device": (Guard("required"),),
+    }
+)
 _NOUNS = {RESOURCES: "resource", RULES: "ha rule", GROUPS: "ha group", FENCING: "entry"}
 """The words after "no such". Terraform's providers recognize a missing object by this beginning."""
 
@@ -59,7 +72,8 @@ class HaFile:
     def parse(cls, path: str, text: str) -> HaFile:
         """Parse an HA file's text. ``path`` must be ``RESOURCES``, ``RULES``, ``GROUPS`` or ``FENCING``."""
         types = _KEYS[path]
-        return cls(path, SectionFile.parse(text, types, {key for keys in types.values() for key in keys}))
+        keys = {key for keys in types.values() for key in keys}
+        return cls(path, _GUARDS.parse(text, lambda text: SectionFile.parse(text, types, keys)))
 
     def render(self) -> str:
         """Returns the file's text. Unchanged parts stay exactly as they were read."""
@@ -92,7 +106,7 @@ class HaFile:
         ``KvorumError`` if the section is missing or a value is invalid.
         """
         old = self.find(name)
-        new = old.changed(settings, delete)
+        new = _GUARDS.changed(old, settings, delete)
         return self._checked(self.file.replaced(old, new), new, settings)
 
     def removed(self, name: str) -> HaFile:
@@ -204,9 +218,10 @@ class _SectionReader:
         )
 
     def unknown(self, known_keys: Collection[str]) -> None:
-        """Record a problem for each unknown option."""
+        """Record a problem for each unknown option, unless it counts as a near miss of a known one."""
+        corrected = corrections(self._section)
         for key in {**self._section.offsets, **self._section.options}:
-            if key not in known_keys:
+            if key not in known_keys and self._section.line_of(key) not in corrected:
                 self.add_problem(key, f"it is unknown and ignored; known: {', '.join(known_keys)}")
 
     def flag(self, key: str, default: bool) -> bool:
@@ -278,6 +293,9 @@ def _read(file: HaFile, reader: _Reader[T]) -> Found[T]:
         entry = reader(section, values)
         problems += [replace(problem, entry=name, fatal=entry is None) for _, problem in values.problems]
         faulty = {key for key, _ in values.problems}
+        for line, (written, key, value) in corrections(section).items():
+            problems.append(Problem(line, read_as(written, key, value), name))
+            faulty.add(written)
         for key in section.offsets.keys() - section.options.keys() - faulty - {"comment", "group", "options"}:
             problems.append(Problem(section.line_of(key), no_value(key), name))
         if entry is not None:

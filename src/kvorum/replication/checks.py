@@ -8,9 +8,10 @@ from dataclasses import replace
 
 from kvorum.core.entry_checks import SCHEDULE, EntryType, Key, Known, Named, check_sections, missing
 from kvorum.core.plain_text import visible
-from kvorum.core.sections import Problem, Section, SectionFile
+from kvorum.core.sections import Problem, Section
 from kvorum.guests import config_path
 from kvorum.interface.file_entries import keys_of
+from kvorum.replication.jobs import GUARDS
 from kvorum.replication.methods.jobs import CreateParameters
 
 _ID = re.compile(r"[0-9]{1,99}-[0-9]+")
@@ -49,7 +50,7 @@ _TYPES = {"local": _job_type()}
 
 def problems(text: str, known: Known) -> list[Problem]:
     """Returns the errors in replication.cfg."""
-    file = SectionFile.parse(text)
+    file = GUARDS.parse(text)
     # The lists show every section with a valid id, whatever its type.
     listed = {section.line: section.id for section in file.sections if _ID.fullmatch(section.id)}
     return [

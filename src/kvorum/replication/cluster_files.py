@@ -17,7 +17,9 @@ from kvorum.store.cluster_files import (
 )
 
 _ENDS = ("source", "target")
-_NODES = NodeOptions(_ENDS, "replication job '{id}' was to or from node '{node}' and was removed")
+_NODES = NodeOptions(
+    _ENDS, "replication job '{id}' was to or from node '{node}' and was removed", jobs.GUARDS.parse
+)
 
 
 def _remove_guest(text: str, guest: RemovedGuest) -> str:
@@ -33,7 +35,7 @@ def _remove_guest(text: str, guest: RemovedGuest) -> str:
             return None
         return job if "remove_job" in job.options else job.changed({"remove_job": "full"})
 
-    return change_sections(text, change)
+    return change_sections(text, change, jobs.GUARDS.parse)
 
 
 FILES = (

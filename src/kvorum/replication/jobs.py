@@ -13,12 +13,14 @@ from types import MappingProxyType
 
 from kvorum.core import sections
 from kvorum.core.calendar_event import CalendarEvent
-from kvorum.core.sections import Section, SectionFile
+from kvorum.core.entry_checks import DISABLE, Guards
+from kvorum.core.sections import Section
 from kvorum.store import Store
 
 FILE = "replication.cfg"
 SCHEDULE = "*/15"
 MB = 1_000_000
+GUARDS = Guards({"local": (DISABLE,)})
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,7 +59,7 @@ def jobs(store: Store) -> Mapping[str, Job]:
 @functools.lru_cache(maxsize=1)
 def _parsed(text: str) -> Mapping[str, Job]:
     """Parse the jobs. The result is cached, because it is needed every second and rarely changes."""
-    parsed = (_job(section) for section in sections.parse(text))
+    parsed = (_job(section) for section in sections.parse(text, GUARDS.parse))
     return MappingProxyType({job.id: job for job in parsed if job is not None})
 
 
@@ -95,16 +97,16 @@ def _event(text: str) -> CalendarEvent | None:
 
 def changed(text: str, id: str, settings: Mapping[str, str], delete: tuple[str, ...] = ()) -> str:
     """Returns the text of replication.cfg with the job ``id`` changed or added. Does no I/O."""
-    file = SectionFile.parse(text)
+    file = GUARDS.parse(text)
     old = next((section for section in file.sections if section.id == id), None)
     if old is None:
         return file.with_section("local", id, settings).render()
-    return file.replaced(old, old.changed(settings, delete)).render()
+    return file.replaced(old, GUARDS.changed(old, settings, delete)).render()
 
 
 def without(text: str, id: str) -> str:
     """Returns the text of replication.cfg without the job ``id``. Does no I/O."""
-    file = SectionFile.parse(text)
+    file = GUARDS.parse(text)
     for old in [section for section in file.sections if section.id == id]:
         file = file.without(old)
     return file.render()

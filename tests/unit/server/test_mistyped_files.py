@@ -28,6 +28,7 @@ from kvorum.core.features import Advertised, own_advertised, render_version_file
 from kvorum.core.options_file import OptionsFile
 from kvorum.core.sections import SectionFile
 from kvorum.guests import GuestConfig, firewall
+from kvorum.guests.config import reading
 from kvorum.guests.config.document import Document
 from kvorum.ha import config as ha
 from kvorum.interface import Identity, plain
@@ -538,6 +539,11 @@ GUARDED = [
     ("domains.cfg", LDAP, "\tuser_attr uid\n", "capath /etc/ca.pem,sslversion tlsv1_3"),
     ("notifications.cfg", "matcher: all\n", "\ttarget mail-to-root\n", "disable 1,invert-match 1"),
     ("notifications.cfg", "sendmail: ops\n", "\tmailto a@example.com\n", "disable 1"),
+    ("replication.cfg", "local: 100-0\n\ttarget bravo\n", "\trate 10\n", "disable 1"),
+    ("ha/resources.cfg", "vm: 100\n", "\tmax_restart 2\n", "state stopped,failback 0,max_replica_age 60"),
+    ("ha/rules.cfg", "node-affinity: home\n\tresources vm:100\n", "\tnodes bravo\n", "strict 1,disable 1"),
+    ("ha/groups.cfg", "group: fast\n", "\tnodes bravo\n", "restricted 1,nofailback 1"),
+    ("ha/fence.cfg", "device: pdu\n\tnode alpha\n", "\tagent fence_apc\n", "required 1"),
 ]
 """A file, the text above and below a line, and the lines that switch something off or protect something."""
 
@@ -580,6 +586,16 @@ def test_a_line_that_only_resembles_a_protection_locks_nobody_out(line: str) -> 
         RealmConfig.parse(text).realms["corp"] for text in (plain_text, f"{plain_text}\t{line}\n")
     )
     assert Directory.of(after) == Directory.of(before) and "tfa" not in after.options
+
+
+def test_a_near_miss_of_a_guests_protection_protects_it() -> None:
+    def is_protected(text: str) -> bool:
+        return reading.read(Document.parse(f"memory: 64\n{text}\n")).settings.get("protection") == "1"
+
+    lines = [*near_misses("protection 1"), "protected: yes", "Protection: 1"]
+    assert [line for line in lines if not is_protected(line)] == []
+    others = ["Protection: 0", "#protection: 1\nx", "Protection: 1\nprotection: 0", "x\n[a]\nProtection: 1"]
+    assert [text for text in others if is_protected(text)] == []
 
 
 async def test_the_correct_key_wins_over_a_near_miss(store: MemoryStore) -> None:

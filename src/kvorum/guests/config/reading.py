@@ -4,6 +4,7 @@ An invalid setting is reported as a ``Fault``, and the rest of the file stays in
 is ignored, with two exceptions:
 
 - ``lock``, ``protection`` and ``template`` protect the guest, so even an invalid value turns them on.
+  So does a near miss of ``protection``, such as ``Protection: 1`` or ``protected = yes``.
 - A drive with invalid options keeps its volume if the volume's name is valid.
 
 An invalid setting prevents a start if it defines a disk, a network card, a resource limit or other essential
@@ -18,7 +19,8 @@ import re
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from kvorum.core import plain_text
+from kvorum.core import plain_text, property_string
+from kvorum.core.entry_checks import is_near_miss
 from kvorum.guests.config import options
 from kvorum.guests.config.devices import Disk
 from kvorum.guests.config.document import Document, Part
@@ -93,7 +95,19 @@ def read(document: Document, section: str = "") -> Reading:
             settings[key] = value
         else:
             ignored[key] = setting.value
-    return Reading(settings, ignored, (*faults, *_line_faults(document, section)))
+    faults += _line_faults(document, section)
+    if faults and not section and "protection" not in settings and _means_protection(document):
+        settings["protection"] = "1"
+    return Reading(settings, ignored, tuple(faults))
+
+
+def _means_protection(document: Document) -> bool:
+    """Returns whether a line of the main part is a mistyped ``protection: 1``."""
+    for line in document.parts[0].lines:
+        word, value = (*re.split(r"[\s=:]+", plain_text.stripped(line))[:2], "", "")[:2]
+        if is_near_miss(word, "protection") and value.lower() in property_string.YES and word[0] != "#":
+            return True
+    return False
 
 
 def is_cloudinit_key(key: str) -> bool:

@@ -28,7 +28,7 @@ from kvorum.interface import (
 from kvorum.interface.result_schema import Marked
 from kvorum.replication.freshness_reader import FreshnessReader
 from kvorum.replication.inventory import Inventory
-from kvorum.replication.jobs import FILE, changed, jobs, without
+from kvorum.replication.jobs import FILE, GUARDS, changed, jobs, without
 from kvorum.replication.requirements import check_storage
 from kvorum.replication.source import replicated
 from kvorum.storage import Storages
@@ -266,7 +266,7 @@ async def _check_not_last_copy(ctx: Context, id: str) -> None:
 def rows(store: Store) -> list[Row]:
     """Returns all jobs as rows of the API."""
     file, result = store.read(FILE), []
-    for section in sections.parse(file.text) if file else ():
+    for section in sections.parse(file.text, GUARDS.parse) if file else ():
         guest, _, number = section.id.partition("-")
         if not (guest.isdecimal() and number.isdecimal()):
             continue
