@@ -32,7 +32,7 @@ interface Props {
 
 export function Tree({ cluster, route, onChosen }: Props) {
   const t = useText();
-  const list = useRef<HTMLUListElement>(null);
+  const list = useRef<HTMLDivElement>(null);
   const [folded, setFolded] = useState<ReadonlySet<string>>(new Set());
   const [grouping, setGrouping] = useState<Grouping>("node");
   const hasGroups =
@@ -82,8 +82,8 @@ export function Tree({ cluster, route, onChosen }: Props) {
     else if ("unfold" in step) toggle(step.unfold, false);
     else {
       setFocusedKey(step.focus);
-      const element = [...(list.current?.children ?? [])].find((item) => item.id === `tree-${step.focus}`);
-      if (element instanceof HTMLElement) element.focus();
+      const element = list.current?.querySelector<HTMLElement>(`#${CSS.escape(`tree-${step.focus}`)}`);
+      element?.focus();
     }
   };
   return (
@@ -97,20 +97,24 @@ export function Tree({ cluster, route, onChosen }: Props) {
           ))}
         </div>
       )}
-      <ul className="kv-tree" role="tree" aria-label={t.tree.label} ref={list} onKeyDown={onKeyDown}>
-        {rows.map((row) => (
-          <TreeRow
-            key={row.key}
-            row={row}
-            name={row.kind === "datacenter" ? (cluster.name ?? t.datacenter) : ""}
-            selected={row.key === selectedKey}
-            tabStop={row.key === tabStop}
-            onToggle={toggle}
-            onMenu={setMenu}
-            onChoose={choose}
-          />
+      <div className="kv-tree" role="tree" aria-label={t.tree.label} ref={list} onKeyDown={onKeyDown}>
+        {blocksOf(rows).map((block) => (
+          <ul key={block[0]?.key} role="none" style={{ height: block.length * ROW_PX }}>
+            {block.map((row) => (
+              <TreeRow
+                key={row.key}
+                row={row}
+                name={row.kind === "datacenter" ? (cluster.name ?? t.datacenter) : ""}
+                selected={row.key === selectedKey}
+                tabStop={row.key === tabStop}
+                onToggle={toggle}
+                onMenu={setMenu}
+                onChoose={choose}
+              />
+            ))}
+          </ul>
         ))}
-      </ul>
+      </div>
       {menu && menuRow?.kind === "guest" && (
         <GuestMenu guest={menuRow.guest} anchor={menu} cluster={cluster} onClose={closeMenu} />
       )}
@@ -119,6 +123,21 @@ export function Tree({ cluster, route, onChosen }: Props) {
       )}
     </>
   );
+}
+
+const ROW_PX = 32;
+
+/**
+ * Splits the rows before each node or group. The browser skips a block that is out of sight as a whole.
+ * Without blocks, it would test each of thousands of rows for every frame.
+ */
+function blocksOf(rows: readonly Row[]): Row[][] {
+  const blocks: Row[][] = [];
+  for (const row of rows) {
+    if (isBranch(row) || blocks.length === 0) blocks.push([]);
+    blocks.at(-1)?.push(row);
+  }
+  return blocks;
 }
 
 interface RowProps {
