@@ -167,3 +167,38 @@ def test_one_command_shuts_the_cluster_down_and_it_returns_without_one_node(ha: 
         assert isinstance(tasks, list)
         statuses += [task["status"] for task in tasks if task["type"] == "clustershutdown"]
     assert set(statuses) == {"OK"}
+
+
+@soak
+def test_twenty_guests_return_after_a_shutdown_and_after_a_power_cut_during_their_backup(ha: Cluster) -> None:
+    vmids = range(900, 920)
+    for vmid in vmids:
+        ha.create("n1", vmid, "--scsi0", "local:0.01,format=qcow2", "--startup", "down=1")
+        ha.run_ok("n1", "pvesr", "create-local-job", f"{vmid}-0", "n2", "--schedule", "*/15")
+        ha.run_ok("n1", "ha-manager", "add", str(vmid))
+
+    job = ("--vmid", ",".join(map(str, vmids)), "--storage", "local", "--schedule", "2099-1-1")
+    ha.run_ok("n1", "pvesh", "create", "/cluster/backup", *job)
+
+    def wait_until_all_run(node: str) -> None:
+        started = f"ha-manager status | grep -c 'vm:9.. ({node}, started)' | grep -qx {len(vmids)}"
+        running = f"qm list | grep -c '^ *9.. .* running ' | grep -qx {len(vmids)}"
+        ha.until(node, f"{started} && {running}", timeout_s=240)
+
+    wait_until_all_run("n1")
+    run_until_off(ha, ["n3"], "pvecm", "shutdown", "--timeout", "60")
+    wait_until_off(ha, *NODES)
+    for node in NODES:
+        ha.lab.power(node)
+    ha.settled(timeout_s=120)
+    wait_until_all_run("n1")
+
+    with ha.following("n1", "vzdump", *map(str, vmids), "--storage", "local") as backup:
+        backup.until(f"Starting Backup of VM {vmids[5]}")
+        ha.lab.cut("n1")
+    wait_until_all_run("n2")
+    ha.lab.power("n1")
+    ha.settled(timeout_s=120)
+    ha.until("n1", f"pvenode problems | grep -q 'last backup of VM {vmids[-1]} failed'", timeout_s=120)
+    assert "running" not in ha.run_ok("n1", "qm", "list")
+    assert ha.run("n2", "sh", "-c", "grep -l ^lock: /etc/pve/nodes/*/qemu-server/*.conf").stdout == ""
