@@ -20,6 +20,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.interface import Identity
 from kvorum.notifications.delivery import Deliveries
 from kvorum.notifications.notifier import Notifier
+from kvorum.store import cluster_log
 from kvorum.tasks import TaskRunner, scheduler
 
 MANUAL = Path(__file__).parents[3] / "docs/backup.md"
@@ -207,6 +208,9 @@ async def test_a_script_that_a_node_cannot_run_is_reported_before_the_job_is_due
     assert "is no executable file on n2, so" in row["kvorum-trouble"] and "next-run" not in row
     assert len(await three_nodes.call("GET", "/cluster/backup-info/not-backed-up")) == 1
     assert "no executable file" in str(await three_nodes.call("POST", "/cluster/problems"))
+    await until(
+        lambda: b"no executable file" in three_nodes["n2"].store.published(cluster_log.KEY).get("n2", b"")
+    )
     assert "no executable file" in str(await three_nodes.call("GET", "/cluster/log", on="n2"))
     script(hook, "#!/bin/sh\n")
     await until(lambda: b"true" in three_nodes["n1"].store.published(scripts.KEY).get("n2", b""))
