@@ -99,7 +99,11 @@ export function Tree({ cluster, route, onChosen }: Props) {
       )}
       <div className="kv-tree" role="tree" aria-label={t.tree.label} ref={list} onKeyDown={onKeyDown}>
         {blocksOf(rows).map((block) => (
-          <ul key={block[0]?.key} role="none" style={{ height: block.length * ROW_PX }}>
+          <ul
+            key={block[0]?.key}
+            role="none"
+            style={{ containIntrinsicHeight: `auto ${String(block.length * ROW_PX)}px` }}
+          >
             {block.map((row) => (
               <TreeRow
                 key={row.key}
@@ -125,6 +129,7 @@ export function Tree({ cluster, route, onChosen }: Props) {
   );
 }
 
+/** Estimates the height of a block that was never shown. Rows are higher on a phone. */
 const ROW_PX = 32;
 
 /**
