@@ -188,7 +188,7 @@ def zfs_kernel(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Vm]:
     if "KVORUM_SOAK" not in os.environ:
         pytest.skip("building ZFS's modules takes ten minutes of processor time: with KVORUM_SOAK=1")
     with Vm(_kernel_image(zfs=True), tmp_path_factory.mktemp("vm"), memory_mib=1536) as machine:
-        machine.shell("/usr/lib/systemd/systemd-udevd --daemon </dev/null >/dev/null 2>&1")
+        machine.start_udev()
         yield machine
 
 

@@ -4,9 +4,9 @@
         vm.run("modprobe", "softdog")
         vm.python("import kvorum; print(kvorum.__file__)")
 
-The machine has a lab node's root file system and Debian's kernel, but no systemd, udev or network. QEMU
-emulates the processor (TCG), so neither /dev/kvm nor root privileges are needed. All changes are lost when
-the machine stops.
+The machine has a lab node's root file system and Debian's kernel, but no systemd or network, and udev runs
+only after ``start_udev``. QEMU emulates the processor (TCG), so neither /dev/kvm nor root privileges are
+needed. All changes are lost when the machine stops.
 """
 
 from __future__ import annotations
@@ -138,6 +138,13 @@ class Vm:
     def python(self, script: str, *arguments: str, **options: Any) -> str:
         """Run a Python script that may import Kvorum, and return its output."""
         return self.run(PYTHON, "-", *arguments, input=script, **options).stdout
+
+    def start_udev(self) -> None:
+        """Start udev unless it runs. It creates the links in /dev, such as /dev/zvol and /dev/disk."""
+        self.shell(
+            "udevadm control --ping 2>/dev/null && exit\n"
+            "/usr/lib/systemd/systemd-udevd --daemon </dev/null >/dev/null 2>&1"
+        )
 
     def wait_for_shutdown(self, timeout_s: float) -> str:
         """Wait until the machine goes down, and return QEMU's reason, such as ``guest-reset``.

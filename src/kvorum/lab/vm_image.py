@@ -36,6 +36,14 @@ PACKAGES = (
     "nfs-kernel-server",
     "cifs-utils",
     "ksmbd-tools",
+    "lvm2",
+    "thin-provisioning-tools",
+    "open-iscsi",
+    "tgt",
+    "multipath-tools",
+    "smartmontools",
+    "fdisk",
+    "xfsprogs",
 )
 SAMBA = ("samba",)
 """The SMB server of most NAS devices. apt can't fetch it together with ksmbd-tools."""
@@ -71,7 +79,7 @@ def build(root: Path, log: Log = lambda line: None, *, zfs: bool = False, full: 
     ten seconds each. The directory name of ``root`` is the cache key, so roots with different content must
     have different names. The roots from ``cached_root`` meet this condition.
 
-    With ``zfs``, the image also has ZFS and udev. The first build of ZFS's modules takes ten minutes of
+    With ``zfs``, the image also has ZFS. The first build of ZFS's modules takes ten minutes of
     processor time. With ``full``, the image has ``FULL_KERNEL``; that excludes ``zfs``.
 
     Raises ``RootError``, ``FetchFailed`` or ``OSError``.
@@ -127,6 +135,7 @@ def _make_kernel(apt: Apt, packages: Sequence[str], folder: Path, log: Log, *, z
         root = Path(scratch) / "root"
         for group in (SAMBA, packages):
             apt.unpack([package for package in apt.closure(group) if not package.startswith(UNUSED)], root)
+        apt.unpack([package for package in apt.closure(("udev",)) if package.startswith("udev=")], root)
         (modules_tree,) = (root / "usr/lib/modules").iterdir()
         if zfs:
             _add_zfs(apt, root, modules_tree, log)

@@ -158,6 +158,17 @@ class Volume(msgspec.Struct, frozen=True, kw_only=True):
 
 
 @dataclass(frozen=True, slots=True)
+class Scan:
+    """The API method ``/nodes/NODE/scan/METHOD``, which lists possible values of a setting."""
+
+    method: str
+    field: str
+    """The field of the method's rows that has the value."""
+    parameters: tuple[tuple[str, str], ...] = ()
+    """Each parameter of the method, with the setting that gives its value."""
+
+
+@dataclass(frozen=True, slots=True)
 class Setting:
     """A setting that a kind of storage has in storage.cfg."""
 
@@ -166,6 +177,14 @@ class Setting:
     """The type with which the API returns the value. A ``bool`` is also checked in storage.cfg."""
     fixed: bool = False
     """Whether the setting can't be changed later, because it identifies the storage's data."""
+    description: str = ""
+    """One or two sentences for the API's description, the help and the page's dialog."""
+    required: bool = False
+    choices: tuple[str, ...] = ()
+    """The allowed values. Empty means that the kind checks the value itself."""
+    example: str = ""
+    scan: Scan | None = None
+    """Where a dialog finds the values to offer."""
 
 
 class InvalidSetting(NamedTuple):

@@ -21,9 +21,20 @@ PACKAGES = (
     "qemu-guest-agent",
 )
 """The packages beyond Debian's standard system. In a VM, Debian's installer adds the guest agent too."""
-OFFERED = ("corosync-qdevice", "ifupdown2", "isc-dhcp-client", "nfs-common", "cifs-utils")
+OFFERED = (
+    "corosync-qdevice",
+    "ifupdown2",
+    "isc-dhcp-client",
+    "nfs-common",
+    "cifs-utils",
+    "lvm2",
+    "thin-provisioning-tools",
+    "open-iscsi",
+    "multipath-tools",
+    "smartmontools",
+)
 """The packages that apt can install on a server without a Debian mirror."""
-FRESH_OFFERED = (*OFFERED, "corosync-qnetd", "nfs-kernel-server", "samba")
+FRESH_OFFERED = (*OFFERED, "corosync-qnetd", "nfs-kernel-server", "samba", "tgt")
 """Like ``OFFERED``, for a server without Kvorum. Such a server is also offered Kvorum's dependencies."""
 BOOTSTRAP_OPTIONS = (
     "--variant=standard",
