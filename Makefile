@@ -115,7 +115,7 @@ bench: build/packages build/venv $(PAGE) $(DEB)
 
 CROSSING_WALK := tests/unit/together/test_crossing_walk.py
 soak: build/packages build/venv $(PAGE) $(DEB)
-	KVORUM_SOAK=1 $(BIN)/pytest tests/sim tests/lab tests/ui/test_accessibility.py tests/unit/described $(CROSSING_WALK) --timeout=14400
+	KVORUM_SOAK=1 $(BIN)/pytest $(TESTS) --timeout=14400
 
 # The store alone: its simulation (SEEDS=, FIRST=), then real nodes (KVORUM_FAULTS_SEED= replays a walk).
 SEEDS ?= 100000

@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
-from depth import thorough
+from depth import soak_only
 
 from kvorum.lab import image
 from kvorum.lab.guest import ring
@@ -22,7 +22,7 @@ from kvorum.lab.guest import ring
 MAC = "52:54:00:6b:12:34"
 BOOT_DEADLINE_S = 240.0
 pytestmark = [
-    thorough,
+    soak_only("tests the lab's guest itself"),
     pytest.mark.timeout(1500),
     pytest.mark.skipif(shutil.which("qemu-system-x86_64") is None, reason="qemu-system-x86 is not installed"),
 ]

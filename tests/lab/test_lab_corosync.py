@@ -3,9 +3,9 @@
 import re
 
 import pytest
-from depth import thorough
+from depth import soak_only
 
-pytestmark = thorough
+pytestmark = soak_only("tests the lab itself")
 
 
 @pytest.fixture

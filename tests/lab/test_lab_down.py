@@ -10,12 +10,12 @@ from pathlib import Path
 
 import psutil
 import pytest
-from depth import thorough
+from depth import soak_only
 
 from kvorum.lab import LabError
 from kvorum.lab.plan import Plan
 
-pytestmark = thorough
+pytestmark = soak_only("boots a lab for each test of the lab itself")
 
 
 def traces(directory):

@@ -1,7 +1,7 @@
 """Tests that a power cut loses no acknowledged write, and that the lab would detect such a loss."""
 
 import pytest
-from depth import thorough
+from depth import soak_only
 
 from kvorum.lab.plan import Plan
 
@@ -60,7 +60,7 @@ def test_acknowledged_writes_survive_a_power_cut(node):
     assert write_and_cut_power(node) == [f"value {number}" for number in range(20)]
 
 
-@thorough
+@soak_only("tests the lab's disk itself")
 def test_a_store_that_skips_syncing_is_caught_by_the_lossy_disk(node):
     node.exec("n1", [PYTHON, "-c", DISABLE_SYNCING], check=True)
     node.exec("n1", ["systemctl", "restart", "pve-cluster"], check=True)

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import builder_traces
 import pytest
-from depth import thorough
+from depth import soak_only
 
 from kvorum.lab import kernel, plan
 from kvorum.lab.rootfs import cached_root, dependencies, in_root
@@ -91,7 +91,7 @@ def test_the_package_has_the_page_and_the_completions(content: Path) -> None:
         assert f" {path.name}" in path.read_text().splitlines()[-1]
 
 
-@thorough
+@soak_only("builds the package twice")
 def test_two_builds_are_equal(tmp_path: Path) -> None:
     """Build the package twice and compare the results.
 

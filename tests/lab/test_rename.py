@@ -10,6 +10,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 import pytest
+from depth import soak_only
 from lab_cluster import FINGERPRINT, Cluster, address, join
 
 from kvorum.lab.plan import Plan
@@ -28,6 +29,7 @@ def linked(cluster: Cluster, node: str, peer: str, link: int) -> str:
     return f"corosync-cfgtool -n | grep -q 'LINK: {link} .*->{peer}) enabled connected'"
 
 
+@soak_only("takes minutes on a lab of its own")
 @pytest.mark.timeout(600)
 def test_a_node_joins_with_renumbered_guests_changes_its_links_and_is_renamed(
     make_lab: Callable[[Plan], Lab],

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import pytest
-from depth import thorough
+from depth import soak_only
 from lab_servers import Server
 
 from kvorum.lab.plan import Plan
 
-pytestmark = [thorough, pytest.mark.timeout(2400)]
+pytestmark = [soak_only("emulates a whole server for minutes"), pytest.mark.timeout(2400)]
 
 
 def test_a_server_gets_its_bridge_and_runs_a_guest_under_kvm(make_lab):

@@ -13,7 +13,6 @@ import time
 from pathlib import Path
 
 import pytest
-from depth import THOROUGH
 from lab_cluster import NODES, form
 from store_faults import StepResult, carry_out, plan
 from store_judge import disagreements, judge, operations
@@ -23,7 +22,7 @@ from kvorum.lab import Lab
 from kvorum.lab.plan import Plan
 
 SOAK = bool(os.environ.get("KVORUM_SOAK"))
-SECONDS = 600.0 if SOAK else 90.0 if THOROUGH else 40.0
+SECONDS = 600.0 if SOAK else 40.0
 SEED = int(os.environ.get("KVORUM_FAULTS_SEED") or (random.randrange(1 << 32) if SOAK else 1))
 HEAL_S = 120.0
 AGREE_S = 30.0

@@ -6,7 +6,7 @@ import json
 import time
 
 import pytest
-from depth import thorough
+from depth import soak_only
 from lab_cluster import NODES, Cluster, address, form, join
 
 from kvorum.lab.plan import Plan
@@ -67,7 +67,7 @@ asyncio.run(wait())
 
 
 @pytest.mark.timeout(600)
-@thorough
+@soak_only("writes two thousand guests")
 def test_two_thousand_guests_are_listed_and_a_late_node_comes_into_sync(make_lab) -> None:
     lab = make_lab(Plan(4))
     cluster = form(lab)

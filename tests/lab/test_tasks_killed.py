@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 import pytest
-from depth import thorough
+from depth import soak_only
 
 from kvorum.server import packages
 
@@ -562,12 +562,12 @@ NOT_KILLED = {
     "POST /kvorum/cluster/adopt": "a single write to the store; test_adopt.py",
 }
 """The API methods whose tasks this module does not kill, each with the reason."""
-LEFT_TO_CI = {
+LEFT_TO_SOAK = {
     "create", "create by import", "add a disk", "move a disk, switched off", "snapshot", "shutdown",
     "start all", "stop all", "migrate switched off", "look for disks", "reset", "suspend", "resume",
     "free a volume", "stop a service", "restart a service", "reload a service",
 }  # fmt: skip
-"""The kinds of task that ``make test`` skips and CI runs.
+"""The kinds of task that only ``make soak`` kills.
 
 Each of them either creates nothing, or has the same clean-up as a kind that always runs.
 """
@@ -576,7 +576,7 @@ Each of them either creates nothing, or has the same clean-up as a kind that alw
 def test_no_declared_task_is_left_out() -> None:
     declared = {f"{method.verb} {method.path}" for method in packages.methods() if method.task}
     assert declared == {kind.declared for kind in KINDS.values()} | NOT_KILLED.keys()
-    assert KINDS.keys() > LEFT_TO_CI
+    assert KINDS.keys() > LEFT_TO_SOAK
 
 
 @pytest.fixture
@@ -598,7 +598,11 @@ _NUMBERS = iter(range(8500, 8600))
 
 @pytest.mark.timeout(4 * 3600 if SOAK else 300)
 @pytest.mark.parametrize(
-    "name", [pytest.param(name, marks=thorough if name in LEFT_TO_CI else ()) for name in KINDS]
+    "name",
+    [
+        pytest.param(name, marks=soak_only("repeats a similar fault") if name in LEFT_TO_SOAK else ())
+        for name in KINDS
+    ],
 )
 def test_a_task_whose_daemon_is_killed_is_marked_and_leaves_no_leftovers(
     cluster: Cluster, vmid: int, name: str

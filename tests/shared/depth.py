@@ -1,7 +1,7 @@
 """Selects how thoroughly to test. ``make test`` runs a quick selection; CI and ``make soak`` run more.
 
-The quick selection leaves out tests at large scale and repetitions of similar faults. It also leaves out the
-tests that check the lab or the simulations instead of the product.
+CI adds samples of faults and the crossing walk on the lab. Only ``make soak`` runs the tests at large scale,
+the repetitions of similar faults, and most tests of the lab and of the simulations themselves.
 """
 
 from __future__ import annotations
@@ -10,5 +10,11 @@ import os
 
 import pytest
 
-THOROUGH = bool(os.environ.get("CI") or os.environ.get("KVORUM_SOAK"))
+SOAK = bool(os.environ.get("KVORUM_SOAK"))
+THOROUGH = SOAK or bool(os.environ.get("CI"))
 thorough = pytest.mark.skipif(not THOROUGH, reason="left to CI; run it with CI=1")
+
+
+def soak_only(why: str) -> pytest.MarkDecorator:
+    """Returns the mark for a test that only ``make soak`` runs."""
+    return pytest.mark.skipif(not SOAK, reason=f"{why}: with KVORUM_SOAK=1")

@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 import pytest
-from depth import thorough
+from depth import soak_only
 from ha_shapes import (
     AGENTS,
     CALM,
@@ -232,7 +232,7 @@ MUTATIONS = [
 
 
 @pytest.mark.parametrize("mutation", MUTATIONS, ids=lambda m: m.mutate.__name__)
-@thorough
+@soak_only("tests the simulation itself")
 def test_the_simulation_catches(mutation: Mutation, monkeypatch: Patch) -> None:
     mutation.mutate(monkeypatch)
     for seed in range(mutation.first, mutation.first + 300):

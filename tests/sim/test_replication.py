@@ -22,7 +22,7 @@ from kvorum.core import durable
 from kvorum.replication.replica import Point, Replica, Send, send_mode
 from kvorum.replication.replicas import Disk, Replicas, Volumes
 
-SEEDS = int(os.environ.get("KVORUM_SEEDS", "300" if os.environ.get("CI") else "40"))
+SEEDS = int(os.environ.get("KVORUM_SEEDS", "300" if os.environ.get("KVORUM_SOAK") else "40"))
 STEPS = 40
 
 

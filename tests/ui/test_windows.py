@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 import pytest
-from depth import thorough
+from depth import soak_only
 from fake_world import PASSWORD, Task
 from playwright.sync_api import BrowserContext, Page, expect
 
@@ -67,7 +67,7 @@ def show_log(page: Page, server: Any, vmid: int) -> tuple[Task, Any]:
     return task, log
 
 
-@thorough
+@soak_only("opens ten windows")
 def test_ten_windows_stay_live_with_two_running_logs_while_some_close(
     page: Page, windows: Windows, server: Any
 ) -> None:

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import pytest
-from depth import thorough
+from depth import soak_only
 
 if TYPE_CHECKING:
     from served_node import Served
@@ -64,7 +64,7 @@ def harmless(document: dict[str, Any], node: str, directory: Path) -> dict[str, 
     return {**document, "paths": paths}
 
 
-@thorough
+@soak_only("takes a minute")
 def test_every_answer_matches_the_description_and_none_is_an_internal_error(
     served: Served, tmp_path: Path
 ) -> None:

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 from api_objects import KINDS, SINGLE, Client, Kind, Values
 from api_schema import template_of
+from depth import SOAK
 from three_nodes import NAMES, ThreeNodes
 
 from kvorum.core.errors import KvorumError
@@ -152,7 +153,7 @@ async def test_an_update_changes_only_what_it_names_and_accepts_what_a_get_retur
 
 
 async def test_parallel_requests_for_different_objects_all_succeed(three_nodes: ThreeNodes) -> None:
-    clients = [Client(three_nodes, 100 + number, NAMES[number % 3]) for number in range(10)]
+    clients = [Client(three_nodes, 100 + number, NAMES[number % 3]) for number in range(10 if SOAK else 3)]
     grant = {"path": "/vms/#", "users": "u#@pve", "roles": "r#"}
 
     async def by_all(step: Any, *arguments: Any) -> list[Any]:
