@@ -6,8 +6,8 @@ import asyncio
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.problems import Object, Problem, Severity
-from kvorum.storage.kinds.network.cifs import CifsStorage
-from kvorum.storage.kinds.network.nfs import NfsStorage
+from kvorum.storage.kinds.cifs.storage import CifsStorage
+from kvorum.storage.kinds.nfs.storage import NfsStorage
 from kvorum.storage.storages import Storages
 
 

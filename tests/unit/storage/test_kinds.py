@@ -22,7 +22,7 @@ from kvorum.core.ids import VolumeId
 from kvorum.storage import StorageConfig, StorageError, StorageKind
 from kvorum.storage.images import inspection, operations
 from kvorum.storage.kinds.network import client, worker
-from kvorum.storage.kinds.network.nfs import NfsStorage
+from kvorum.storage.kinds.nfs.storage import NfsStorage
 from kvorum.storage.kinds.registry import KINDS, entry_of
 from kvorum.storage.kinds.zfspool import storage as zfspool
 from kvorum.storage.mounts import Mounts

@@ -11,10 +11,10 @@ from collections.abc import Mapping
 from kvorum.core.sections import Section
 from kvorum.storage.entry import KindDeclaration, StorageEntry
 from kvorum.storage.kind import StorageKind
-from kvorum.storage.kinds.btrfs import BtrfsStorage
+from kvorum.storage.kinds.btrfs.storage import BtrfsStorage
+from kvorum.storage.kinds.cifs.storage import CifsStorage
 from kvorum.storage.kinds.directory.storage import DirectoryStorage
-from kvorum.storage.kinds.network.cifs import CifsStorage
-from kvorum.storage.kinds.network.nfs import NfsStorage
+from kvorum.storage.kinds.nfs.storage import NfsStorage
 from kvorum.storage.kinds.restic.storage import ResticStorage
 from kvorum.storage.kinds.zfspool.storage import ZfsPoolStorage
 
