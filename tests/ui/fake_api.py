@@ -14,6 +14,7 @@ import fake_access
 import fake_backup
 import fake_backup_jobs
 import fake_cluster
+import fake_disks
 import fake_events
 import fake_ha
 import fake_node
@@ -135,6 +136,7 @@ def application(world: World) -> web.Application:
     task = f"{api}/nodes/{{node}}/tasks/{{upid}}"
     app.router.add_post(f"{api}/access/ticket", fake_access.ticket)
     app.router.add_get("/api2/events", fake_events.events)
+    fake_disks.add_routes(app.router, api)
     app.router.add_post(f"{api}/access/tfa/{{user}}", fake_access.add_factor)
     app.router.add_delete(f"{api}/access/tfa/{{user}}/{{id}}", fake_access.remove_factor)
     app.router.add_post(f"{api}/access/users/{{user}}/token/{{token}}", fake_access.add_token)

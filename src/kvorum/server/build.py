@@ -112,6 +112,9 @@ from kvorum.ha.protection import Gaps
 from kvorum.interface import Authority, Caller, NoAudit, Peers, Router, Services
 from kvorum.node import edited_files, network_probe, network_problems, realm_sync
 from kvorum.node import service as node_service
+from kvorum.node.disks import changes as disk_changes
+from kvorum.node.disks import health as disk_health
+from kvorum.node.disks.tools import Tools
 from kvorum.node.facts import Sampler
 from kvorum.node.history import Databases, Recorder
 from kvorum.node.host_files import HostFiles
@@ -566,7 +569,16 @@ def _node(
     )
     checks = base.services.get(FileChecks)
     part = node_service.running(store, checks, sampler, recorder, control, realm_jobs, base.warn)
-    return _Package([change.finisher], part)
+    return _Package([change.finisher, _disks(base, machine)], part)
+
+
+def _disks(base: _Base, machine: Machine) -> Finisher:
+    services, state, tools = base.services, base.paths.state, Tools()
+    health = services.add(disk_health.Health, disk_health.Health(tools, state / "disk-sectors.json"))
+    if machine.installed:
+        for name, find in (("disks", health.disk_problems), ("zfs-pools", health.pool_problems)):
+            services.checks.add(name, partial(find, base.store.node), every_s=disk_health.CHECK_EVERY_S)
+    return services.add(disk_changes.Changes, disk_changes.Changes(tools, state / "disk-changes")).finisher
 
 
 def _problems(

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from kvorum.node.disks import disks
+from kvorum.node.disks.inventory import disks
 
 
 class Host:

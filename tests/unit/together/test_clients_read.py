@@ -28,7 +28,7 @@ OUT_OF_REACH = re.compile(
     # These ask the programs of a real node, such as systemd, Corosync and apt. The lab's tests call them.
     r"|.*/(services|services/.*/state|journal|syslog|report|apt/update|cluster/links/.*)"
     # These need ZFS, and a node that has started without the others.
-    r"|.*/scan/zfs|/kvorum/cluster/adopt"
+    r"|.*/scan/zfs|.*/disks/zfs/.*|/kvorum/cluster/adopt"
     # These need a guest with an agent, or answer with something other than JSON.
     r"|.*/agent/.*|.*/(vncwebsocket|spicesocket|screenshot|rrd)|/kvorum/metrics"
 )
@@ -36,6 +36,7 @@ OUT_OF_REACH = re.compile(
 QUERY = {
     "timeframe": "hour", "schedule": "*/15", "node": "n1", "votes": 1, "path": "user.cfg", "disk": "/dev/sda",
     "type": "user", "feature": "snapshot", "fingerprint": ":".join(["00"] * 32), "poolid": "p100",
+    "volume-group": "vg",
 }  # fmt: skip
 """The values of the required parameters that are not in the path."""
 EXPECTED = {

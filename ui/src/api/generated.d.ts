@@ -1227,6 +1227,63 @@ export interface Answers {
   };
   "PUT /nodes/{}/config": { data: null };
   "GET /nodes/{}/disks": { data: Array<{ name: string; subdir: string }> };
+  "GET /nodes/{}/disks/directory": {
+    data: Array<{
+      unitfile: string;
+      path: string;
+      device: string;
+      type: string;
+      options: string;
+    }>;
+  };
+  "POST /nodes/{}/disks/directory": { data: string };
+  "DELETE /nodes/{}/disks/directory/{}": { data: string };
+  "POST /nodes/{}/disks/initgpt": { data: string };
+  "GET /nodes/{}/disks/list": {
+    data: Array<{
+      used?: string;
+      parent?: string;
+      type?: string;
+      vendor?: string;
+      model?: string;
+      serial?: string;
+      wwn?: string;
+      health?: string;
+      vmid?: string;
+      signs?: string;
+      wearout?: number | string;
+      devpath: string;
+      size: number;
+      gpt: 0 | 1;
+      mounted: 0 | 1;
+      osdid: number;
+      "osdid-list": Array<number>;
+    }>;
+  };
+  "POST /nodes/{}/disks/lvm": { data: string };
+  "DELETE /nodes/{}/disks/lvm/{}": { data: string };
+  "POST /nodes/{}/disks/lvmthin": { data: string };
+  "DELETE /nodes/{}/disks/lvmthin/{}": { data: string };
+  "GET /nodes/{}/disks/smart": {
+    data: {
+      type?: string;
+      text?: string;
+      attributes?: Array<{
+        id: string;
+        name: string;
+        value: number;
+        normalized: number;
+        worst: number;
+        threshold: number;
+        raw: string;
+        flags: string;
+        fail: string;
+      }>;
+      health: string;
+    };
+  };
+  "PUT /nodes/{}/disks/wipedisk": { data: string };
+  "POST /nodes/{}/disks/zfs": { data: string };
   "PUT /nodes/{}/dns": { data: null };
   "GET /nodes/{}/firewall": { data: Array<{ name: string; subdir: string }> };
   "GET /nodes/{}/hardware/usb": {

@@ -36,6 +36,18 @@ export const deProblems: Shape<typeof enProblems> = {
       "Knoten {node} kann nichts ändern und keine VMs starten: {reason}.|„pvecm status“ auf {node} zeigt, welche Knoten fehlen.",
     "store-down":
       "pve-cluster antwortet auf {node} nicht. Diese Liste kann veraltet sein.|Prüfen Sie „systemctl status pve-cluster“ auf {node}, und starten Sie den Dienst neu.",
+    "disk-failing":
+      "Datenträger {disk} von Knoten {node} meldet seinen baldigen Ausfall.|Prüfen Sie Ihre Backups, und tauschen Sie den Datenträger aus.",
+    "disk-silent":
+      "Datenträger {disk} von Knoten {node} antwortet nicht.|Prüfen Sie Ihre Backups, und tauschen Sie den Datenträger aus.",
+    "disk-damaged":
+      "Datenträger {disk} von Knoten {node} zeigt Anzeichen eines Ausfalls: {signs}.|Prüfen Sie Ihre Backups, und tauschen Sie den Datenträger aus.",
+    "disk-worn":
+      "Datenträger {disk} von Knoten {node} hat {percent} % seiner Lebensdauer verbraucht.|Prüfen Sie Ihre Backups, und tauschen Sie den Datenträger aus.",
+    "disk-health-unknown":
+      "Knoten {node} kann den Zustand seiner Datenträger nicht lesen. Ein Defekt bleibt unbemerkt.|Führen Sie „apt install smartmontools“ auf {node} aus.",
+    "disk-pool-degraded":
+      "Der ZFS-Pool {pool} auf Knoten {node} ist {state}.|Führen Sie „zpool status {pool}“ auf {node} aus, und tauschen Sie den genannten Datenträger.",
     "node-offline":
       "Knoten {node} ist offline.|Starten Sie {node}, oder prüfen Sie sein Netzwerk. Kommt er nicht wieder, entfernen Sie ihn unter Rechenzentrum → Cluster.",
     "node-silent":

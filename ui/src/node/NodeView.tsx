@@ -23,6 +23,7 @@ import { useBeginNodeAction, useNodeChoices } from "./NodeActions";
 import { StoragesTable } from "./StoragesTable";
 import type { Cluster, Node } from "../tree/model";
 
+const DisksTab = laterView(async () => (await import("../disks/DisksTab")).DisksTab);
 const NetworkTab = laterView(async () => (await import("../network/NetworkTab")).default);
 const Journal = laterView(async () => (await import("../logs/Journal")).Journal);
 const TerminalConsole = laterView(async () => (await import("../console/TerminalConsole")).TerminalConsole);
@@ -44,6 +45,7 @@ export function NodeView({
   const canAudit = useRights()(`/nodes/${node.name}`, "Sys.Audit");
   const views: Record<Tab<"node">, () => ReactNode> = {
     summary: () => <Summary node={node} cluster={cluster} status={status.data} canAudit={canAudit} />,
+    disks: () => <DisksTab node={node.name} cluster={cluster} />,
     network: () => <NetworkTab node={node.name} />,
     shell: () => <TerminalConsole path={nodePath(node.name)} label={node.name} />,
     journal: () => <Journal node={node.name} />,

@@ -137,6 +137,7 @@ interface Views {
 /** The first pattern that matches a code counts. */
 const VIEWS: readonly (readonly [RegExp, Views])[] = [
   [/^(spice|tpm)-/, { guest: "hardware", node: "shell" }],
+  [/^disk-/, { node: "disks" }],
   [/^mail-|^notification-/, { datacenter: "notifications" }],
   [/^storage-config-/, { datacenter: "storage" }],
   [/^storage-(unavailable|full|package-)|-mount-/, { storage: true, datacenter: "storage" }],

@@ -39,7 +39,7 @@ export const SECTION_NAMES = Object.keys(SECTIONS) as Section[];
  */
 export const TABS = {
   datacenter: [...new Set(Object.values(SECTIONS).flat())],
-  node: ["summary", "network", "shell", "tasks", "journal"],
+  node: ["summary", "disks", "network", "shell", "tasks", "journal"],
   guest: [
     "summary",
     "console",
@@ -79,6 +79,7 @@ const DATACENTER_NEEDS: Partial<Record<Tab<"datacenter">, readonly Need[]>> = {
 
 /** The privilege that a tab needs on its node or guest. */
 const OWN_NEEDS: Partial<Record<Tab<"node" | "guest">, string>> = {
+  disks: "Sys.Audit",
   network: "Sys.Audit",
   shell: "Sys.Console",
   journal: "Sys.Syslog",

@@ -12,7 +12,8 @@ Row = dict[str, object]
 SYSFS, UDEV, MOUNTS = Path("/sys"), Path("/run/udev/data"), Path("/proc/self/mountinfo")
 SECTOR_BYTES = 512
 """The unit of every ``size`` in sysfs, whatever the disk's sector size."""
-_IGNORED_PREFIXES = ("loop", "ram", "zram", "dm-", "md", "nbd", "sr", "fd", "zd", "rbd")
+_USES = {"LVM2_member": "LVM", "zfs_member": "ZFS", "linux_raid_member": "RAID", "mpath_member": "multipath"}
+_IGNORED_PREFIXES = ("loop", "ram", "zram", "dm-", "md", "nbd", "sr", "fd", "zd", "rbd", "drbd", "bcache")
 
 
 def disks(
@@ -30,12 +31,14 @@ def disks(
     mounted = _mounted(mounts)
     rows: list[Row] = []
     for folder in sorted((sysfs / "block").glob("*")):
-        if folder.name.startswith(_IGNORED_PREFIXES):
+        if folder.name.startswith(_IGNORED_PREFIXES) or _text(folder / "hidden") == "1":
             continue
         parts = [part for part in sorted(folder.glob(f"{folder.name}*")) if (part / "partition").exists()]
         row = _common_fields(folder, udev, mounted)
         if parts:
             row["used"] = row.get("used") or "partitions"
+        if _properties(udev, _text(folder / "dev")).get("ID_PATH", "").startswith("ip-"):
+            row.setdefault("used", "iSCSI")  # another node may use the LUN
         if unused and "used" in row:
             continue
         rows.append(_disk_fields(folder, udev) | row)
@@ -62,8 +65,14 @@ def _common_fields(folder: Path, udev: Path, mounted: set[str]) -> Row:
     if device_number in mounted:
         row["used"] = "mounted"
     elif used := properties.get("ID_FS_TYPE") or ("device mapper" if holders else ""):
-        row["used"] = {"LVM2_member": "LVM", "zfs_member": "ZFS"}.get(used, used)
+        row["used"] = _USES.get(used, used)
     return row
+
+
+def members(device: str, sysfs: Path = SYSFS) -> list[Path]:
+    """Returns the folders in sysfs of a disk's partitions, and then of the disk or partition itself."""
+    folder = sysfs / "class/block" / Path(device).name
+    return [*sorted(file.parent for file in folder.glob(f"{folder.name}*/partition")), folder]
 
 
 def _disk_fields(folder: Path, udev: Path) -> Row:

@@ -1,0 +1,109 @@
+"""Decides whether a disk may be wiped or used. Every change of a disk passes these checks."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import os
+import re
+from collections.abc import Mapping
+from pathlib import Path
+
+from kvorum.node.disks import inventory, zpool
+from kvorum.node.disks.inventory import Row
+from kvorum.node.disks.tools import READ_S, DiskError, Tools
+from kvorum.storage.host.probe import Probe
+from kvorum.store import Store
+
+_DEVICE = re.compile(r"/dev/[^\s,'\"]+")
+
+
+def real_path(path: str | Path) -> str:
+    """Follows the links of a path in /dev or /sys. Both are in memory, so this does not block."""
+    return os.path.realpath(path)
+
+
+def guest_devices(store: Store) -> dict[str, str]:
+    """Maps each device that a guest's configuration names, also in a snapshot, to the guest's id.
+
+    On other nodes, only the names below /dev/disk count, because their /dev/sdb is another disk.
+    """
+    return {
+        device: name.removesuffix(".conf")
+        for node in store.names("nodes")
+        for folder in (f"nodes/{node}/qemu-server", f"nodes/{node}/lxc")
+        for name in store.names(folder)
+        if (file := store.read(f"{folder}/{name}")) is not None
+        for device in _DEVICE.findall(file.text)
+        if node == store.node or device.startswith("/dev/disk/")
+    }
+
+
+def listing(guests: Mapping[str, str]) -> list[Row]:
+    """Returns the disks and partitions. Those that a guest has are marked as used by it. Blocks briefly."""
+    owners = {real_path(device): vmid for device, vmid in guests.items()}
+    rows = inventory.disks(partitions=True)
+    for row in rows:
+        parts = [other["devpath"] for other in rows if other.get("parent") == row["devpath"]]
+        for device in (row["devpath"], row.get("parent"), *parts):
+            if vmid := owners.get(str(device)):
+                row |= {"used": f"VM {vmid}", "vmid": vmid}
+    return rows
+
+
+async def require_idle(tools: Tools, store: Store, device: str, serial: str | None) -> Row:
+    """Returns the row of a disk or partition that nothing uses now. Raises ``DiskError``."""
+    rows = {row["devpath"]: row for row in await asyncio.to_thread(listing, guest_devices(store))}
+    if (row := rows.get(real_path(device))) is None:
+        raise DiskError(f"disk '{device}' does not exist on node '{store.node}'; see its list of disks")
+    disk = rows.get(row.get("parent"), row)
+    if serial and serial not in (disk.get("serial"), disk.get("wwn")):
+        raise DiskError(
+            f"'{device}' is not the disk '{serial}'; names of disks can change, so list them again"
+        )
+    if "vmid" in row:
+        raise DiskError(f"VM {row['vmid']} has '{device}' in its configuration; remove it there first")
+    if "/session" in real_path(inventory.members(str(disk["devpath"]))[-1]):
+        raise DiskError(f"'{device}' is an iSCSI LUN, which other nodes may use; change it in a shell")
+    path = str(row["devpath"])
+    opened = await Probe(f"disk '{device}'", lambda: _open_exclusively(path)).ask(READ_S)
+    if opened.error:
+        raise DiskError(opened.error)
+    # zfs-fuse does not open its disks exclusively.
+    if row.get("used") == "ZFS" and await _is_in_pool(tools, path):
+        raise DiskError(f"'{device}' belongs to an imported ZFS pool; export or destroy the pool first")
+    return row
+
+
+async def _is_in_pool(tools: Tools, path: str) -> bool:
+    if not await zpool.states(tools):
+        return False
+    names = (await tools.run("zpool", "status")).split()
+    folders = (Path("/dev"), Path("/dev/disk/by-id"))
+    return any(real_path(folder / name) == path for name in names for folder in folders)
+
+
+async def require_empty(tools: Tools, store: Store, device: str, serial: str | None) -> str:
+    """Returns the path of an idle disk without partitions or signatures. An empty GPT counts as empty."""
+    row = await require_idle(tools, store, device, serial)
+    path = str(row["devpath"])
+    # The disk itself is read, because udev does not notice what another machine has written.
+    found = set((await tools.run("wipefs", "--noheadings", "--output", "TYPE", path)).split())
+    if "gpt" in found and not (await tools.run("partx", "--noheadings", "--show", path)).strip():
+        found -= {"gpt", "PMBR"}
+    if content := row.get("used") or ", ".join(sorted(found)):
+        raise DiskError(f"'{device}' holds data ({content}); wipe the disk first if you don't need the data")
+    return path
+
+
+def _open_exclusively(path: str) -> None:
+    """The kernel refuses this if the device or one of its partitions is mounted or held (open(2))."""
+    try:
+        os.close(os.open(path, os.O_RDONLY | os.O_EXCL | os.O_CLOEXEC))
+    except OSError as error:
+        if error.errno != errno.EBUSY:
+            raise DiskError(f"can't open '{path}': {error.strerror}") from None
+        raise DiskError(
+            f"'{path}' is in use: it is mounted, is swap, or belongs to an active volume group, ZFS pool, "
+            f"RAID or multipath device; see 'lsblk {path}'"
+        ) from None

@@ -1,0 +1,159 @@
+"""Reads the health of this node's disks and ZFS pools, for the API and for the list of problems."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import time
+from pathlib import Path
+
+from kvorum.core import durable
+from kvorum.core.problems import Object, Problem, Severity
+from kvorum.node.disks import inventory, smart, zpool
+from kvorum.node.disks.inventory import Row
+from kvorum.node.disks.smart import Report
+from kvorum.node.disks.tools import Hangs, Missing, Tools
+
+CHECK_EVERY_S, SMART_EVERY_S = 60.0, 1800.0
+GROWTH_S = 7 * 86400
+"""How long new reallocated sectors stay in the list of problems."""
+_VIRTUAL = ("QEMU", "VMware", "VBOX", "Virtual", "Msft")
+_REPLACE = "Check your backups, and replace the disk."
+_SILENT = Report(text="The disk does not answer.")
+
+
+class Health:
+    """Keeps each disk's last report. ``file`` keeps the counts of reallocated sectors across restarts."""
+
+    def __init__(self, tools: Tools, file: Path) -> None:
+        self._tools, self._file = tools, file
+        self._reports: dict[str, tuple[float, Report]] = {}
+
+    async def read(self, disk: Row, *, wake: bool) -> Report:
+        """Ask a disk. Unless ``wake``, a recent report will do, and a sleeping disk keeps its last one."""
+        key = f"{disk['devpath']} {disk.get('serial')}"
+        read_at, last = self._reports.get(key, (-SMART_EVERY_S, Report()))
+        if not wake and time.monotonic() - read_at < SMART_EVERY_S and last is not _SILENT:
+            return last
+        command = ("smartctl", "-j", "-i", "-H", "-A", "-n", "never" if wake else "standby")
+        try:
+            report = smart.parse(await self._tools.run(*command, str(disk["devpath"]), check=False))
+        except Hangs:
+            report = _SILENT
+        keeps_last = report.health == "UNKNOWN" != last.health and report is not _SILENT
+        self._reports[key] = time.monotonic(), last if keeps_last else report
+        return report if wake else self._reports[key][1]
+
+    async def read_all(self, rows: list[Row]) -> list[tuple[Row, Report]]:
+        """Returns the reports of the local disks among ``rows``. Raises ``Missing``."""
+        disks = [row for row in rows if "parent" not in row and _may_have_smart(row)]
+        reports = await asyncio.gather(*(self.read(row, wake=False) for row in disks))
+        return list(zip(disks, reports, strict=True))
+
+    async def disk_problems(self, node: str) -> list[Problem]:
+        """Returns an entry for each disk that fails or announces a failure."""
+        rows = await asyncio.to_thread(inventory.disks)
+        try:
+            reports = await self.read_all(rows)
+        except Missing:
+            return [_unwatched(node)] if any(map(_is_physical, rows)) else []
+        grown = await durable.in_thread(self._grown, reports, time.time())
+        return [p for disk, report in reports if (p := judge(node, disk, report, _id(disk) in grown))]
+
+    async def pool_problems(self, node: str) -> list[Problem]:
+        """Returns an entry for each ZFS pool that has lost a disk."""
+        return [
+            Problem(
+                code="disk-pool-degraded",
+                severity=Severity.ERROR,
+                object=Object.node(node),
+                message=f"The ZFS pool {pool} on node {node} is {state}.",
+                remedy=f"Run 'zpool status {pool}' on {node}, and replace the disk that it names.",
+                values={"node": node, "pool": pool, "state": state},
+            )
+            for pool, state in (await zpool.states(self._tools)).items()
+            if state != "ONLINE"
+        ]
+
+    def _grown(self, reports: list[tuple[Row, Report]], now: float) -> set[str]:
+        """Records the reallocated sectors, and returns the disks whose count has grown lately."""
+        try:
+            before = {key: (int(n), float(at)) for key, (n, at) in json.loads(self._file.read_text()).items()}
+        except (OSError, ValueError, TypeError, AttributeError):
+            before = {}
+        counts = dict(before)
+        for disk, report in reports:
+            if report.reallocated is not None:
+                count, grown_at = before.get(_id(disk), (report.reallocated, 0.0))
+                counts[_id(disk)] = report.reallocated, now if report.reallocated > count else grown_at
+        if counts != before:
+            durable.write(self._file, json.dumps(counts).encode())
+        return {key for key, (_, grown_at) in counts.items() if now - grown_at < GROWTH_S}
+
+
+def judge(node: str, disk: Row, report: Report, has_grown: bool) -> Problem | None:
+    """Returns the most urgent problem of a disk, if it has one."""
+    name = f"{disk['devpath']} ({disk['serial']})" if "serial" in disk else str(disk["devpath"])
+    signs = ", ".join([*report.signs, *([f"reallocated={report.reallocated}"] if has_grown else [])])
+    if report.health == "FAILED":
+        return Problem(
+            code="disk-failing",
+            severity=Severity.ERROR,
+            object=Object.node(node),
+            remedy=_REPLACE,
+            message=f"Disk {name} of node {node} reports that it is failing.",
+            values={"node": node, "disk": name},
+        )
+    if report is _SILENT:
+        return Problem(
+            code="disk-silent",
+            severity=Severity.ERROR,
+            object=Object.node(node),
+            remedy=_REPLACE,
+            message=f"Disk {name} of node {node} does not answer.",
+            values={"node": node, "disk": name},
+        )
+    if signs:
+        return Problem(
+            code="disk-damaged",
+            severity=Severity.WARNING,
+            object=Object.node(node),
+            remedy=_REPLACE,
+            message=f"Disk {name} of node {node} shows signs of a failure: {signs}.",
+            values={"node": node, "disk": name, "signs": signs},
+        )
+    if report.life_left is not None and (used := 100 - report.life_left) >= smart.WORN_PERCENT:
+        return Problem(
+            code="disk-worn",
+            severity=Severity.WARNING,
+            object=Object.node(node),
+            remedy=_REPLACE,
+            message=f"Disk {name} of node {node} has used {used} % of its rated life.",
+            values={"node": node, "disk": name, "percent": used},
+        )
+    return None
+
+
+def _id(disk: Row) -> str:
+    return str(disk.get("serial") or disk.get("wwn") or disk["devpath"])
+
+
+def _may_have_smart(disk: Row) -> bool:
+    is_virtual = str(disk["devpath"]).startswith(("/dev/vd", "/dev/xvd", "/dev/mmc", "/dev/pmem"))
+    return not is_virtual and disk.get("used") not in ("iSCSI", "multipath")
+
+
+def _is_physical(disk: Row) -> bool:
+    product = f"{disk.get('vendor')} {disk.get('model')}"
+    return _may_have_smart(disk) and not any(word in product for word in _VIRTUAL)
+
+
+def _unwatched(node: str) -> Problem:
+    return Problem(
+        code="disk-health-unknown",
+        severity=Severity.NOTICE,
+        object=Object.node(node),
+        message=f"Node {node} can't read the health of its disks, so a failing disk goes unnoticed.",
+        remedy=f"Run 'apt install smartmontools' on {node}.",
+        values={"node": node},
+    )

@@ -1,0 +1,102 @@
+"""Judges a disk's health from the JSON of smartctl(8). Does no I/O."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import dataclass
+from typing import Any, TypedDict
+
+WORN_PERCENT = 90
+"""The share of an SSD's rated life from which it counts as worn."""
+_REALLOCATED = 5
+_UNREADABLE = (197, 198)
+_LIFE_LEFT = frozenset({
+    "Media_Wearout_Indicator", "Wear_Leveling_Count", "SSD_Life_Left", "Percent_Lifetime_Remain",
+})  # fmt: skip
+"""The ATA attributes whose normalized value falls from 100 to 0. Vendors use different ids for them."""
+_NVME = "nvme_smart_health_information_log"
+
+
+class Attribute(TypedDict):
+    """One SMART attribute of an ATA disk."""
+
+    id: str
+    name: str
+    value: int
+    normalized: int
+    worst: int
+    threshold: int
+    raw: str
+    flags: str
+    fail: str
+
+
+@dataclass(frozen=True, slots=True)
+class Report:
+    """What a disk says about itself."""
+
+    health: str = "UNKNOWN"
+    """The disk's own verdict: PASSED, FAILED or UNKNOWN."""
+    life_left: int | None = None
+    """The remaining life of an SSD, in percent."""
+    reallocated: int | None = None
+    signs: tuple[str, ...] = ()
+    """The values that announce a failure, as ``NAME=VALUE`` in smartctl's words."""
+    attributes: tuple[Attribute, ...] = ()
+    text: str = ""
+
+
+def parse(output: str) -> Report:
+    """Parses the output of ``smartctl -j -i -H -A``. What it can't read has the health UNKNOWN."""
+    try:
+        return _report(json.loads(output))
+    except (ValueError, LookupError, TypeError, AttributeError):
+        return Report(text="The output of smartctl can't be read; version 7 or newer is needed.")
+
+
+def _report(data: dict[str, Any]) -> Report:
+    passed = data.get("smart_status", {}).get("passed")
+    table, nvme = data.get("ata_smart_attributes", {}).get("table", []), data.get(_NVME, {})
+    scsi = {key: value for key, value in data.items() if key.startswith("scsi_") and type(value) is int}
+    used = nvme.get("percentage_used", scsi.get("scsi_percentage_used_endurance_indicator"))
+    left = next((row["value"] for row in table if row["name"] in _LIFE_LEFT), None)
+    left = left if used is None else 100 - used
+    signs = [f"{row['name']}={row['raw']['string']}" for row in table if _is_bad(row)]
+    signs += [f"{key}={nvme[key]}" for key in ("critical_warning", "media_errors") if nvme.get(key)]
+    lines = [f"{key}: {value}" for key, value in (nvme | scsi).items()]
+    lines += [message["string"] for message in data["smartctl"].get("messages", [])]
+    return Report(
+        health="UNKNOWN" if passed is None else "PASSED" if passed else "FAILED",
+        life_left=None if left is None else max(0, min(100, left)),
+        reallocated=next(
+            (_count(row) for row in table if row["id"] == _REALLOCATED), scsi.get("scsi_grown_defect_list")
+        ),
+        signs=tuple(signs),
+        attributes=tuple(map(_attribute, table)),
+        text="\n".join(lines),
+    )
+
+
+def _count(row: dict[str, Any]) -> int:
+    """Returns an attribute's counter. Some disks pack further numbers into the raw value's upper bytes."""
+    first = row["raw"]["string"].partition(" ")[0]
+    return int(first) if first.isdecimal() else 0
+
+
+def _is_bad(row: dict[str, Any]) -> bool:
+    is_sectors = row["id"] in _UNREADABLE and any(word in row["name"] for word in ("Pending", "Uncorr"))
+    return row.get("when_failed") == "now" or (is_sectors and _count(row) > 0)
+
+
+def _attribute(row: dict[str, Any]) -> Attribute:
+    return {
+        "id": str(row["id"]),
+        "name": row["name"],
+        "value": row["value"],
+        "normalized": row["value"],
+        "worst": row.get("worst", 0),
+        "threshold": row.get("thresh", 0),
+        "raw": row["raw"]["string"],
+        "flags": row["flags"]["string"].strip(),
+        "fail": {"now": "FAILING_NOW", "past": "In_the_past"}.get(row.get("when_failed", ""), "-"),
+    }
