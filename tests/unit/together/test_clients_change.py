@@ -19,6 +19,7 @@ from kvorum.server import packages
 pytestmark = pytest.mark.timeout(600)
 
 NO_SETTINGS = {
+    "/nodes/{node}/disks/wipedisk",
     # These methods do something, or set one value.
     "/access/acl", "/access/password", "/access/users/{userid}/unlock-tfa", "/kvorum/cluster/links",
     "/nodes/{node}/network", "/nodes/{node}/time", "/nodes/{node}/qemu/{vmid}/cloudinit",
