@@ -37,7 +37,7 @@ from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.qemu.hotplug import ApplyMode, Hotplug, apply_mode
 from kvorum.guests.volumes.creation import VolumeCreator
 from kvorum.guests.volumes.unfinished import Unfinished
-from kvorum.storage import Storages
+from kvorum.storage import Storages, names
 
 log = logging.getLogger(__name__)
 
@@ -171,6 +171,8 @@ class Changes:
                 await self._grow_running(guest, key, config.disks[key], new_size)
             elif new_size > growth.old_bytes:
                 await kind.grow(volume, new_size)
+            elif guest is not None and names.is_lun(volume):  # the LUN may have grown on its server
+                await self._grow_running(guest, key, config.disks[key], new_size)
             log_line(f"{key}: '{volume}' now has {render_size(new_size)}")
             await self._registry.replace(config, replaced(config, volume, volume, new_size), who=who)
 

@@ -8,16 +8,19 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import replace
 
 from kvorum.core.ids import VolumeId
+from kvorum.guests.config import Disk
 from kvorum.guests.config.drives import is_disk_key
 from kvorum.guests.config.pending import SECTION
+from kvorum.guests.errors import GuestError
 from kvorum.guests.registry import config_path
 from kvorum.guests.status.statistics import read_records
 from kvorum.storage import Storages
 from kvorum.storage.claims import Claim, Claimant, Strength, names_in
+from kvorum.storage.names import is_lun
 from kvorum.store import File, Store
 
 _FOLDERS = ("qemu-server", "lxc")
@@ -114,3 +117,18 @@ async def guests_naming(storages: Storages, *volumes: VolumeId) -> set[int]:
     found = await storages.volumes.claims(volumes, only=ConfigurationClaims.label)
     matches = (_GUEST.match(claim.holder) for claims in found.values() for claim in claims)
     return {int(match[1]) for match in matches if match}
+
+
+async def check_luns(storages: Storages, vmid: int, disks: Mapping[str, Disk]) -> None:
+    """Raise ``GuestError`` if another VM names a LUN among these drives, unless the drive has ``shared=1``.
+
+    A LUN has no owner in its name, and no lock that another node would see.
+    """
+    for key, disk in disks.items():
+        if disk.volume is None or not is_lun(disk.volume) or disk.flag("shared"):
+            continue
+        if others := await guests_naming(storages, disk.volume) - {vmid}:
+            raise GuestError(
+                f"VM {vmid}: {key}: VM {min(others)} has the LUN '{disk.volume}' too; remove it from one of "
+                "them, or add shared=1 to both drives if the guests coordinate their writes"
+            )

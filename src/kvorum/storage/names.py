@@ -23,6 +23,7 @@ _FOLDER = re.compile(r"(\d+)/[^/]+")
 _FILE = re.compile(r"(?:\d+/)?(?:vm|base)-(\d+)-[^/]+")
 _CLOUDINIT = re.compile(r"vm-\d+-cloudinit(?:\.[a-z0-9]+)?")
 _GENERATED = re.compile(r"(?:vm|base)-\d+-(?:disk-\d+|cloudinit|(?:state|old)-[\w-]+)(?:\.[a-z0-9]+)?")
+_LUN = re.compile(r"\d+\.\d+\.\d+\.scsi-[\w.:#+@-]+", re.ASCII)
 _OTHER_CONTENT = frozenset({"iso", "import", "backup", "snippets", "vztmpl"})
 
 
@@ -99,6 +100,11 @@ def after_rename(name: str, old: VolumeId, new: VolumeId) -> str:
 def is_base(volume: VolumeId) -> bool:
     """Returns whether a volume is a template's disk."""
     return owner(volume) is not None and file_name(volume).startswith("base-")
+
+
+def is_lun(volume: VolumeId) -> bool:
+    """Returns whether a volume is an iSCSI LUN, such as ``0.0.1.scsi-36001405…``. No guest owns a LUN."""
+    return _LUN.fullmatch(volume.name) is not None
 
 
 def is_cloudinit_volume(volume: VolumeId) -> bool:

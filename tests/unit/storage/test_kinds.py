@@ -20,6 +20,7 @@ from file_server import FileServer
 
 from kvorum.core.ids import VolumeId
 from kvorum.storage import StorageConfig, StorageError, StorageKind
+from kvorum.storage.disks import DiskStorage
 from kvorum.storage.images import inspection, operations
 from kvorum.storage.kinds.network import client, worker
 from kvorum.storage.kinds.nfs.storage import NfsStorage
@@ -44,7 +45,7 @@ def mounted_here(folder: Path, monkeypatch: pytest.MonkeyPatch) -> Mounts:
     return Mounts(folder / "notes", lambda storage: "", table=server.table, run=server.run)
 
 
-@pytest.fixture(params=sorted(name for name, kind in KINDS.items() if "images" in kind.supported_content))
+@pytest.fixture(params=sorted(name for name, kind in KINDS.items() if issubclass(kind, DiskStorage)))
 def open_kind(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Open:
     """Returns a function that opens a storage of the kind under test.
 

@@ -1643,6 +1643,7 @@ export interface Answers {
   };
   "GET /nodes/{}/scan": { data: Array<{ [key: string]: string }> };
   "GET /nodes/{}/scan/cifs": { data: Array<{ share: string; description: string }> };
+  "GET /nodes/{}/scan/iscsi": { data: Array<{ target: string; portal: string }> };
   "GET /nodes/{}/scan/nfs": { data: Array<{ path: string; options: string }> };
   "GET /nodes/{}/scan/zfs": { data: Array<{ pool: string }> };
   "GET /nodes/{}/sdn": { data: Array<{ name: string; subdir: string }> };
@@ -1903,6 +1904,8 @@ export interface Answers {
       options?: string;
       shared?: 0 | 1;
       "snapshot-as-volume-chain"?: 0 | 1;
+      portal?: string;
+      target?: string;
       export?: string;
       repository?: string;
       pool?: string;
@@ -1952,6 +1955,8 @@ export interface Answers {
       options?: string;
       shared?: 0 | 1;
       "snapshot-as-volume-chain"?: 0 | 1;
+      portal?: string;
+      target?: string;
       export?: string;
       repository?: string;
       pool?: string;

@@ -36,6 +36,7 @@ from kvorum.guests.qemu.starter import QemuStarter
 from kvorum.guests.volumes.unfinished import Unfinished
 from kvorum.interface import TaskLog
 from kvorum.storage import Storages, convert, make_durable
+from kvorum.storage.names import is_lun
 
 __all__ = ["DiskMoveOptions", "Mover"]
 
@@ -58,7 +59,9 @@ class Mover:
         registry.check_digest(options.vmid, options.digest or None)
         config = registry.config(options.vmid)
         check_own(
-            config, f"can't move {options.key}", lambda each: not each.section and each.key == options.key
+            config,
+            f"can't move {options.key}",
+            lambda each: not each.section and each.key == options.key and not is_lun(each.volume),
         )
         old = self._storages.of(volume := volume_of(config, options.key))
         check(config, options, old.format(volume), self._format(options, old.format(volume)))
@@ -106,7 +109,8 @@ class Mover:
                     await self._commit(config, after, options)
         if not key.startswith("unused"):
             await self._manager.trim(vmid, log.line)
-        log.line(f"{key} is now '{new}'" + (f"; '{old}' is now unused" if not options.delete else ""))
+        rest = "" if options.delete else f"; '{old}' is now unused"
+        log.line(f"{key} is now '{new}'" + (f"; the LUN '{old}' keeps its data" if is_lun(old) else rest))
 
     def _format(self, options: DiskMoveOptions, current: str) -> str:
         """Returns the new volume's format.

@@ -14,7 +14,7 @@ from collections.abc import AsyncIterator
 
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.errors import Conflict, KvorumError
-from kvorum.guests.claims import guests_naming
+from kvorum.guests.claims import check_luns, guests_naming
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.errors import GuestError
 from kvorum.guests.qemu.disks import is_read_only
@@ -33,8 +33,9 @@ _RETRY_S = 0.2
 async def turn(store: Store, storages: Storages, config: GuestConfig) -> AsyncIterator[None]:
     """Hold the lease during the block, if another guest names one of this guest's disks.
 
-    Raises ``KvorumError`` if the lease can't be had.
+    Raises ``KvorumError`` if the lease can't be had, or if the common disk is a LUN (``check_luns``).
     """
+    await check_luns(storages, config.vmid, config.disks)
     if not await _has_common_disk(storages, config):
         yield
         return

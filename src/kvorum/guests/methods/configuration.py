@@ -12,10 +12,11 @@ from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import ParameterError
 from kvorum.core.ids import VolumeId
 from kvorum.guests.change import Changes, ConfigChange, LogLine
+from kvorum.guests.claims import check_luns
 from kvorum.guests.cloudinit.settings import MASK
 from kvorum.guests.cluster_options import mac_prefix
 from kvorum.guests.config import Disk, GuestConfig, options, pending
-from kvorum.guests.config.drives import is_disk_key
+from kvorum.guests.config.drives import is_disk_key, parse_drives
 from kvorum.guests.destroy import Removal
 from kvorum.guests.errors import GuestError
 from kvorum.guests.gate import Kind, Operation, Origin
@@ -136,6 +137,7 @@ async def create(ctx: Context, p: CreateParameters) -> Work:
         ).because(ErrorCode.GUEST_ID_TAKEN, vmid=p.vmid, node=owner)
     manager.check_unused(p.vmid)
     await check_drives(storages, settings)
+    await check_luns(storages, p.vmid, parse_drives(settings))
 
     async def run(log: TaskLog) -> None:
         if rights := rights_on_guest(read_users(ctx.store), p.vmid):
@@ -339,6 +341,7 @@ def _options(ctx: Context, p: ConfigBase) -> ConfigChange:
 
 
 async def _change(ctx: Context, p: ConfigBase, change: ConfigChange, log_line: LogLine) -> None:
+    await check_luns(ctx.service(Storages), p.vmid, parse_drives(change.changes))
     await changes_of(ctx).make(
         p.vmid, change, who=ctx.identity.name, digest=p.digest or "", skiplock=p.skiplock, log_line=log_line
     )

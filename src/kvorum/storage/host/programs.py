@@ -16,6 +16,8 @@ PACKAGES: Mapping[str, str] = {
     "showmount": "nfs-common",
     "mount.cifs": "cifs-utils",
     "smbclient": "smbclient",
+    "iscsiadm": "open-iscsi",
+    "udevadm": "udev",
 }
 """Maps each program that may be missing on a node to the Debian package that provides it."""
 

@@ -14,13 +14,22 @@ from kvorum.storage.kind import StorageKind
 from kvorum.storage.kinds.btrfs.storage import BtrfsStorage
 from kvorum.storage.kinds.cifs.storage import CifsStorage
 from kvorum.storage.kinds.directory.storage import DirectoryStorage
+from kvorum.storage.kinds.iscsi.storage import IscsiStorage
 from kvorum.storage.kinds.nfs.storage import NfsStorage
 from kvorum.storage.kinds.restic.storage import ResticStorage
 from kvorum.storage.kinds.zfspool.storage import ZfsPoolStorage
 
 KINDS: Mapping[str, type[StorageKind]] = {
     kind.type: kind
-    for kind in (BtrfsStorage, CifsStorage, DirectoryStorage, NfsStorage, ResticStorage, ZfsPoolStorage)
+    for kind in (
+        BtrfsStorage,
+        CifsStorage,
+        DirectoryStorage,
+        IscsiStorage,
+        NfsStorage,
+        ResticStorage,
+        ZfsPoolStorage,
+    )
 }
 
 

@@ -42,8 +42,8 @@ class CifsParameters(NfsParameters):
 
 @method("GET", "/nodes/{node}/scan", permission=LoggedIn())
 async def index(ctx: Context, p: NodePath) -> list[dict[str, str]]:
-    """List the kinds of storage that a node can search for: cifs, nfs and zfs."""
-    return [{"method": name} for name in ("cifs", "nfs", "zfs")]
+    """List the kinds of storage that a node can search for."""
+    return [{"method": name} for name in ("cifs", "iscsi", "nfs", "zfs")]
 
 
 @method(
