@@ -65,7 +65,8 @@ tgt("--mode target --op bind --initiator-address ALL")
 GUEST_GROUP = """
 sh(f'''loop=$(losetup --find --show {FILE})
 vgcreate guest{TID} $loop
-lvcreate --size 4M --name root --activate n --zero n guest{TID}; losetup -d $loop''')
+lvcreate --size 4M --name root --activate n --zero n guest{TID}
+udevadm settle; vgchange --activate n guest{TID}; losetup -d $loop''')
 """
 GROWTH = """
 sh(f"truncate --size 48M {FILE}")
@@ -79,6 +80,7 @@ IS_HIDDEN = """
 sh("udevadm settle")
 udev = sh(f"udevadm info {kind.path(volume)}")
 assert "ID_FS_TYPE=LVM2_member_on_lun" in udev and "LVM_VG_NAME_COMPLETE" not in udev, udev
+assert not Path(f"/dev/mapper/guest{TID}-root").exists()
 """
 soak = pytest.mark.skipif("KVORUM_SOAK" not in os.environ, reason="takes minutes: with KVORUM_SOAK=1")
 
@@ -98,7 +100,7 @@ def run(machine: Vm, target_id: int, *scripts: str) -> None:
 def test_a_lun_is_found_on_all_portals_and_its_guest_group_stays_inactive(machine: Vm) -> None:
     found = """
 add_lun()
-assert {"target": TARGET, "portal": "127.0.0.2:3260"} in initiator.discover("127.0.0.1")
+assert {"target": TARGET, "portal": "127.0.0.2:3260"} in initiator.discover("127.0.0.2", remember=True)
 assert "offers no target 'iqn.wrong'" in (text := error_of(storage(target="iqn.wrong").activate())), text
 kind = storage()
 volume = only_volume(kind)
@@ -158,6 +160,7 @@ def test_the_multipath_device_is_used_also_while_a_path_is_down(machine: Vm) -> 
 Path("/etc/multipath.conf").write_text("defaults {\\n find_multipaths yes\\n no_path_retry queue\\n}\\n")
 sh("multipathd </dev/null >/dev/null 2>&1; until multipathd show daemon; do sleep 0.1; done")
 initiator.MULTIPATH_S = 60.0
+initiator.discover("127.0.0.2", remember=True)  # tgt announces only the portal that is asked
 add_lun()
 kind = storage()
 volume = only_volume(kind)

@@ -194,7 +194,8 @@ class IscsiStorage(StorageKind):
                 answers.add(programs.run((*_SCSI_ID, f"/dev/{path.name}"), initiator.DEADLINE_S).strip())
         if not answers:
             raise self._unavailable(f"LUN '{volume.name}' does not answer; check it on the iSCSI server")
-        if answers != {lun.wwid}:
+        # For an id that is neither EUI-64 (2) nor NAA (3), udev's rules and scsi_id may choose differently.
+        if lun.wwid.startswith(("2", "3")) and answers != {lun.wwid}:
             raise self._unavailable(
                 f"another LUN has taken the place of '{volume.name}'; check the LUNs on the iSCSI server"
             )
