@@ -1,0 +1,106 @@
+"""Runs on a node for bench/storage.py: ``measure.py VOLUMES ROUNDS [STORAGE...]``. Prints JSON."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import shlex
+import socket
+import subprocess
+import sys
+import time
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Any
+
+from kvorum.core.paths import Paths
+from kvorum.storage import Storages
+from kvorum.store.memory import MemoryStore
+
+VMID = "9750"
+FILL = ("-w", "--pattern", "90", "-s", "1M", "-c", "256", "-d", "4")
+_SCATTERED = ("-s", "4k", "-S", str(40503 * 4096), "-c", "20000", "-d", "32")
+"""qemu-img has no random order. This step is an odd number of blocks near the disk's golden section."""
+LOADS = {
+    "read_4k": _SCATTERED,
+    "write_4k": ("-w", "--pattern", "90", *_SCATTERED),
+    "read_1m": FILL[3:],
+    "write_1m": FILL,
+}
+started: list[str] = []
+
+
+def run(*argv: str) -> str:
+    return subprocess.run(argv, check=True, stdout=subprocess.PIPE, text=True).stdout
+
+
+def rate(blockdev: dict[str, Any], load: tuple[str, ...], aio: str) -> float:
+    """Returns the requests per second. The guest has no system, so it never writes beside the benchmark."""
+    node = {**blockdev, "file": {**blockdev["file"], "aio": aio, "locking": "off"}}
+    cache = "none" if blockdev["cache"]["direct"] else "writeback"
+    output = run("qemu-img", "bench", "-t", cache, *load, f"json:{json.dumps(node)}")
+    return int(load[load.index("-c") + 1]) / max(float(output.split()[-2]), 0.001)
+
+
+def io(storage: str, rounds: int) -> dict[str, dict[str, list[float]]]:
+    with ExitStack() as stack:
+        run("qm", "create", VMID, "--memory", "64", "--scsi0", f"{storage}:0.25")
+        stack.callback(run, "qm", "destroy", VMID)
+        run("qm", "start", VMID)  # keeps the volume active
+        stack.callback(run, "qm", "stop", VMID)
+        words = shlex.split(run("qm", "showcmd", VMID))
+        (guest,) = (json.loads(words[at + 1]) for at, word in enumerate(words) if word == "-blockdev")
+        config = run("qm", "config", VMID)
+        guest["file"]["filename"] = run("pvesm", "path", config.split("scsi0: ")[1].split(",")[0]).strip()
+        plain = {key: value for key, value in guest.items() if key != "detect-zeroes"}
+        rate(guest, FILL, "threads")
+        modes = {"guest": (guest, guest["file"]["aio"]), "threads": (plain, "threads")}
+        for aio in ("native", "io_uring"):
+            try:
+                rate(plain, LOADS["read_1m"], aio)
+            except subprocess.CalledProcessError:  # the kernel or the file system does not offer it
+                continue
+            modes[aio] = (plain, aio)
+        rates: dict[str, dict[str, list[float]]] = {load: {mode: [] for mode in modes} for load in LOADS}
+        for _ in range(rounds):
+            for name, load in LOADS.items():
+                for mode, (blockdev, aio) in modes.items():
+                    rates[name][mode].append(rate(blockdev, load, aio))
+        return rates
+
+
+async def listing(storage: str, count: int) -> dict[str, float]:
+    store = MemoryStore(socket.gethostname().partition(".")[0])
+    if (file := Path("/etc/pve/storage.cfg")).exists():
+        await store.write("storage.cfg", await asyncio.to_thread(file.read_text))
+    kind = Storages(store, Paths.system(), ()).get(storage)
+    with ExitStack() as stack:
+        for _ in range(count):
+            stack.callback(run, "pvesm", "free", run("pvesm", "alloc", storage, VMID, "", "1M").split("'")[1])
+        started.clear()
+        began = time.monotonic()
+        volumes = kind.list_blocking(content=("images",))
+        return {"volumes": len(volumes), "programs": len(started), "s": round(time.monotonic() - began, 3)}
+
+
+def main() -> None:
+    sys.addaudithook(lambda event, details: started.append(event) if event == "subprocess.Popen" else None)
+    count, rounds, *chosen = sys.argv[1:]
+    node = socket.gethostname().partition(".")[0]
+    rows = json.loads(
+        run("pvesh", "get", f"/nodes/{node}/storage", "--content", "images", "--output-format", "json")
+    )
+    found = {
+        row["storage"]: {
+            "type": row["type"],
+            "io": io(row["storage"], int(rounds)),
+            "listing": asyncio.run(listing(row["storage"], int(count))),
+        }
+        for row in rows
+        # A LUN holds somebody's data, and an rbd image has no file for these options.
+        if row["active"] and row["type"] not in ("iscsi", "rbd") and (not chosen or row["storage"] in chosen)
+    }
+    print(json.dumps(found))
+
+
+main()
