@@ -78,6 +78,15 @@ def test_no_guest_runs_twice_and_none_stays_off_whatever_fails(shape: Shape, sha
     assert checks > SEEDS * share / 4, "the walks hardly ever checked that all guests run"
 
 
+@pytest.mark.parametrize(
+    ("seed", "shape"), [(41054, Shape(replicas=True, shutdowns=True)), (43594, SHUTDOWNS_AND_DEVICE)]
+)
+def test_a_node_that_is_cut_off_keeps_its_waiver_although_its_own_manager_freezes_its_guests(
+    seed: int, shape: Shape
+) -> None:
+    assert walk(seed, 60, shape).counts["waiver"]
+
+
 @pytest.mark.parametrize("shape", [CALM, CALM_PAIR, CALM_DEVICE, CALM_FIVE])
 def test_no_node_is_reset_when_nodes_and_daemons_end_in_order(shape: Shape) -> None:
     waivers = 0

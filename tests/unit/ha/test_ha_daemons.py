@@ -441,6 +441,41 @@ async def test_without_a_manager_an_lrm_disarms_only_after_the_store_has_its_wai
         assert world.guests.starts == 1
 
 
+async def test_a_waiver_stays_until_the_store_confirms_that_the_guests_need_none(
+    world: World, monkeypatch: Patch
+) -> None:
+    transact, refusals = world.store.transact, list[object]()
+
+    def disarmed(store: Store) -> ManagerStatus:
+        status = read_status(store)
+        resources = {sid: replace(entry, seen=False) for sid, entry in status.resources.items()}
+        return replace(status, resources=resources, disarm=Disarm(freeze=False, complete=True))
+
+    async def unconfirmed(operations: Sequence[Operation], expect: Sequence[Expect] = (), **more: Any) -> int:
+        if not operations and any(entry.path == status_file.FILE for entry in expect):
+            refusals.append(expect)
+            raise NoQuorum("the other nodes are away")
+        return await transact(operations, expect, **more)
+
+    def asked_again() -> bool:
+        world.guests.change(100, True)  # the agent looks at the record again
+        return len(refusals) > 3
+
+    async with world.running() as lrm:
+        await world.configure("vm: 100\n")
+        await until(lambda: world.state() is State.STARTED and world.guests.started == {100})
+        monkeypatch.setattr(Crm, "_is_leader", lambda self: False)
+        monkeypatch.setattr(lrm, "_leavers", lambda: ["n2"])
+        await until(lambda: waivers.read(world.store, ["n1"]) and world.device.received[-1] == "close")
+        version = world.store.read(waivers.path("n1")).version
+        monkeypatch.setattr(world.store, "transact", unconfirmed)
+        monkeypatch.setattr(agent_module, "read_status", disarmed)
+        await until(asked_again)
+        assert world.store.read(waivers.path("n1")).version == version
+        monkeypatch.setattr(world.store, "transact", transact)
+        await until(lambda: asked_again() and not waivers.read(world.store, ["n1"]))
+
+
 @pytest.mark.parametrize("reason", [Leaving.REBOOT, Leaving.POWER_OFF])
 async def test_a_node_that_shuts_down_stays_armed_while_a_guest_is_arriving(
     world: World, monkeypatch: Patch, reason: Leaving

@@ -276,10 +276,11 @@ class Host:
         present, status = self.guests_with_process(), self.files().status
         ends = agent.leaving is not None and lrm.may_end(agent, status, present)
         needed = not ends and lrm.needs_lease(agent, status, present)
-        if not needed and self.armed and not lrm.may_disarm(present, final=status is self._confirmed_status):
+        exit, stored = self.exit, self.name in self.files().waivers
+        is_guarded = self.armed or stored or self._waived  # a waiver stands in for the watchdog
+        if not needed and is_guarded and not lrm.may_disarm(present, final=status is self._confirmed_status):
             needed = True
             self._confirm(status)
-        exit, stored = self.exit, self.name in self.files().waivers
         must_disarm = bool(liveness.endangered_by(self.clock())) or (exit is not None and exit.is_ending)
         if not needed or departure.may_waive(
             must_disarm=must_disarm, stored=stored, acknowledged=self._waived
