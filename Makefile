@@ -24,7 +24,7 @@ UI := $(if $(wildcard ui/package.json),$(shell find ui -type f -not -path 'ui/no
 PAGE := $(if $(wildcard ui/package.json),src/kvorum/server/page/index.html,)
 TESTS := $(wildcard tests/unit tests/sim tests/lab tests/ui)
 # These call the product inside lab machines, some only in `make soak`. mypy finds their outdated calls sooner.
-MACHINE_SCRIPTS := $(addprefix tests/lab/,held_guests.py nas_failover.py storage_walk.py)
+MACHINE_SCRIPTS := $(addprefix tests/lab/,held_guests.py lvm_walk.py nas_failover.py storage_walk.py)
 
 # A second lab beside the first: make lab LAB_DIR=/var/tmp/lab PAGE_PORT=8106
 PAGE_PORT ?= 8006

@@ -182,6 +182,13 @@ def real_kernel(boot_real_kernel: Callable[[], Vm]) -> Vm:
     return boot_real_kernel()
 
 
+@pytest.fixture
+def large_kernel(tmp_path: Path) -> Iterator[Vm]:
+    """A fresh machine like ``real_kernel``, with enough memory for daemons and guests."""
+    with Vm(_kernel_image(zfs=False), tmp_path, memory_mib=3072) as machine:
+        yield machine
+
+
 @pytest.fixture(scope="module")
 def zfs_kernel(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Vm]:
     """A machine like ``real_kernel`` that also has ZFS and udev. udev creates the links in /dev/zvol."""

@@ -133,5 +133,5 @@ def snapshot_format(kind: StorageKind) -> str:
             return format
     raise ReplicationError(
         f"storage '{kind.id}' ({kind.type}) does not support restore points, because it has no "
-        "snapshots; move the disk to a storage that has them, such as dir, btrfs or zfspool"
+        "snapshots; move the disk to a storage that has them, such as dir, btrfs, lvmthin or zfspool"
     ).because(ErrorCode.REPLICATION_UNSUPPORTED, storage=kind.id)

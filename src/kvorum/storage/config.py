@@ -31,17 +31,12 @@ _COMMON_KEYS = ("content", "nodes", "disable", "bwlimit")
 """The settings that every kind of storage accepts."""
 _SETTINGS = [setting for kind in KINDS.values() for setting in kind.settings]
 BOOLEANS = frozenset({"disable"}).union(setting.key for setting in _SETTINGS if setting.type is bool)
-OTHER_BOOLEANS = (
-    "fuse", "krbd", "nowritecache", "saferemove", "skip-cert-verification", "snapshot-as-volume-chain",
-    "tagged_only",
-)  # fmt: skip
+OTHER_BOOLEANS = ("fuse", "krbd", "nowritecache", "skip-cert-verification")
 """The boolean settings that have no effect in Kvorum, including those of unsupported kinds of storage."""
-NUMBERS = frozenset({"port", "saferemove-stepsize"}).union(
-    setting.key for setting in _SETTINGS if setting.type is int
-)
+NUMBERS = frozenset({"port"}).union(setting.key for setting in _SETTINGS if setting.type is int)
 """The settings that the API returns as integers.
 
-``port`` and ``saferemove-stepsize`` belong to kinds of storage that Kvorum does not support.
+``port`` belongs to kinds of storage that Kvorum does not support.
 """
 API_TYPES: Mapping[str, object] = {
     **dict.fromkeys((*_COMMON_KEYS, *(setting.key for setting in _SETTINGS)), str),
@@ -52,7 +47,9 @@ API_TYPES: Mapping[str, object] = {
 _IGNORED_SETTINGS = {
     "max-protected-backups": "the number of protected backups is not limited",
     "maxfiles": "write 'prune-backups keep-last=N' instead",
-    "snapshot-as-volume-chain": "snapshots are stored inside the image",
+    "snapshot-as-volume-chain": "Kvorum makes no chains of images for snapshots",
+    "saferemove-stepsize": "a disk is erased as fast as the storage allows",
+    "saferemove_throughput": "a disk is erased as fast as the storage allows",
 }
 """Kvorum ignores these settings from other products. Each has a hint for the administrator."""
 _VALUE_PARSERS: Mapping[str, tuple[Callable[[str], object], str]] = {

@@ -59,6 +59,14 @@ class DiskStorage(StorageKind):
         Raises ``FileExistsError`` if the disk already exists, and another ``OSError`` for other failures.
         """
 
+    async def _run_claim(self, claim: Callable[[], VolumeId]) -> VolumeId:
+        """Run the blocking function that finds a free name and calls ``_claim``."""
+        return await asyncio.to_thread(claim)
+
+    async def _prepare(self, volume: VolumeId) -> None:
+        """Do the slow part of creating a disk, such as erasing it. The disk is not open yet."""
+        return
+
     async def _init_image(self, volume: VolumeId, size_bytes: int) -> None:
         """Write an empty image of ``size_bytes`` to a disk that ``_claim`` has just created."""
         format = self.format(volume)
@@ -99,6 +107,7 @@ class DiskStorage(StorageKind):
         await self.activate()
         volume = await self._reserve(vmid, new_format, size_bytes, name, on_reserve)
         try:
+            await self._prepare(volume)
             async with self._usable(volume):
                 await self._init_image(volume, size_bytes)
                 await asyncio.to_thread(operations.make_durable, self.path(volume))
@@ -126,6 +135,7 @@ class DiskStorage(StorageKind):
             )
         volume = await self._reserve(vmid, new_format, info.virtual_size, None, on_reserve)
         try:
+            await self._prepare(volume)
             async with self._usable(volume):
                 target = (*self._convert_options(), "-O", new_format, str(self.path(volume)))
                 await operations.convert(
@@ -205,8 +215,8 @@ class DiskStorage(StorageKind):
             return VolumeId.parse(f"{self.id}:{prefix}{disk_name}")
 
         claim_task = asyncio.create_task(
-            asyncio.to_thread(
-                self._claim_first, vmid, volume_for, name is None, claim or claim_empty, on_reserve
+            self._run_claim(
+                lambda: self._claim_first(vmid, volume_for, name is None, claim or claim_empty, on_reserve)
             )
         )
         try:

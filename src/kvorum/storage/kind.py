@@ -22,7 +22,7 @@ from collections.abc import Callable, Coroutine, Hashable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, ClassVar, Self, TypeAlias, TypeVar
+from typing import Any, ClassVar, Protocol, Self, TypeAlias, TypeVar
 
 from kvorum.core.ids import VolumeId
 from kvorum.storage.entry import KindDeclaration, StorageEntry
@@ -53,6 +53,15 @@ def ignore_reservation(volume: VolumeId | None) -> None:
     """Does nothing. This is the default ``OnReserve`` callback, for callers that keep no record."""
 
 
+class Leases(Protocol):
+    """The methods of the cluster's store with which nodes take turns."""
+
+    @property
+    def node(self) -> str: ...
+    async def hold(self, name: str, owner: str, seconds: float) -> float: ...
+    async def release_lease(self, name: str, owner: str) -> None: ...
+
+
 @dataclass(frozen=True, slots=True)
 class NodeResources:
     """What a storage gets from this node when the storage is opened."""
@@ -63,6 +72,9 @@ class NodeResources:
     """The local directory in which this node keeps its own state."""
     mounts: Mounts
     opened: OpenVolumes
+    leases: Leases
+    storage: Callable[[str], StorageKind]
+    """Returns another storage of this node, by its id."""
     cache: dict[str, Hashable] = field(default_factory=dict)
     """Maps a storage's id to a reusable object, such as a connection.
 

@@ -1,12 +1,15 @@
-"""Finds the problems of this node's mounts, for the list of problems."""
+"""Finds the problems of this node's mounts and thin pools, for the list of problems."""
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.problems import Object, Problem, Severity
 from kvorum.storage.kinds.cifs.storage import CifsStorage
+from kvorum.storage.kinds.lvm import health
+from kvorum.storage.kinds.lvm.thin import LvmThinStorage
 from kvorum.storage.kinds.nfs.storage import NfsStorage
 from kvorum.storage.storages import Storages
 
@@ -28,6 +31,18 @@ async def unsafe_mounts(storages: Storages, node: str) -> list[Problem]:
             problems.append(_unsafe_smb(node, kind.id, ",".join(missing)))
         if isinstance(kind, NfsStorage) and (unsafe := await asyncio.to_thread(kind.unsafe_disk_options)):
             problems.append(_unsafe_nfs(node, kind.id, ",".join(unsafe)))
+    return problems
+
+
+async def thin_pools(storages: Storages, node: str) -> list[Problem]:
+    """Returns the problems of this node's thin pools. Another check reports the pools that are missing."""
+    problems: list[Problem] = []
+    with contextlib.suppress(KvorumError):
+        for entry in storages.config().entries:
+            with contextlib.suppress(KvorumError):
+                if isinstance(kind := storages.open(entry), LvmThinStorage):
+                    pool = kind.pool_in(await kind.group.call(kind.report))
+                    problems += health.pool_problems(node, kind.id, kind.group.of(kind.pool), pool)
     return problems
 
 

@@ -59,7 +59,7 @@ class Storages:
         self._hung_listings: dict[tuple[StorageEntryKey, frozenset[str]], Probe[list[Volume]]] = {}
         mounts = mounts or Mounts(paths.run / "mounts", lambda storage: password_of(store, storage))
         self._resources = NodeResources(
-            partial(password_of, store), paths.state, mounts, opened.OpenVolumes()
+            partial(password_of, store), paths.state, mounts, opened.OpenVolumes(), store, self.get
         )
         self.volumes = Volumes(self.get, self._is_shared, self._resources.opened, claimants)
         self._release_probe = Probe("the mounts", self._release)

@@ -22,6 +22,7 @@ from kvorum.core.ids import VolumeId
 from kvorum.storage import StorageConfig, StorageError, StorageKind
 from kvorum.storage.disks import DiskStorage
 from kvorum.storage.images import inspection, operations
+from kvorum.storage.kinds.lvm.base import LogicalStorage
 from kvorum.storage.kinds.network import client, worker
 from kvorum.storage.kinds.nfs.storage import NfsStorage
 from kvorum.storage.kinds.registry import KINDS, entry_of
@@ -45,7 +46,15 @@ def mounted_here(folder: Path, monkeypatch: pytest.MonkeyPatch) -> Mounts:
     return Mounts(folder / "notes", lambda storage: "", table=server.table, run=server.run)
 
 
-@pytest.fixture(params=sorted(name for name, kind in KINDS.items() if issubclass(kind, DiskStorage)))
+ON_FILES = sorted(
+    name
+    for name, kind in KINDS.items()
+    if issubclass(kind, DiskStorage) and not issubclass(kind, LogicalStorage)
+)
+"""tests/lab/test_lvm.py tests logical volumes, on a real kernel."""
+
+
+@pytest.fixture(params=ON_FILES)
 def open_kind(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Open:
     """Returns a function that opens a storage of the kind under test.
 

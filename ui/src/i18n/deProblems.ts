@@ -159,6 +159,14 @@ export const deProblems: Shape<typeof enProblems> = {
       "Für das Fence-Gerät {device} steht ein Geheimnis in /etc/pve/ha/fence.cfg: {options}.|Verschieben Sie es mit „ha-manager fence-set {device}“ dorthin, wo nur root es lesen kann.",
     "smb-mount-unsafe":
       "Knoten {node} hat den Storage {storage} ohne {options} eingehängt. Seine VMs können den Schreibzugriff auf ihre Festplatten verlieren, und ein Failover verzögert sich.|Fahren Sie auf {node} alle VMs herunter, die den Storage nutzen, und starten Sie sie, sobald dieser Eintrag verschwunden ist. Entfernen Sie „brl“ aus den Optionen des Storage, falls es dort steht.",
+    "thin-pool-broken":
+      "Der Thin-Pool {pool} auf {node} ist schreibgeschützt oder muss repariert werden.|Stoppen Sie seine VMs, deaktivieren Sie den Pool und führen Sie „lvconvert --repair {pool}“ aus.",
+    "thin-pool-filling":
+      "Der Thin-Pool {pool} auf {node} ist zu {percent} % voll.|Löschen Sie Snapshots, trimmen Sie die Festplatten der Gäste oder vergrößern Sie den Pool mit lvextend.",
+    "thin-pool-metadata":
+      "Die Metadaten des Thin-Pools {pool} auf {node} sind zu {percent} % voll; bei 100 % schlagen Schreibzugriffe fehl.|Löschen Sie Snapshots, oder führen Sie „lvextend --poolmetadatasize +1G {pool}“ aus.",
+    "thin-pool-unzeroed":
+      "Der Thin-Pool {pool} auf {node} kann einem Gast alte Daten anderer Gäste zeigen.|Führen Sie „lvchange --zero y {pool}“ aus. Bis dahin legt der Storage keine Festplatten an.",
     "nfs-mount-unsafe":
       "Knoten {node} hat den Storage {storage} mit {options} eingehängt. Ein zweiter Schreiber oder ein langsamer Server kann die Festplatten seiner VMs beschädigen.|Entfernen Sie nolock, local_lock, soft und softerr aus den Optionen des Storage. Fahren Sie dann auf {node} alle VMs herunter, die ihn nutzen, und starten Sie sie, sobald dieser Eintrag verschwunden ist.",
     "spice-package-missing":

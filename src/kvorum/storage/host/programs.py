@@ -12,6 +12,7 @@ from kvorum.core.error_codes import ErrorCode
 from kvorum.storage.errors import StorageError
 
 PACKAGES: Mapping[str, str] = {
+    "lvm": "lvm2",
     "mount.nfs": "nfs-common",
     "showmount": "nfs-common",
     "mount.cifs": "cifs-utils",

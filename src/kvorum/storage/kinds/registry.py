@@ -15,6 +15,8 @@ from kvorum.storage.kinds.btrfs.storage import BtrfsStorage
 from kvorum.storage.kinds.cifs.storage import CifsStorage
 from kvorum.storage.kinds.directory.storage import DirectoryStorage
 from kvorum.storage.kinds.iscsi.storage import IscsiStorage
+from kvorum.storage.kinds.lvm.thick import LvmStorage
+from kvorum.storage.kinds.lvm.thin import LvmThinStorage
 from kvorum.storage.kinds.nfs.storage import NfsStorage
 from kvorum.storage.kinds.restic.storage import ResticStorage
 from kvorum.storage.kinds.zfspool.storage import ZfsPoolStorage
@@ -26,6 +28,8 @@ KINDS: Mapping[str, type[StorageKind]] = {
         CifsStorage,
         DirectoryStorage,
         IscsiStorage,
+        LvmStorage,
+        LvmThinStorage,
         NfsStorage,
         ResticStorage,
         ZfsPoolStorage,

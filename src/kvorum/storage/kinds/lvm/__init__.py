@@ -1,0 +1,1 @@
+"""The storage kinds ``lvmthin`` and ``lvm``, which keep each disk in a logical volume."""

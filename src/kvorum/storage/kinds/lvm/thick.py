@@ -1,0 +1,221 @@
+"""Implements ``lvm`` storages, which give each disk its whole space in a volume group.
+
+Space that LVM hands out holds old data. So a new disk is tagged as unerased until it has been filled with
+zeroes. A growing disk gets its space only after that space was erased in a volume of its own.
+
+In a shared group, a disk is active only on the nodes that use it.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Sequence
+
+from kvorum.core.ids import VolumeId
+from kvorum.storage.entry import StorageEntry, is_on
+from kvorum.storage.errors import StorageError
+from kvorum.storage.host import in_use, programs
+from kvorum.storage.kinds.lvm import commands, erasing
+from kvorum.storage.kinds.lvm.base import VGNAME, LogicalStorage, name_error, owner_tag
+from kvorum.storage.kinds.lvm.group import DEADLINE_S
+from kvorum.storage.kinds.lvm.report import GROWTH, Logical, Report, rows
+from kvorum.storage.model import Capabilities, InvalidSetting, Setting, StorageStatus, Volume
+
+UNERASED = "kvorum-unerased:"
+"""The prefix of a new disk's tag. It is followed by the node that is erasing the disk."""
+
+
+class LvmStorage(LogicalStorage):
+    """A volume group, on a local disk or on a LUN that all nodes see."""
+
+    type = "lvm"
+    settings = (
+        VGNAME,
+        Setting("base", fixed=True, description="The LUN that holds the group, as STORAGE:VOLUME."),
+        Setting("shared", bool, description="All nodes see the group, as on a LUN of a SAN."),
+        Setting("saferemove", bool, description="Overwrite a disk with zeroes before it is removed."),
+        Setting("tagged_only", bool, description="List only the volumes with the tag pve-vm-VMID."),
+        Setting("saferemove_throughput", description="Has no effect."),
+        Setting("saferemove-stepsize", int, description="Has no effect."),
+        Setting("snapshot-as-volume-chain", bool, description="Has no effect."),
+    )
+
+    @classmethod
+    def find_invalid_setting(cls, entry: StorageEntry) -> InvalidSetting | None:
+        if (base := entry.options.get("base")) is not None:
+            try:
+                VolumeId.parse(base)
+            except ValueError:
+                return InvalidSetting("base", f"'{base}' is not a volume", "a LUN, as 'pvesm list' shows it")
+        return name_error("vgname", entry.options.get("vgname", ""))
+
+    @property
+    def capabilities(self) -> Capabilities:
+        return Capabilities(self.entry.shared, ("raw",))
+
+    async def activate(self) -> None:
+        if "base" in self.entry.options:
+            lun = VolumeId.parse(self.entry.options["base"])
+            if isinstance(kind := self._resources.storage(lun.storage), LogicalStorage):
+                raise self._unavailable(f"its base '{lun}' is not a LUN")
+            await kind.activate()
+            await kind.activate_volume(lun)
+        await super().activate()
+
+    def status_blocking(self) -> StorageStatus:
+        report = self.report()
+        return StorageStatus(total=report.size, used=report.size - report.free, avail=report.free)
+
+    def list_blocking(self, vmid: int | None = None, content: Sequence[str] = ()) -> list[Volume]:
+        volumes = super().list_blocking(vmid, content)
+        if not is_on(self.entry.options.get("tagged_only")):
+            return volumes
+        tagged = {name for name, disk in self.report().disks().items() if owner_tag(name) in disk.tags}
+        return [volume for volume in volumes if volume.volid.partition(":")[2] in tagged]
+
+    async def activate_volume(self, volume: VolumeId) -> None:
+        def activate() -> None:
+            if (disk := self._find(self.report(), self._name(volume))) is None:
+                self._drop_stale_device(volume.name)
+            elif node := _erasing_node(disk):
+                raise StorageError(
+                    f"'{volume}' may hold old data, because node {node} has not finished erasing it; if that "
+                    f"was interrupted, run there: pvesm free {volume}"
+                )
+            else:
+                self._activate(disk)
+
+        await self._read(activate)
+
+    async def deactivate_volume(self, volume: VolumeId) -> None:
+        def deactivate() -> None:
+            disk = self._find(self.report(), self._name(volume))
+            if disk is not None and disk.is_active and not _erasing_node(disk):
+                self.group.run("lvchange", "--activate", "n", self.group.of(disk.name))
+
+        if self.entry.shared:
+            await self._read(deactivate)
+
+    async def active_volumes(self) -> tuple[VolumeId, ...]:
+        disks = (await self._read(self.report)).disks() if self.entry.shared else {}
+        idle = (name for name, disk in disks.items() if disk.is_active and not disk.is_open)
+        return tuple(VolumeId(self.id, name) for name in idle)
+
+    async def free(self, volume: VolumeId) -> bool:
+        if (disk := self._find(await self._read(self.report), self._name(volume))) is None:
+            return False
+        if (node := _erasing_node(disk)) not in ("", self._node) and self.entry.shared:
+            raise StorageError(
+                f"'{volume}' can't be removed while node {node} may be erasing it; remove it on that node"
+            )
+        if is_on(self.entry.options.get("saferemove")) and not node:
+
+            def prepare() -> None:
+                in_use.check_not_in_use(str(volume), self.path(volume))
+                self._activate(disk)
+
+            await self._read(prepare)
+            await erasing.erase(self.path(volume), disk.size)
+        return await super().free(volume)
+
+    async def grow(self, volume: VolumeId, size_bytes: int) -> None:
+        name, spare = self._name(volume), GROWTH + volume.name
+
+        def reserve() -> int:
+            report = self.report()
+            size = self._require(report, volume).size
+            if size_bytes < size:
+                raise StorageError(f"'{volume}' has {size} bytes and can't be shrunk")
+            if spare in report.volumes:
+                self._remove(spare)
+            if more := -(-(size_bytes - size) // report.extent) * report.extent:
+                self._create_volume(spare, more)
+            return more
+
+        def extend() -> None:
+            options = ("--segments", "--options", "seg_size_pe,seg_pe_ranges", self.group.of(spare))
+            segments = rows(self.group.run("lvs", *commands.REPORT, *options), "seg")
+            # A discard could undo the erasure.
+            self.group.run(
+                "lvremove", "--force", "--config", "devices/issue_discards=0", self.group.of(spare)
+            )
+            extents = sum(int(segment["seg_size_pe"]) for segment in segments)
+            ranges = [each for segment in segments for each in segment["seg_pe_ranges"].split()]
+            self.group.run("lvextend", "--extents", f"+{extents}", self.group.of(name), *ranges)
+
+        def undo() -> None:
+            if spare in self.report().volumes:
+                self._remove(spare)
+
+        try:
+            if more_bytes := await self._change(reserve):
+                await erasing.erase(self.group.device(spare), more_bytes)
+                await self._change(extend)
+        except BaseException:
+            with contextlib.suppress(StorageError):  # the disk's next growth or its removal tries again
+                await self._change(undo)
+            raise
+
+    async def before_growing(self, volume: VolumeId, size_bytes: int) -> None:
+        await self.grow(volume, size_bytes)
+
+    # Templates. Their clones are full copies.
+
+    def name_as_base(self, volume: VolumeId) -> VolumeId:
+        return VolumeId(volume.storage, f"base-{self._name(volume).partition('-')[2]}")
+
+    async def make_base(self, volume: VolumeId) -> VolumeId:
+        if (base := self.name_as_base(volume)) != volume:
+            await self._change(lambda: self._rename(volume.name, base.name))
+        return base
+
+    # Creating disks
+
+    def _is_own(self, volume: Logical) -> bool:
+        return volume.is_thick
+
+    def _create(self, name: str, size_bytes: int, report: Report) -> None:
+        self._create_volume(name, size_bytes, "--addtag", owner_tag(name), "--addtag", UNERASED + self._node)
+
+    async def _prepare(self, volume: VolumeId) -> None:
+        await erasing.erase(self.path(volume), await self.size(volume))
+        untag = ("lvchange", "--deltag", UNERASED + self._node, self.group.of(volume.name))
+        await self._change(lambda: self.group.run(*untag))
+
+    async def _init_image(self, volume: VolumeId, size_bytes: int) -> None:
+        return  # ``_prepare`` has erased it
+
+    def _usable(self, volume: VolumeId) -> contextlib.AbstractAsyncContextManager[object]:
+        return self._resources.opened.using(self, volume, f"an operation of storage '{self.id}'")
+
+    # Helpers. They block, and run in the group's turn.
+
+    @property
+    def _node(self) -> str:
+        return self._resources.leases.node
+
+    def _create_volume(self, name: str, size_bytes: int, *options: str) -> None:
+        self._drop_stale_device(name)
+        options += ("--setautoactivation", "n") if self.entry.shared else ()
+        size = ("--size", f"{size_bytes}b", "--zero", "n", "--wipesignatures", "n")
+        self.group.run("lvcreate", "--name", name, *size, *options, self.group.name)
+
+    def _activate(self, disk: Logical) -> None:
+        if not disk.is_active:
+            self._drop_stale_device(disk.name)
+            self.group.run("lvchange", "--activate", "y", "--ignoreactivationskip", self.group.of(disk.name))
+        elif self.entry.shared and not disk.is_open:  # another node may have enlarged it
+            self.group.run("lvchange", "--refresh", self.group.of(disk.name))
+
+    def _drop_stale_device(self, name: str) -> None:
+        """Remove the device of a volume that another node has removed. Its space may have been reused."""
+        path = self.group.device(name)
+        if self.entry.shared and path.exists():
+            mapped = "-".join(part.replace("-", "--") for part in (self.group.name, name))
+            if name not in (report := self.report()).volumes or not report.volumes[name].is_active:
+                programs.run(["dmsetup", "remove", "--retry", mapped], DEADLINE_S)
+
+
+def _erasing_node(disk: Logical) -> str:
+    """Returns the node that has begun to erase a new disk, or "" if the disk is ready."""
+    return next((tag.removeprefix(UNERASED) for tag in disk.tags if tag.startswith(UNERASED)), "")

@@ -1,0 +1,250 @@
+"""Implements ``lvmthin`` storages, which keep each disk as a thin volume in an LVM thin pool.
+
+A snapshot and a linked clone are thin volumes too. They share blocks with their origin, but don't need it.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import AsyncIterator, Mapping
+
+from kvorum.core.ids import VolumeId
+from kvorum.storage.disks import not_a_base_error
+from kvorum.storage.entry import StorageEntry
+from kvorum.storage.errors import NoSpace, StorageError
+from kvorum.storage.kind import OnReserve, ignore_reservation
+from kvorum.storage.kinds.lvm.base import VGNAME, LogicalStorage, name_error, owner_tag
+from kvorum.storage.kinds.lvm.commands import LvmError
+from kvorum.storage.kinds.lvm.report import ROLLBACK, Logical, Report, snapshot_volume
+from kvorum.storage.model import (
+    Capabilities,
+    InvalidSetting,
+    Scan,
+    Setting,
+    SnapshotBy,
+    Source,
+    StorageStatus,
+    snapshot_name,
+)
+
+METADATA_LIMIT_PERCENT = 90
+"""From this usage of its metadata, a pool gets no new disks or snapshots. Full metadata stops all writes."""
+
+
+class LvmThinStorage(LogicalStorage):
+    """A thin pool."""
+
+    type = "lvmthin"
+    settings = (
+        VGNAME,
+        Setting(
+            "thinpool", fixed=True, required=True, description="The thin pool in the volume group.",
+            example="data", scan=Scan("lvmthin", "lv", (("vg", "vgname"),)),
+        ),
+    )  # fmt: skip
+
+    @classmethod
+    def needed_programs(cls, entry: StorageEntry) -> Mapping[str, str]:
+        return {"lvm": "lvm2", "thin_check": "thin-provisioning-tools"}
+
+    @classmethod
+    def find_invalid_setting(cls, entry: StorageEntry) -> InvalidSetting | None:
+        errors = (name_error(key, entry.options.get(key, "")) for key in ("vgname", "thinpool"))
+        return next(filter(None, errors), None)
+
+    @property
+    def pool(self) -> str:
+        return self.entry.options["thinpool"]
+
+    @property
+    def capabilities(self) -> Capabilities:
+        raw = frozenset({"raw"})
+        return Capabilities(
+            False, ("raw",), raw, SnapshotBy.STORAGE, clones=raw, snapshot_clones=True, thin=True
+        )
+
+    def status_blocking(self) -> StorageStatus:
+        pool = self.pool_in(self.report())
+        if pool.data_percent is None:
+            try:
+                self.group.run("lvchange", "--activate", "y", self.group.of(self.pool))
+            except LvmError as error:
+                raise self._unavailable(str(error)) from error
+            pool = self.pool_in(self.report())
+        used = int(pool.size * (pool.data_percent or 0) / 100)
+        return StorageStatus(total=pool.size, used=used, avail=pool.size - used)
+
+    def pool_in(self, report: Report) -> Logical:
+        """Returns this storage's pool. Raises ``StorageError`` if the group lacks it."""
+        pool = report.volumes.get(self.pool)
+        if pool is None or not pool.is_pool:
+            pools = ", ".join(name for name, each in report.volumes.items() if each.is_pool) or "none"
+            raise self._unavailable(
+                f"volume group '{self.group.name}' has no thin pool '{self.pool}'; its thin pools: {pools}"
+            )
+        return pool
+
+    async def activate_volume(self, volume: VolumeId) -> None:
+        await self._read(lambda: self._activate(self._name(volume)))
+
+    async def grow(self, volume: VolumeId, size_bytes: int) -> None:
+        def extend() -> None:
+            size = self._require(self._settled(self._name(volume)), volume).size
+            if size_bytes < size:
+                raise StorageError(f"'{volume}' has {size} bytes and can't be shrunk")
+            if size_bytes > size:
+                self.group.run("lvextend", "--size", f"{-(-size_bytes // 512)}s", self.group.of(volume.name))
+
+        await self._change(extend)
+
+    async def before_growing(self, volume: VolumeId, size_bytes: int) -> None:
+        await self.grow(volume, size_bytes)
+
+    # Snapshots
+
+    async def snapshots(self, volume: VolumeId) -> frozenset[str]:
+        report = await self._read(self.report)
+        self._require(report, volume)
+        return frozenset(report.snapshots(volume.name))
+
+    async def snapshot(self, volume: VolumeId, name: str) -> None:
+        new = snapshot_volume(self._name(volume), snapshot_name(name))
+
+        def take() -> None:
+            report = self._settled(volume.name)
+            self._require(report, volume)
+            if name in report.snapshots(volume.name):
+                raise StorageError(f"'{volume}' already has a snapshot '{name}'")
+            if not report.is_name_of(volume.name, name):
+                raise StorageError(f"'{new}' would be another disk's snapshot; choose a name without '_'")
+            self._check_room(report)
+            origin = self.group.of(volume.name)
+            self.group.run("lvcreate", "--snapshot", "--permission", "r", "--name", new, origin)
+
+        await self._change(take)
+
+    async def rollback(self, volume: VolumeId, name: str) -> None:
+        disk = self._name(volume)
+
+        def replace_disk() -> None:
+            report = self._settled(disk)
+            snapshot = self._snapshot_in(report, volume, name)
+            if self._require(report, volume).is_active:  # fails if the disk is in use
+                self.group.run("lvchange", "--activate", "n", self.group.of(disk))
+            self._branch(snapshot.name, ROLLBACK + disk, owner_tag(disk))
+            self._remove(disk)
+            self._activate(disk)
+
+        await self._change(replace_disk)
+
+    async def delete_snapshot(self, volume: VolumeId, name: str) -> bool:
+        def delete() -> bool:
+            report = self.report()
+            self._require(report, volume)
+            if (snapshot := report.snapshots(volume.name).get(name)) is not None:
+                self._remove(snapshot.name)
+            return snapshot is not None
+
+        return await self._change(delete)
+
+    @contextlib.asynccontextmanager
+    async def reading(self, volume: VolumeId, snapshot: str | None = None) -> AsyncIterator[Source]:
+        if snapshot is None:
+            async with super().reading(volume) as source:
+                yield source
+            return
+        name, readers = snapshot_volume(self._name(volume), snapshot), self.group.readers
+
+        def activate() -> None:
+            self._snapshot_in(self.report(), volume, snapshot)
+            self.group.run("lvchange", "--activate", "y", "--ignoreactivationskip", self.group.of(name))
+
+        def deactivate() -> None:
+            if not readers[name]:
+                self.group.run("lvchange", "--activate", "n", self.group.of(name))
+
+        readers[name] += 1
+        try:
+            await self._read(activate)
+            yield Source(self.group.device(name), "raw")
+        finally:
+            readers[name] -= 1
+            with contextlib.suppress(StorageError):  # an active snapshot does no harm
+                await self._read(deactivate)
+
+    # Templates and clones
+
+    def name_as_base(self, volume: VolumeId) -> VolumeId:
+        return VolumeId(volume.storage, f"base-{self._name(volume).partition('-')[2]}")
+
+    async def make_base(self, volume: VolumeId) -> VolumeId:
+        base = self.name_as_base(volume)
+
+        def convert() -> None:
+            if base != volume:
+                self._rename(volume.name, base.name)
+            if self._require(self.report(), base).is_writable:
+                self.group.run("lvchange", "--permission", "r", self.group.of(base.name))
+
+        await self._change(convert)
+        return base
+
+    async def clone(
+        self, volume: VolumeId, snapshot: str | None, vmid: int, on_reserve: OnReserve = ignore_reservation
+    ) -> VolumeId:
+        if snapshot is None and not self._name(volume).startswith("base-"):
+            raise not_a_base_error(self.id, volume)
+        self._check_content_allowed("images")
+
+        def claim(new: VolumeId) -> None:
+            report = self._check_free(new)
+            self._check_room(report)
+            disk = self._require(report, volume)
+            origin = disk if snapshot is None else self._snapshot_in(report, volume, snapshot)
+            self._branch(origin.name, new.name, owner_tag(new.name))
+
+        return await self._reserve(vmid, "raw", 0, None, on_reserve, claim=claim)
+
+    # Helpers. They block, and run in the group's turn.
+
+    def _is_own(self, volume: Logical) -> bool:
+        return volume.is_thin and volume.pool == self.pool
+
+    def _create(self, name: str, size_bytes: int, report: Report) -> None:
+        if not self.pool_in(report).zeroes_new_blocks:
+            raise StorageError(
+                f"storage '{self.id}' creates no disk, because its thin pool would show old data of other "
+                f"guests in it; run: lvchange --zero y {self.group.of(self.pool)}"
+            )
+        self._check_room(report)
+        size = ("--virtualsize", f"{size_bytes}b", "--addtag", owner_tag(name))
+        self.group.run("lvcreate", "--name", name, *size, "--thinpool", self.group.of(self.pool))
+
+    async def _init_image(self, volume: VolumeId, size_bytes: int) -> None:
+        return  # a new thin volume reads as zeroes
+
+    def _check_room(self, report: Report) -> None:
+        pool, name = self.pool_in(report), self.group.of(self.pool)
+        if (pool.metadata_percent or 0) >= METADATA_LIMIT_PERCENT:
+            raise NoSpace(
+                f"the metadata of thin pool '{name}' is {pool.metadata_percent:.0f} % full; delete "
+                f"snapshots, or run: lvextend --poolmetadatasize +1G {name}"
+            )
+        if (pool.data_percent or 0) >= 100:
+            raise NoSpace(f"thin pool '{name}' is full; delete snapshots or disks, or enlarge it (lvextend)")
+
+    def _snapshot_in(self, report: Report, volume: VolumeId, name: str) -> Logical:
+        self._require(report, volume)
+        if (snapshot := report.snapshots(volume.name).get(name)) is None:
+            raise StorageError(f"'{volume}' has no snapshot '{name}'")
+        return snapshot
+
+    def _branch(self, origin: str, name: str, tag: str) -> None:
+        """Create an active, writable volume with the content of ``origin``."""
+        options = ("--permission", "rw", "--setactivationskip", "n", "--addtag", tag)
+        self.group.run("lvcreate", "--snapshot", *options, "--name", name, self.group.of(origin))
+
+    def _activate(self, name: str) -> None:
+        disk = self._find(self._settled(name), name)
+        if disk is not None and not disk.is_active:
+            self.group.run("lvchange", "--activate", "y", "--ignoreactivationskip", self.group.of(name))

@@ -1,0 +1,107 @@
+"""Runs guests on real LVM with the cluster in one process. Runs inside a virtual machine with its own kernel.
+
+Each node has a thin pool in a volume group of its own. The nodes share one kernel, so the thick group is not
+marked as shared. The argument names a check.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import subprocess
+import sys
+import tempfile
+from dataclasses import replace
+from pathlib import Path
+
+import three_nodes
+from three_nodes import ThreeNodes, running_cluster, until
+
+from kvorum.storage import Storages
+from kvorum.storage.kinds.lvm.thin import LvmThinStorage
+
+NAME = sys.argv[1]
+SIZE = 1 / 1024
+"""1 MiB, in GiB. LVM rounds that up."""
+
+
+def sh(script):
+    subprocess.run(["sh", "-euc", script], check=True)
+
+
+def open_own_pool(cls, entry, resources):
+    return cls(
+        replace(entry, options={**entry.options, "vgname": f"{NAME}-{resources.leases.node}"}), resources
+    )
+
+
+async def read(cluster, vmid):
+    storages = cluster[cluster.node_of(vmid)].service(Storages)
+    async with storages.volumes.open(cluster.config(vmid).disks["scsi0"].volume, "a test") as disk:
+        with disk.path.open("rb") as file:
+            return file.read(1 << 20)[64 << 10]
+
+
+async def operations(cluster: ThreeNodes):
+    await cluster.create(100, scsi0=f"thin:{SIZE}", ide2="thin:cloudinit", start=1)
+    vm = cluster.vm(100)
+    await cluster.write(100, 7)
+    await cluster.run("POST", f"{vm}/snapshot", {"snapname": "one", "vmstate": 1})
+    await cluster.write(100, 8)
+    await cluster.run("POST", f"{vm}/snapshot/one/rollback")
+    assert await read(cluster, 100) == 7
+    await cluster.run("DELETE", f"{vm}/snapshot/one")
+    await cluster.run("PUT", f"{vm}/resize", {"disk": "scsi0", "size": "5M"})
+    await cluster.run("POST", "/nodes/n1/vzdump", {"vmid": 100, "storage": "local"})
+    [backup] = await cluster.call("GET", "/nodes/n1/storage/local/content", {"content": "backup"})
+    await cluster.run("POST", "/nodes/n1/qemu", {"vmid": 101, "archive": backup["volid"]})
+    assert await read(cluster, 101) == 7
+    await cluster.run("POST", f"{cluster.vm(101)}/template")
+    await cluster.run("POST", f"{cluster.vm(101)}/clone", {"newid": 102})
+    assert await read(cluster, 102) == 7
+
+
+async def moves(cluster: ThreeNodes):
+    await cluster.create(100, scsi0=f"thick:{SIZE}", start=1)
+    await cluster.write(100, 7)
+    await cluster.run("PUT", f"{cluster.vm(100)}/resize", {"disk": "scsi0", "size": "5M"})
+    await cluster.run(
+        "POST", f"{cluster.vm(100)}/move_disk", {"disk": "scsi0", "storage": "thin", "delete": 1}
+    )
+    migration = {"target": "n2", "online": 1, "with-local-disks": 1}
+    await cluster.run("POST", f"{cluster.vm(100)}/migrate", migration)
+    assert await read(cluster, 100) == 7
+    for storage in ("thin", "thick"):
+        assert not await cluster.call("GET", f"/nodes/n1/storage/{storage}/content")
+
+
+async def failover(cluster: ThreeNodes):
+    await cluster.create(100, scsi0=f"thin:{SIZE}")
+    await cluster.replicate(100, "n2")
+    await cluster.manage(100)
+    await cluster.write(100, 7)
+    await cluster.run_replication(100)
+    await cluster["n1"].kill()
+    await until(lambda: cluster.runs_on(100) == "n2")
+    assert await read(cluster, 100) == 7
+
+
+async def main():
+    three_nodes.DEADLINE_S = 600.0  # the processor is emulated
+    LvmThinStorage.open = classmethod(open_own_pool)
+    for node in three_nodes.NAMES:
+        group = f"{NAME}-{node}"
+        sh(f"truncate -s 1G /tmp/{group}; vgcreate {group} $(losetup --find --show /tmp/{group})")
+        sh(f"lvcreate -y --type thin-pool -L 600M -n data {group}")
+    async with running_cluster(Path(tempfile.mkdtemp(dir="/var/tmp"))) as cluster:
+        for settings in (
+            {"type": "lvmthin", "storage": "thin", "vgname": "own", "thinpool": "data"},
+            {"type": "lvm", "storage": "thick", "vgname": f"{NAME}-n1", "nodes": "n1"},
+        ):
+            await cluster.call("POST", "/storage", settings)
+        assert await cluster.call("GET", "/nodes/n1/scan/lvmthin", {"vg": f"{NAME}-n1"}) == [{"lv": "data"}]
+        assert f"{NAME}-n1" in {row["vg"] for row in await cluster.call("GET", "/nodes/n1/scan/lvm")}
+        await globals()[NAME](cluster)
+    print("done")
+
+
+asyncio.run(main())

@@ -1,0 +1,244 @@
+"""Tests ``lvmthin`` and ``lvm`` storages with real LVM. Runs inside a virtual machine with its own kernel.
+
+The argument names a check. Each check gets a volume group of its own, on a disk that is full of old data.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import subprocess
+import sys
+from collections.abc import Awaitable, Iterator, Sequence
+from pathlib import Path
+from threading import Event
+
+from kvorum.core.ids import VolumeId
+from kvorum.core.paths import Paths
+from kvorum.storage import StorageError, StorageKind, Storages
+from kvorum.storage.kinds.lvm import commands
+from kvorum.storage.kinds.registry import entry_of
+from kvorum.storage.problems import thin_pools
+from kvorum.store.memory import MemoryStore
+
+MIB = 1 << 20
+GROUP = sys.argv[1].replace("_", "-")
+STORE = MemoryStore()
+STORAGES = Storages(STORE, Paths.system(), ())
+
+
+def sh(script: str) -> str:
+    return subprocess.run(["sh", "-euc", script], check=True, stdout=subprocess.PIPE, text=True).stdout
+
+
+def storage(type: str, node: Storages = STORAGES, **settings: str) -> StorageKind:
+    return node.open(entry_of(type, "s1", {"vgname": GROUP, **settings}))
+
+
+def thin() -> StorageKind:
+    sh(f"lvcreate -y --type thin-pool -L 16M --poolmetadatasize 2M --poolmetadataspare n -n data {GROUP}")
+    return storage("lvmthin", thinpool="data")
+
+
+def write(path: Path, word: str) -> None:
+    with path.open("r+b") as file:
+        file.write(word.encode().ljust(512, b"\0"))
+        file.flush()
+        os.fsync(file.fileno())
+
+
+def read(path: Path) -> str:
+    """Returns all that a device holds besides zeroes."""
+    return path.read_bytes().replace(b"\0", b"").decode()
+
+
+def volumes() -> set[str]:
+    return set(sh(f"lvs --noheadings -o lv_name {GROUP}").split())
+
+
+async def refused(words: str, operation: Awaitable[object]) -> None:
+    try:
+        await operation
+    except StorageError as error:
+        assert words in str(error) and "\n" not in str(error), error
+    else:
+        raise AssertionError(f"not refused: {words}")
+
+
+@contextlib.contextmanager
+def crashing_after(changes: int) -> Iterator[None]:
+    """Let LVM fail for good after this many commands that change something."""
+    execute, left = commands.execute, [changes]
+
+    def counted(arguments: Sequence[str], abort: Event | None) -> tuple[int, str, str]:
+        left[0] -= arguments[0] not in ("vgs", "lvs")
+        return execute(arguments, abort) if left[0] >= 0 else (5, "", "the power is off")
+
+    commands.execute = counted
+    try:
+        yield
+    finally:
+        commands.execute = execute
+
+
+async def thin_disks() -> None:
+    kind = thin()
+    disk = await kind.allocate(100, 540_672)
+    path = kind.path(disk)
+    write(path, "first")
+    assert read(path) == "first"
+    await kind.snapshot(disk, "one")
+    await kind.grow(disk, 7 * MIB + 1)
+    write(path, "second")
+    await kind.snapshot(disk, "two_b")
+    async with STORAGES.volumes.opened.using(kind, disk, "a test"), kind.reading(disk, "one") as source:
+        assert read(source.path) == "first"
+    assert not source.path.exists()
+    with path.open("rb"):
+        await refused("in use", kind.rollback(disk, "one"))
+    await kind.rollback(disk, "one")
+    assert (read(path), await kind.size(disk)) == ("first", 4 * MIB)
+    moved = await kind.hand_over(disk, 101)
+    assert await kind.snapshots(moved) == {"one", "two_b"}
+    clone = await kind.clone(moved, "two_b", 102)
+    base = await kind.make_base(clone)
+    linked = await kind.clone(base, None, 103)
+    assert await kind.free(base) and await kind.free(moved) and not await kind.free(moved)
+    assert read(kind.path(linked)) == "second" and volumes() == {"data", "vm-103-disk-0"}
+    assert [(row.volid, row.size) for row in kind.list_blocking()] == [(str(linked), 8 * MIB)]
+
+
+async def thick_disks() -> None:
+    kind = storage("lvm", shared="1")
+    disk, other = await asyncio.gather(kind.allocate(100, 5 * MIB), kind.allocate(100, MIB))
+    assert not kind.path(disk).exists() and not await kind.active_volumes()
+    async with STORAGES.volumes.opened.using(kind, disk, "a test") as opened:
+        write(opened.path, "mine")
+        with opened.path.open("rb") as guest:
+            await kind.before_growing(disk, 17 * MIB)
+            assert guest.seek(0, os.SEEK_END) == 20 * MIB
+        assert read(opened.path) == "mine"
+    await refused("insufficient free space", kind.grow(disk, 1 << 30))
+    assert await kind.free(other) and volumes() == {disk.name}
+    await refused("no volume group 'none'", storage("lvm", vgname="none").activate())
+    await refused("has no thin pool 'data'", storage("lvmthin", thinpool="data").activate())
+
+
+async def adoption() -> None:
+    """The volumes have the names and attributes of those in listings from Proxmox VE."""
+    kind = thin()
+    sh(f"""for name in vm-100-disk-0 base-900-disk-0 vm-100-state-clean vm-100-disk-1.qcow2 mine; do
+        lvcreate -V 4M -n $name --thinpool {GROUP}/data; done
+        lvcreate -y -L 4M -n vm-100-disk-2 {GROUP}
+        printf template >/dev/{GROUP}/base-900-disk-0; printf clean >/dev/{GROUP}/vm-100-disk-0; sync
+        lvchange -an -pr -ky {GROUP}/base-900-disk-0
+        lvcreate -s -n vm-101-disk-0 {GROUP}/base-900-disk-0 -prw -kn
+        lvcreate -s -pr -n snap_vm-100-disk-0_clean {GROUP}/vm-100-disk-0
+        lvcreate -s -n nightly {GROUP}/vm-100-disk-0
+        printf later >/dev/{GROUP}/vm-100-disk-0; sync; vgchange -an {GROUP}""")
+    await kind.activate()
+    names = ["base-900-disk-0", "vm-100-disk-0", "vm-100-state-clean", "vm-101-disk-0"]
+    assert [row.volid for row in kind.list_blocking()] == [f"s1:{name}" for name in names]
+    base, disk, _, clone = (VolumeId("s1", name) for name in names)
+    for volume, word in ((base, "template"), (clone, "template"), (disk, "later")):
+        async with STORAGES.volumes.opened.using(kind, volume, "a test") as opened:
+            assert read(opened.path) == word
+    await kind.rollback(disk, "clean")
+    assert read(kind.path(disk)) == "clean"
+    assert await kind.free(disk) and not await kind.free(VolumeId("s1", "vm-100-disk-2"))
+    await refused("is not a disk", kind.free(VolumeId("s1", "mine")))
+    await refused("qcow2", kind.free(VolumeId("s1", "vm-100-disk-1.qcow2")))
+    assert {"mine", "nightly", "vm-100-disk-2", "vm-100-disk-1.qcow2"} < volumes()
+
+
+async def thin_crashes() -> None:
+    kind = thin()
+    disk = await kind.allocate(100, MIB)
+    write(kind.path(disk), "first")
+    for name in ("one", "two"):
+        await kind.snapshot(disk, name)
+    for changes in range(1, 4):
+        write(kind.path(disk), "later")
+        with crashing_after(changes):
+            await refused("power is off", kind.rollback(disk, "one"))
+        assert [row.volid for row in kind.list_blocking()] == [str(disk)]
+        await kind.rollback(disk, "one")
+        assert read(kind.path(disk)) == "first" and len(volumes()) == 4
+    new = kind.reassigned_name(disk, 101)
+    for changes in range(1, 4):
+        with crashing_after(changes):
+            await refused("power is off", kind.hand_over(disk, 101))
+        await kind.hand_over(new, 100)
+        assert await kind.snapshots(disk) == {"one", "two"}
+
+
+async def thick_crashes() -> None:
+    kind, disk = storage("lvm", shared="1"), VolumeId("s1", "vm-100-disk-0")
+    with crashing_after(1):
+        await refused("power is off", kind.allocate(100, MIB))
+    await refused("has not finished erasing", kind.activate_volume(disk))
+    assert await kind.free(disk) and await kind.allocate(100, MIB) == disk
+    for changes in (1, 2):
+        with crashing_after(changes):
+            await refused("power is off", kind.grow(disk, 12 * MIB))
+        assert await kind.size(disk) == 4 * MIB
+    await kind.grow(disk, 12 * MIB)
+    await kind.activate_volume(disk)
+    assert read(kind.path(disk)) == "" and volumes() == {disk.name}
+    # Another node removes the disk and creates a smaller one, while this node still has the old device.
+    sh(f"""lvremove -f --driverloaded n {GROUP}/{disk.name}
+        lvcreate -L 4M -n {disk.name} -an -Zn --driverloaded n {GROUP}""")
+    await kind.activate_volume(disk)
+    assert len(kind.path(disk).read_bytes()) == 4 * MIB
+
+
+async def full_pool() -> None:
+    """QEMU runs as a guest's user, pauses on the full pool, and goes on when the pool has grown."""
+    sh("echo 1 >/sys/module/dm_thin_pool/parameters/no_space_timeout")
+    kind = thin()
+    await STORE.write("storage.cfg", f"lvmthin: s1\n\tvgname {GROUP}\n\tthinpool data\n")
+    disk = await kind.allocate(100, 24 * MIB)
+    path = kind.path(disk)
+    os.chown(path, 12345, 12345)
+    await kind.snapshot(disk, "one")  # udev must not take the device back
+    assert await thin_pools(STORAGES, "n1") == []
+    fill = ["qemu-io", "-f", "raw", "-t", "none", "-c", "write -P 7 0 20M", path]
+    written = subprocess.run(fill, user=12345, capture_output=True, text=True, check=False)
+    assert "No space left" in written.stdout + written.stderr, written
+    assert [problem.code for problem in await thin_pools(STORAGES, "n1")] == ["thin-pool-filling"]
+    await refused("is full", kind.allocate(101, MIB))
+    sh(f"lvextend -L 32M {GROUP}/data")
+    subprocess.run(fill, user=12345, check=True)
+    assert kind.status_blocking().used == 20 * MIB
+    sh(f"blkdiscard -f {path}; lvchange --zero n {GROUP}/data")
+    assert kind.status_blocking().used == 0
+    assert [problem.code for problem in await thin_pools(STORAGES, "n1")] == ["thin-pool-unzeroed"]
+    await refused("lvchange --zero y", kind.allocate(101, MIB))
+
+
+async def guests_signatures() -> None:
+    kind = thin()
+    path = kind.path(await kind.allocate(100, 8 * MIB))
+    sh(f"mkswap -L of-the-guest {path}; udevadm trigger --settle {path}")
+    assert not Path("/dev/disk/by-label/of-the-guest").exists()
+    sh(f"lvcreate -V 8M -n own --thinpool {GROUP}/data; mkswap -L of-the-host /dev/{GROUP}/own")
+    sh(f"udevadm trigger --settle /dev/{GROUP}/own; test -e /dev/disk/by-label/of-the-host")
+    sh(f"""wipefs -a {path}; pvcreate --config devices/scan_lvs=1 {path}
+        vgcreate --config devices/scan_lvs=1 inner {path}; udevadm trigger --settle {path}""")
+    assert "inner" not in sh("vgs")
+
+
+async def twenty_disks() -> None:
+    """Two nodes' daemons create and remove disks in one shared group at the same time."""
+    nodes = [storage("lvm", Storages(STORE, Paths.system(), ()), shared="1") for _ in range(2)]
+    disks = await asyncio.gather(*(nodes[number % 2].allocate(100, MIB) for number in range(20)))
+    assert volumes() == {disk.name for disk in disks} and len(set(disks)) == 20
+    assert all(await asyncio.gather(*(nodes[0].free(disk) for disk in disks))) and not volumes()
+
+
+Path(f"/tmp/{GROUP}").write_bytes(b"old " * (24 * MIB))
+sh(f"vgcreate {GROUP} $(losetup --find --show /tmp/{GROUP})")
+asyncio.run(globals()[sys.argv[1]]())
+sh(f"vgchange -an {GROUP}; losetup -D; rm /tmp/{GROUP}")
+print("done")
