@@ -24,6 +24,10 @@ REFUSED = {
     # Values that are refused, because silently ignoring them would do harm.
     "POST /nodes/{node}/qemu": {"ha-managed"},
     "POST /nodes/{node}/qemu/{vmid}/status/start": BETWEEN_NODES,
+    "DELETE /nodes/{node}/disks/directory/{name}": {"cleanup-config", "cleanup-disks"},
+    "DELETE /nodes/{node}/disks/lvm/{name}": {"cleanup-config"},
+    "DELETE /nodes/{node}/disks/lvmthin/{name}": {"cleanup-config", "cleanup-disks"},
+    "POST /nodes/{node}/disks/zfs": {"raidlevel"},
 }
 
 

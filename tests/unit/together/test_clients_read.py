@@ -24,11 +24,11 @@ pytestmark = pytest.mark.timeout(600)
 Examples = dict[str, list[str]]
 OUT_OF_REACH = re.compile(
     # These contact other servers.
-    r".*/(query-url-metadata|scan/(nfs|cifs)|cluster/fingerprint|qdevice/hostkey)"
+    r".*/(query-url-metadata|scan/(nfs|cifs|iscsi)|cluster/fingerprint|qdevice/hostkey)"
     # These ask the programs of a real node, such as systemd, Corosync and apt. The lab's tests call them.
     r"|.*/(services|services/.*/state|journal|syslog|report|apt/update|cluster/links/.*)"
-    # These need ZFS, and a node that has started without the others.
-    r"|.*/scan/zfs|.*/disks/zfs/.*|/kvorum/cluster/adopt"
+    # These need ZFS or LVM, and a node that has started without the others.
+    r"|.*/scan/(zfs|lvmthin)|.*/disks/zfs/.*|/kvorum/cluster/adopt"
     # These need a guest with an agent, or answer with something other than JSON.
     r"|.*/agent/.*|.*/(vncwebsocket|spicesocket|screenshot|rrd)|/kvorum/metrics"
 )

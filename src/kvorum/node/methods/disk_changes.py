@@ -68,6 +68,7 @@ class NewPool(NewStorage):
     compression: Literal["on", "off", "gzip", "lz4", "lzjb", "zle", "zstd"] = Field(
         "on", description="The compression of the pool's data."
     )
+    draid_config: Literal[""] = Field("", alias="draid-config", description="dRAID is not supported.")
 
 
 @method(

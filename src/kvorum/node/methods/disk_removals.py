@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 
-from pydantic import Field
+from pydantic import Field, field_validator
 
 from kvorum.core import durable
 from kvorum.interface import Boolean, Context, StorageName, TaskLog, Where, Work, method
@@ -18,9 +18,32 @@ from kvorum.storage import Storages
 
 class Removal(NodePath):
     name: StorageName = Field(description="The name of the directory, volume group or pool.")
+    cleanup_config: Boolean = Field(
+        False, alias="cleanup-config", description="Not supported. Remove the storage first."
+    )
+
+    @field_validator("cleanup_config")
+    @classmethod
+    def _keeps_storages(cls, value: bool) -> bool:
+        if value:
+            raise ValueError("it is not supported; remove the storage first, with 'pvesm remove'")
+        return value
 
 
-class ThinRemoval(Removal):
+class RemovalWithoutWipe(Removal):
+    cleanup_disks: Boolean = Field(
+        False, alias="cleanup-disks", description="Not supported. Wipe the disk afterwards."
+    )
+
+    @field_validator("cleanup_disks")
+    @classmethod
+    def _keeps_disks(cls, value: bool) -> bool:
+        if value:
+            raise ValueError("it is not supported here; wipe the disk afterwards, with 'disks/wipedisk'")
+        return value
+
+
+class ThinRemoval(RemovalWithoutWipe):
     volume_group: StorageName = Field(alias="volume-group", description="The pool's volume group.")
 
 
@@ -36,7 +59,7 @@ class GroupRemoval(Removal):
     protected=True,
     task=True,
 )
-async def remove_directory(ctx: Context, p: Removal) -> Work:
+async def remove_directory(ctx: Context, p: RemovalWithoutWipe) -> Work:
     """Unmount a directory and remove its mount unit. Its files stay on the disk."""
     changes, unit = ctx.service(Changes), mount_units.UNITS / mount_units.unit_name(p.name)
 

@@ -49,7 +49,11 @@ class PoolParameters(GroupParameters):
 )
 async def groups(ctx: Context, p: GroupParameters) -> list[VolumeGroup]:
     """List the LVM volume groups of a node."""
-    rows = await _report("vg", "--options", "vg_name,vg_size,vg_free")
+    try:
+        rows = await _report("vg", "--options", "vg_name,vg_size,vg_free")
+    except programs.ProgramMissing as error:
+        ctx.warnings.append(str(error))
+        return []
     return [
         VolumeGroup(vg=row["vg_name"], size=int(row["vg_size"]), free=int(row["vg_free"])) for row in rows
     ]
