@@ -9,7 +9,7 @@ import subprocess
 import sys
 import threading
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 import pytest
@@ -28,6 +28,7 @@ class Daemon:
         self.path = path
         self.status: dict[str, object] = {}
         self.received: list[bytes] = []
+        self.has_received = threading.Event()
         self._loop = asyncio.new_event_loop()
         self._up = threading.Event()
         self._end = asyncio.Event()
@@ -78,9 +79,11 @@ class Daemon:
             request.transport.write(b"\x82\x03RFB" + b"\x82\x03bye" + b"\x88\x05\x03\xe8off")
             await socket.receive()
             return socket
-        await socket.ping(b"there?")
+        with suppress(ConnectionError):  # a client whose input is a file may have left already
+            await socket.ping(b"there?")
         async for message in socket:
             self.received.append(message.data)
+            self.has_received.set()
             if b"end" in message.data:
                 await socket.close(code=WSCloseCode.POLICY_VIOLATION, message=b"VM 100 is off")
             elif b"big" in message.data:
@@ -183,4 +186,4 @@ def test_the_input_may_be_a_file(daemon: Daemon, tmp_path: Path) -> None:
     (tmp_path / "keys").write_bytes(b"typed")
     with (tmp_path / "keys").open("rb") as keys, qm("vncproxy", "101", stdin=keys.fileno()) as process:
         assert process.wait(30) == 0
-    assert daemon.received == [b"typed"]
+    assert daemon.has_received.wait(30) and daemon.received == [b"typed"]

@@ -52,7 +52,7 @@ def test_an_unsupported_command_names_its_replacement() -> None:
             table.find(program, [*words, "more"])
     assert (
         f"types {', '.join(sorted(KINDS)[:-1])} and {sorted(KINDS)[-1]}."
-        in missing_commands.MESSAGES["pvesm lvmscan"]
+        in missing_commands.MESSAGES["pvesm glusterfsscan"]
     )
 
 

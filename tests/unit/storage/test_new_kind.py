@@ -84,5 +84,5 @@ def test_a_kind_declares_facts_only_about_its_own_settings(name: str) -> None:
 
 
 def test_an_unsupported_type_has_the_defaults() -> None:
-    entry = entry_of("lvm", "vg", {"vgname": "pve"})
+    entry = entry_of("glusterfs", "g", {"volume": "pve"})
     assert (entry.path, entry.content, entry.shared) == ("", ("images", "rootdir"), False)
