@@ -203,7 +203,7 @@ async def full_pool() -> None:
     os.chown(path, 12345, 12345)
     await kind.snapshot(disk, "one")  # udev must not take the device back
     assert await thin_pools(STORAGES, "n1") == []
-    fill = ["qemu-io", "-f", "raw", "-t", "none", "-c", "write -P 7 0 20M", path]
+    fill = ["qemu-io", "-f", "raw", "-t", "none", "-c", "write -P 7 0 20M", str(path)]
     written = subprocess.run(fill, user=12345, capture_output=True, text=True, check=False)
     assert "No space left" in written.stdout + written.stderr, written
     assert [problem.code for problem in await thin_pools(STORAGES, "n1")] == ["thin-pool-filling"]
