@@ -128,6 +128,22 @@ only_volume(storage())
 
 
 @soak
+def test_a_storage_that_is_not_saved_leaves_no_session_and_no_record(machine: Vm) -> None:
+    script = """
+add_lun()
+before = initiator._known()
+for kind, error in ((storage(target="iqn.wrong"), "offers no target"), (storage(), "no error")):
+    undo = asyncio.run(kind.prepare_test())
+    assert error in (text := error_of(kind.activate())), text
+    assert initiator._known() > before
+    undo()
+    assert (devices.sessions(TARGET), initiator._known()) == (devices.sessions("iqn.none"), before)
+    assert not initiator._rules(TARGET).exists()
+"""
+    run(machine, 9, script)
+
+
+@soak
 def test_a_write_survives_a_minute_without_the_target(machine: Vm) -> None:
     script = """
 import time

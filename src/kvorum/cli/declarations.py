@@ -151,6 +151,10 @@ def _method(method: Method) -> dict[str, Any]:
     entry: dict[str, Any] = {"summary": " ".join(method.summary.split())}
     if parameters:
         entry["parameters"] = fold_families(parameters)
+    if method.option_groups:
+        entry["groups"] = {
+            title: [*map(list, group.items())] for title, group in method.option_groups.items()
+        }
     if method.task:
         entry["task"] = True
     if schema.get("additionalProperties"):

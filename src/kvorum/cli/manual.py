@@ -69,6 +69,8 @@ def commands(table: Table, program: str) -> list[Command]:
         arguments = [entry.method.parameter(item.removesuffix("...")) for item in entry.arguments]
         descriptions = {f"<{item.name}>": text for item in arguments if item and (text := _description(item))}
         descriptions |= {f"--{item.name} {kind(item)}": _description(item) for item in options(entry)}
+        for title, group in entry.method.groups.items():
+            descriptions[title] = " ".join(f"--{option}: {text}" for option, text in group)
         result.append(Command(synopsis(entry), entry.method.summary, descriptions))
     return result
 

@@ -80,6 +80,8 @@ class MethodEntry(NamedTuple):
     columns: tuple[str, ...] = ()
     open: bool = False
     """Whether the method also accepts parameters that are not listed."""
+    groups: Mapping[str, list[list[str]]] = MappingProxyType({})
+    """For the help: headings, each with the names and descriptions of parameters that apply in that case."""
 
     def parameter(self, name: str) -> Parameter | None:
         """Returns the parameter with this name. A name such as ``net3`` finds ``net[n]``.
@@ -200,6 +202,7 @@ class Table:
             task=raw.get("task", False),
             columns=tuple(raw.get("columns", ())),
             open=raw.get("open", False),
+            groups=raw.get("groups", {}),
         )
 
     def templates(self) -> Iterable[tuple[str, str]]:

@@ -39,6 +39,8 @@ def command_help(entry: Entry) -> str:
             lines += _describe(f"<{parameter.name}>", parameter)
     for parameter in options(entry):
         lines += _describe(f"--{parameter.name}", parameter)
+    for title, group in entry.method.groups.items():
+        lines += [f"{title}:", "", *(f"  --{name:<17} {text}" for name, text in group), ""]
     return "\n".join(lines).rstrip() + "\n"
 
 

@@ -121,6 +121,9 @@ class ErrorCode(Enum):
     STORAGE_DISABLED = "The storage is disabled.", "storage"
     STORAGE_NOT_ON_NODE = "The storage is restricted to other nodes.", "storage", "node"
     STORAGE_UNAVAILABLE = "The storage is not mounted, or does not answer.", "storage"
+    STORAGE_TEST_FAILED = "A new storage failed its test, and was not added.", "storage", "node", "reason"
+    STORAGE_ADDED_UNUSABLE = "A new storage failed its test, but was added.", "storage", "node", "reason"
+    STORAGE_UNTESTED = "A new storage was not tested, because the node does not use it.", "storage", "node"
     CONTENT_NOT_ALLOWED = "The storage does not allow this type of content.", "storage", "content"
     NO_SPACE = ("A storage or a disk of the node is full.",)
     VOLUME_MISSING = "The volume does not exist.", "volume"

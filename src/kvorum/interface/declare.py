@@ -357,6 +357,8 @@ class Method:
     """
     websocket: bool = False
     """Whether the method answers with a websocket. It then returns a ``WebSocketHandler``."""
+    option_groups: Mapping[str, Mapping[str, str]] = field(default_factory=dict, compare=False)
+    """For the help: headings, each with the names and descriptions of parameters that apply in that case."""
 
 
 _METHODS: dict[tuple[str, str], Method] = {}
@@ -375,6 +377,7 @@ def method(
     upload: bool = False,
     works_offline: bool = False,
     websocket: bool = False,
+    option_groups: Mapping[str, Mapping[str, str]] | None = None,
 ) -> Callable[[Callable[[Context, Any], Awaitable[Any]]], Callable[[Context, Any], Awaitable[Any]]]:
     """Returns a decorator that declares a function ``(ctx: Context, p: SomeParameters)`` as an API method.
 
@@ -404,6 +407,7 @@ def method(
             upload=upload,
             works_offline=works_offline,
             websocket=websocket,
+            option_groups=option_groups or {},
         )
         return function
 

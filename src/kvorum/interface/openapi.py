@@ -227,6 +227,11 @@ def _operation(method: Method) -> Schema:
     }
     if method.where is Where.NODE:
         operation["x-carried-out-by"] = "the node that is named in the URL"
+    if method.option_groups:
+        operation["x-parameter-groups"] = [
+            {"title": title, "parameters": [{"name": n, "description": text} for n, text in group.items()]}
+            for title, group in method.option_groups.items()
+        ]
     if method.task:
         operation["x-task"] = True
     if method.verb in ("GET", "DELETE"):

@@ -83,6 +83,9 @@ def _operation(verb: str, path: str, operation: Mapping[str, Any]) -> str:
             rows.append(_row(name, part, False, part.get("description", "")))
     if rows:
         lines += ["| parameter | type | description |", "|---|---|---|", *rows, ""]
+    for group in operation.get("x-parameter-groups", ()):
+        rows = [f"| `{each['name']}` | {each['description']} |" for each in group["parameters"]]
+        lines += [f"**{group['title']}**", "", "| parameter | description |", "|---|---|", *rows, ""]
     return "\n".join(lines)
 
 

@@ -44,13 +44,7 @@ API_TYPES: Mapping[str, object] = {
     **dict.fromkeys(sorted(NUMBERS), int | str),
 }
 """The type with which the API returns each setting."""
-_IGNORED_SETTINGS = {
-    "max-protected-backups": "the number of protected backups is not limited",
-    "maxfiles": "write 'prune-backups keep-last=N' instead",
-    "snapshot-as-volume-chain": "Kvorum makes no chains of images for snapshots",
-    "saferemove-stepsize": "a disk is erased as fast as the storage allows",
-    "saferemove_throughput": "a disk is erased as fast as the storage allows",
-}
+_IGNORED_SETTINGS = {setting.key: setting.ignored for setting in _SETTINGS if setting.ignored}
 """Kvorum ignores these settings from other products. Each has a hint for the administrator."""
 _VALUE_PARSERS: Mapping[str, tuple[Callable[[str], object], str]] = {
     **dict.fromkeys(BOOLEANS, (flag, "1, 0, or only the key, which means 1")),

@@ -10,7 +10,7 @@ from typing import ClassVar
 
 from kvorum.core import property_string
 from kvorum.core.sections import Section
-from kvorum.storage.model import Setting
+from kvorum.storage.model import Secret, Setting
 
 
 class KindDeclaration:
@@ -19,16 +19,21 @@ class KindDeclaration:
     This class itself has the defaults for the types that Kvorum does not support.
     """
 
+    title: ClassVar[str] = ""
+    """The kind's name for people. The default is its name in storage.cfg."""
+    place: ClassVar[str] = ""
+    """How a list shows where the data is: ``{server}:{export}``. The default joins the required settings."""
+    saved_despite_failure: ClassVar[bool] = False
+    """Whether a new storage that fails its test is saved, with a warning.
+
+    Only the kinds of Kvorum 0.2 set this, because scripts add them before their servers or disks are ready.
+    """
     settings: ClassVar[tuple[Setting, ...]] = ()
     """The settings that this kind of storage has in storage.cfg, besides those common to all kinds."""
     default_content: ClassVar[str] = "images,rootdir"
     """The value of the setting ``content`` if storage.cfg has none."""
-    secrets: ClassVar[Mapping[str, tuple[str, ...]]] = {}
-    """The secrets that this kind of storage accepts (see ``passwords.SECRETS``).
-
-    Each secret maps to the settings that must be given with it. For example, ``{"password": ("username",)}``
-    allows a password only together with a user name.
-    """
+    secrets: ClassVar[tuple[Secret, ...]] = ()
+    """The secrets that this kind of storage accepts. Each must be in ``passwords.SECRETS``."""
     encrypted: ClassVar[bool] = False
     """Whether the storage encrypts its backups with its password. If so, a password is required."""
 

@@ -119,6 +119,14 @@ class StorageKind(KindDeclaration, ABC):
         """
         return
 
+    @classmethod
+    def typical_capabilities(cls) -> Capabilities:
+        """Returns the capabilities of a storage that has only the examples of its required settings."""
+        options = {each.key: each.example for each in cls.settings if each.required}
+        unopened = cls.__new__(cls)
+        unopened.entry = StorageEntry(cls.type, "example", options, cls)
+        return unopened.capabilities
+
     def __init__(self, entry: StorageEntry) -> None:
         self.entry = entry
 
@@ -135,11 +143,18 @@ class StorageKind(KindDeclaration, ABC):
     @property
     @abstractmethod
     def capabilities(self) -> Capabilities:
-        """The capabilities of this storage."""
+        """The capabilities of this storage. They may depend only on ``entry``."""
 
     @abstractmethod
     async def activate(self) -> None:
         """Make the storage usable on this node. Raises ``StorageError`` if it is not available."""
+
+    async def prepare_test(self) -> Callable[[], None]:
+        """Returns a blocking function that undoes the coming ``activate``, such as its login to a server.
+
+        It is called if a new storage is not saved after its test. Mounts and ``cache`` need no undoing.
+        """
+        return lambda: None
 
     # Only ``OpenVolumes`` calls the next three methods. A kind that keeps files needs none of them.
 

@@ -165,7 +165,15 @@ class Scan:
     field: str
     """The field of the method's rows that has the value."""
     parameters: tuple[tuple[str, str], ...] = ()
-    """Each parameter of the method, with the setting that gives its value."""
+    """Each parameter of the method, with the setting or secret that gives its value."""
+
+
+@dataclass(frozen=True, slots=True)
+class StartsWith:
+    """The condition that the value of the setting ``key`` has one of some prefixes."""
+
+    key: str
+    prefixes: tuple[str, ...]
 
 
 @dataclass(frozen=True, slots=True)
@@ -178,13 +186,41 @@ class Setting:
     fixed: bool = False
     """Whether the setting can't be changed later, because it identifies the storage's data."""
     description: str = ""
-    """One or two sentences for the API's description, the help and the page's dialog."""
+    """One or two sentences for the API's description, the help and the page's dialog.
+
+    An optional setting without a description is accepted, but is not listed there.
+    """
     required: bool = False
     choices: tuple[str, ...] = ()
-    """The allowed values. Empty means that the kind checks the value itself."""
+    """The values that the help and the dialog offer. ``find_invalid_setting`` checks the value."""
     example: str = ""
     scan: Scan | None = None
     """Where a dialog finds the values to offer."""
+    label: str = ""
+    """The setting's name in a dialog. The default is the key."""
+    advanced: bool = False
+    """Whether few people need the setting, so that a dialog folds it away."""
+    default: str = ""
+    """The value that applies if the setting is missing. This only informs; the kind applies it."""
+    suggested: str = ""
+    """The value with which the dialog for a new storage starts, if that is not the default."""
+    only_if: StartsWith | None = None
+    """When a dialog offers the setting. The default is always."""
+    ignored: str = ""
+    """For a setting of other products that has no effect: a hint for the administrator."""
+
+
+@dataclass(frozen=True, slots=True)
+class Secret:
+    """A setting that is kept in /etc/pve/priv, and never in storage.cfg (see ``passwords``)."""
+
+    key: str
+    description: str = ""
+    label: str = ""
+    needs: tuple[str, ...] = ()
+    """The settings without which the secret is refused, such as a user name."""
+    multiline: bool = False
+    """Whether the secret is the text of a file, and may have several lines."""
 
 
 class InvalidSetting(NamedTuple):

@@ -9,6 +9,7 @@ The methods of ``Mounts`` block and may hang. Call them in a thread, for example
 from __future__ import annotations
 
 import contextlib
+import copy
 import os
 import threading
 import time
@@ -117,6 +118,12 @@ class Mounts:
 
         Each tuple contains the ``Mount``, its device number and the storage's content types.
         """
+
+    def with_password(self, password: str) -> Mounts:
+        """Returns a view of the same mounts for testing a new storage, whose password is not saved yet."""
+        view = copy.copy(self)
+        view._password, view._cached_errors = lambda storage: password, {}
+        return view
 
     def probe(self, mount: Mount) -> MountStatus:
         """Probe a storage's mount, and return its space usage and its device number.

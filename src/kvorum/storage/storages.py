@@ -6,11 +6,12 @@ import asyncio
 import contextlib
 import logging
 from collections.abc import AsyncIterator, Callable, Hashable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 
 from kvorum.core.error_codes import ErrorCode
+from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.core.memo import Memo
 from kvorum.core.paths import Paths
@@ -33,6 +34,8 @@ log = logging.getLogger(__name__)
 
 STATUS_DEADLINE_S = 2.0
 CONTENT_DEADLINE_S = 10.0
+TEST_DEADLINE_S = 40.0
+"""How long the test of a new storage may take. Undoing a failed test may take as long again."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,6 +66,7 @@ class Storages:
         )
         self.volumes = Volumes(self.get, self._is_shared, self._resources.opened, claimants)
         self._release_probe = Probe("the mounts", self._release)
+        self._in_test: list[StorageEntry] = []
 
     @property
     def node_folder(self) -> Path:
@@ -127,6 +131,43 @@ class Storages:
         if secrets and entry.available_on(self._store.node):
             kind = KINDS.get(entry.type, StorageKind)
             await kind.try_secrets(entry, self._resources, secrets, is_new=is_new)
+
+    @contextlib.asynccontextmanager
+    async def testing(self, entry: StorageEntry, secrets: Mapping[str, str]) -> AsyncIterator[str]:
+        """Activate a storage that is not saved yet, and read its status. Yields the error, or "".
+
+        Save the storage inside the ``with`` block. If the block raises, the test's mounts and logins end.
+        """
+        async with contextlib.AsyncExitStack() as undo:
+            undo.push_async_callback(self.release_mounts)
+            self._in_test.append(entry)
+            try:
+                yield await self._test(entry, secrets, undo)
+            finally:
+                self._in_test.remove(entry)
+            undo.pop_all()
+
+    async def _test(
+        self, entry: StorageEntry, secrets: Mapping[str, str], undo: contextlib.AsyncExitStack
+    ) -> str:
+        saved, silent = self._resources, f"it did not answer within {TEST_DEADLINE_S:g} s"
+        resources = replace(
+            saved,
+            password=lambda id, key: secrets.get(key, "") if id == entry.id else saved.password(id, key),
+            mounts=saved.mounts.with_password(secrets.get("password", "")),
+            cache={},
+        )
+        try:
+            async with asyncio.timeout(TEST_DEADLINE_S):
+                kind = KINDS[entry.type].open(entry, resources)
+                silent = kind.timeout_message or silent
+                undo.push_async_callback(_undo_test, entry, await kind.prepare_test())
+                await kind.activate()
+                return (await Probe(entry.id, kind.status_blocking, silent).ask(TEST_DEADLINE_S)).error
+        except TimeoutError:
+            return silent
+        except (KvorumError, OSError) as error:
+            return str(error)
 
     def kinds(self) -> tuple[str, ...]:
         """Returns the supported kinds of storage."""
@@ -227,7 +268,8 @@ class Storages:
         await self._release_probe.ask(STATUS_DEADLINE_S)
 
     def _release(self) -> None:
-        entries = (entry for entry in self.config().entries if entry.available_on(self._store.node))
+        known = (*self._in_test, *self.config().entries)
+        entries = (entry for entry in known if entry.available_on(self._store.node))
         self._resources.mounts.release({(entry.id, entry.path) for entry in entries})
 
     async def change(
@@ -249,6 +291,11 @@ class Storages:
             edit.add(*extra_operations())
 
         await edit_files(self._store, change_file, who=who)
+
+
+async def _undo_test(entry: StorageEntry, undo: Callable[[], None]) -> None:
+    if error := (await Probe("the storage", undo).ask(TEST_DEADLINE_S)).error:
+        log.warning("the test of storage '%s' was not undone: %s", entry.id, error)
 
 
 StorageEntryKey = tuple[str, str, tuple[tuple[str, str], ...]]

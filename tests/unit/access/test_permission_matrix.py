@@ -193,6 +193,7 @@ def test_own_methods_without_a_privilege_check_are_listed() -> None:
         and is_admitted(method, nobody)
     }
     assert open_to_all == {
+        ("GET", "/kvorum/storage-kinds"),
         (
             "GET",
             "/kvorum/cluster/removed",

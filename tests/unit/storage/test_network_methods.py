@@ -13,6 +13,7 @@ from storage_api import World
 from kvorum.core.errors import KvorumError, ParameterError
 
 CIFS = {"type": "cifs", "storage": "win", "server": "192.0.2.11", "share": "Data", "username": "anna"}
+CIFS["disable"] = "1"  # the test of a new storage would create its mount point in /mnt
 
 
 @pytest.fixture

@@ -11,7 +11,7 @@ from kvorum.core.errors import ParameterError
 from kvorum.storage import StorageError
 from kvorum.storage.kinds.directory.storage import DirectoryStorage
 from kvorum.storage.kinds.registry import KINDS, entry_of
-from kvorum.storage.model import Setting
+from kvorum.storage.model import Secret, Setting, StorageStatus
 from kvorum.storage.passwords import SECRETS
 
 CLOUD = {"type": "cloud", "storage": "sky", "bucket": "b1", "account": "anna", "password": "cat"}
@@ -21,7 +21,7 @@ class CloudStorage(DirectoryStorage):
     type = "cloud"
     settings = (Setting("path"), Setting("bucket", fixed=True), Setting("account"))
     default_content = "iso"
-    secrets = {"password": ("account",)}  # noqa: RUF012
+    secrets = (Secret("password", needs=("account",)),)
     encrypted = True
 
     @classmethod
@@ -37,6 +37,12 @@ class CloudStorage(DirectoryStorage):
         storage = cls(entry)
         storage.password = resources.password(entry.id, "password")
         return storage
+
+    async def activate(self):
+        assert self.password == "cat"
+
+    def status_blocking(self):
+        return StorageStatus(total=0, used=0, avail=0)
 
     @classmethod
     async def try_secrets(cls, entry, resources, secrets, *, is_new):
@@ -76,10 +82,10 @@ async def test_the_api_follows_the_rules_of_a_new_kind(world: World, change: dic
 @pytest.mark.parametrize("name", sorted(KINDS))
 def test_a_kind_declares_facts_only_about_its_own_settings(name: str) -> None:
     kind = KINDS[name]
-    required_keys = [key for keys in kind.secrets.values() for key in keys]
+    required_keys = [key for secret in kind.secrets for key in secret.needs]
     keys = [setting.key for setting in kind.settings]
     assert set(required_keys) <= set(keys) and len(keys) == len(set(keys))
-    assert set(kind.secrets) <= set(SECRETS)
+    assert {secret.key for secret in kind.secrets} <= set(SECRETS)
     assert set(kind.default_content.split(",")) <= set(kind.supported_content)
 
 

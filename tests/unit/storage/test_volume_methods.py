@@ -235,6 +235,7 @@ async def test_an_empty_setting_of_a_storage_is_not_set_and_removes_one(world: W
         "storage": "usb",
         "type": "dir",
         "path": "/mnt/usb",
+        "disable": "1",
         "nodes": "",
         "format": "",
         "prune-backups": "",

@@ -1171,6 +1171,44 @@ export interface Answers {
   "GET /kvorum/replication/{}/points": {
     data: Array<{ point: string; time: number; size: number; disks: string }>;
   };
+  "GET /kvorum/storage-kinds": {
+    data: Array<{
+      type: string;
+      title: string;
+      place: string;
+      content: Array<string>;
+      default_content: Array<string>;
+      encrypted: 0 | 1;
+      saved_despite_failure: 0 | 1;
+      capabilities: {
+        shared: 0 | 1;
+        files: 0 | 1;
+        formats: Array<string>;
+        snapshots: Array<string>;
+        clones: Array<string>;
+      };
+      settings: Array<{
+        key: string;
+        type: "string" | "boolean" | "integer" | "secret" | "secret-text";
+        label: string;
+        description: string;
+        required: 0 | 1;
+        fixed: 0 | 1;
+        advanced: 0 | 1;
+        choices: Array<string>;
+        example: string;
+        default: string;
+        suggested: string;
+        needs: Array<string>;
+        only_if?: { key: string; prefixes: Array<string> };
+        scan?: {
+          method: string;
+          field: string;
+          parameters: { [key: string]: string };
+        };
+      }>;
+    }>;
+  };
   "GET /nodes": {
     data: Array<{
       id: string;
@@ -1898,8 +1936,8 @@ export interface Answers {
       "max-protected-backups"?: number | string;
       nocow?: 0 | 1;
       server?: string;
-      share?: string;
       username?: string;
+      share?: string;
       domain?: string;
       smbversion?: string;
       subdir?: string;
@@ -1953,8 +1991,8 @@ export interface Answers {
       "max-protected-backups"?: number | string;
       nocow?: 0 | 1;
       server?: string;
-      share?: string;
       username?: string;
+      share?: string;
       domain?: string;
       smbversion?: string;
       subdir?: string;

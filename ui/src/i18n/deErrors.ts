@@ -108,6 +108,11 @@ export const deErrors: ErrorText = {
       "Storage {storage} ist auf {node} nicht verfügbar. Fügen Sie den Knoten in den Einstellungen des Storage hinzu.",
     "storage-unavailable":
       "Storage {storage} ist nicht verfügbar. Prüfen Sie seinen Server oder seinen Datenträger.",
+    "storage-test-failed":
+      "Der Test auf {node} ist fehlgeschlagen, daher wurde Storage {storage} nicht hinzugefügt: {reason}",
+    "storage-added-unusable":
+      "Storage {storage} wurde hinzugefügt, aber {node} kann ihn noch nicht verwenden: {reason}",
+    "storage-untested": "Storage {storage} wurde ohne Test hinzugefügt, weil {node} ihn nicht verwendet.",
     "content-not-allowed":
       "Storage {storage} erlaubt den Inhalt „{content}“ nicht. Erlauben Sie ihn in den Einstellungen des Storage, oder wählen Sie einen anderen.",
     "no-space":

@@ -91,6 +91,9 @@ export const enErrors = {
     "storage-not-on-node":
       "Storage {storage} is not available on {node}. Add that node in the storage's settings.",
     "storage-unavailable": "Storage {storage} is not available. Check its server or its disk.",
+    "storage-test-failed": "The test on {node} failed, so storage {storage} was not added: {reason}",
+    "storage-added-unusable": "Storage {storage} was added, but {node} can't use it yet: {reason}",
+    "storage-untested": "Storage {storage} was added without a test, because {node} does not use it.",
     "content-not-allowed":
       "Storage {storage} does not allow the content “{content}”. Allow it in the storage's settings, or choose another storage.",
     "no-space": "There is not enough free space. Free some, or choose another storage.",

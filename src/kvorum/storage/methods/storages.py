@@ -10,6 +10,7 @@ import msgspec
 from pydantic import ConfigDict, Field
 
 from kvorum.core import ids
+from kvorum.core.error_codes import CodedWarning, ErrorCode
 from kvorum.core.errors import ParameterError
 from kvorum.core.stored_secrets import require_again
 from kvorum.interface import (
@@ -39,6 +40,7 @@ from kvorum.storage.config import (
     StorageConfig,
     ignored_settings,
 )
+from kvorum.storage.descriptions import option_groups
 from kvorum.storage.entry import StorageEntry, is_on
 from kvorum.storage.errors import StorageError
 from kvorum.storage.kinds.registry import KINDS, entry_of
@@ -144,6 +146,14 @@ class CreateParameters(StorageSettings):
             "s3:HOST/BUCKET. It can't be changed later."
         ),
     )
+    must_work: Boolean | None = Field(
+        None,
+        alias="must-work",
+        description=(
+            "Refuse the storage if its test fails. Without this, these kinds are added with a warning: "
+            f"{', '.join(name for name, kind in sorted(KINDS.items()) if kind.saved_despite_failure)}."
+        ),
+    )
 
 
 class UpdateParameters(StorageSettings):
@@ -227,13 +237,14 @@ async def index(ctx: Context, p: IndexParameters) -> list[Marked[EntryRow]]:
     permission=_ALLOCATE,
     protected=True,
     commands=(Command("pvesm add", "type", "storage"),),
+    option_groups=option_groups(),
 )
 async def create(ctx: Context, p: CreateParameters) -> Stored:
-    """Add a storage to the cluster."""
+    """Add a storage to the cluster. The node that gets the request tests the storage first."""
     storages = ctx.service(Storages)
     if p.type not in storages.kinds():
         raise ParameterError({"type": f"'{p.type}' is not supported; allowed: {', '.join(storages.kinds())}"})
-    options = {key: value for key, value in p.options(frozenset({"type"})).items() if value}
+    options = {key: value for key, value in p.options(frozenset({"type", "must-work"})).items() if value}
     options.setdefault("content", ",".join(entry_of(p.type, p.storage, options).content))
     if path := entry_of(p.type, p.storage, options).path:
         options.setdefault("path", path)
@@ -243,9 +254,24 @@ async def create(ctx: Context, p: CreateParameters) -> Stored:
     if entry.kind.encrypted and not p.password:
         raise _missing_password_error(entry)
     await storages.try_secrets(entry, p.secrets(), is_new=True)
-    await storages.change(
-        lambda config: config.add(entry), who=ctx.identity.name, extra_operations=lambda: secret_operations
-    )
+
+    async def save() -> None:
+        await storages.change(
+            lambda config: config.add(entry),
+            who=ctx.identity.name,
+            extra_operations=lambda: secret_operations,
+        )
+
+    if entry.available_on(node := ctx.store.node):
+        async with storages.testing(entry, p.secrets()) as failure:
+            if failure:
+                ctx.warnings.append(_judge_failure(entry, node, failure, must_work=bool(p.must_work)))
+            await save()
+    else:
+        await save()
+        why = "it is disabled" if entry.disabled else f"node '{node}' is not one of its nodes"
+        cause = ErrorCode.STORAGE_UNTESTED.cause(storage=entry.id, node=node)
+        ctx.warnings.append(CodedWarning(f"storage '{entry.id}' was not tested, because {why}", cause))
     ctx.warnings.extend(ignored_settings(options).values())
     return {"storage": p.storage, "type": p.type}
 
@@ -364,6 +390,19 @@ async def status(ctx: Context, p: NodeStoragePath) -> Row:
     return _state(await storages.state(storages.config().get(p.storage)))
 
 
+def _judge_failure(entry: StorageEntry, node: str, failure: str, *, must_work: bool) -> CodedWarning:
+    """Returns the warning for a new storage that failed its test, or raises the error that refuses it."""
+    reason = re.sub(rf"^(unable to activate )?storage '{re.escape(entry.id)}': ", "", failure)
+    if must_work or not entry.kind.saved_despite_failure:
+        raise StorageError(
+            f"storage '{entry.id}' was not added, because its test on node '{node}' failed: {reason}"
+        ).because(ErrorCode.STORAGE_TEST_FAILED, storage=entry.id, node=node, reason=reason)
+    return CodedWarning(
+        f"storage '{entry.id}' was added, but node '{node}' can't use it yet: {reason}",
+        ErrorCode.STORAGE_ADDED_UNUSABLE.cause(storage=entry.id, node=node, reason=reason),
+    )
+
+
 def _destination(entry: StorageEntry) -> dict[str, object]:
     """Returns the settings that decide which server gets a storage's passwords."""
     mount_options = entry.options.get("options", "").split(",")
@@ -374,12 +413,12 @@ def _destination(entry: StorageEntry) -> dict[str, object]:
 
 def _secret_operations(entry: StorageEntry, secrets: Mapping[str, str]) -> list[Operation]:
     """Returns the store operations that save new secrets. Raises ``ParameterError``."""
-    for name in secrets:
-        required_keys = entry.kind.secrets.get(name)
-        if required_keys is None or not all(entry.options.get(key) for key in required_keys):
+    declared = {secret.key: secret for secret in entry.kind.secrets}
+    for name, text in secrets.items():
+        if name not in declared or not all(entry.options.get(key) for key in declared[name].needs):
             raise _unexpected_secret_error(name)
-    if unprintable := [name for name, text in secrets.items() if not text.isprintable()]:
-        raise ParameterError(dict.fromkeys(unprintable, "it contains a control character"))
+        if not (re.sub(r"[\t\r\n]", "", text) if declared[name].multiline else text).isprintable():
+            raise ParameterError({name: "it contains a control character"})
     return [operation for name, text in secrets.items() for operation in put_password(entry.id, text, name)]
 
 
@@ -389,9 +428,10 @@ def _unexpected_secret_error(name: str) -> ParameterError:
     The message lists the kinds of storage that accept this setting.
     """
     descriptions = [
-        " with ".join((f"a {kind.type} storage", *(f"a '{key}'" for key in kind.secrets[name])))
+        " with ".join((f"a {kind.type} storage", *(f"a '{key}'" for key in secret.needs)))
         for kind in KINDS.values()
-        if name in kind.secrets
+        for secret in kind.secrets
+        if secret.key == name
     ]
     return ParameterError({name: f"only {' and '.join(descriptions)} can have a {name}"})
 

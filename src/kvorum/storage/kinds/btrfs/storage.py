@@ -23,7 +23,7 @@ from kvorum.storage.host import in_use, subvolumes
 from kvorum.storage.images.disk_files import make_folder
 from kvorum.storage.kind import OnReserve, ignore_reservation
 from kvorum.storage.kinds.directory.disk_names import DiskName
-from kvorum.storage.kinds.directory.storage import FOLDER_SETTINGS, DirectoryStorage
+from kvorum.storage.kinds.directory.storage import FOLDER_SETTINGS, PATH, DirectoryStorage
 from kvorum.storage.model import Capabilities, Setting, SnapshotBy, Source, snapshot_name
 
 _DISK_FILE = "disk.raw"
@@ -33,7 +33,15 @@ class BtrfsStorage(DirectoryStorage):
     """A storage that keeps its volumes in a directory on btrfs."""
 
     type = "btrfs"
-    settings = (*FOLDER_SETTINGS, Setting("nocow", bool))
+    title = "btrfs"
+    settings = (
+        PATH,
+        *FOLDER_SETTINGS,
+        Setting(
+            "nocow", bool, label="No copy-on-write", advanced=True,
+            description="Write new raw disks in place. They then have no checksums and no compression.",
+        ),
+    )  # fmt: skip
 
     @property
     def capabilities(self) -> Capabilities:

@@ -17,7 +17,6 @@ import dataclasses
 import re
 from collections.abc import Mapping
 from pathlib import Path
-from typing import ClassVar
 
 from kvorum.core.ids import VolumeId
 from kvorum.storage.entry import StorageEntry
@@ -25,8 +24,8 @@ from kvorum.storage.errors import StorageError
 from kvorum.storage.kind import OnReserve, ignore_reservation
 from kvorum.storage.kinds.directory.storage import DirectoryStorage
 from kvorum.storage.kinds.network.directory import NetworkStorage
-from kvorum.storage.kinds.network.settings import host, options_error, server_error
-from kvorum.storage.model import Capabilities, InvalidSetting, Setting
+from kvorum.storage.kinds.network.settings import MOUNT_SETTINGS, SERVER, host, options_error, server_error
+from kvorum.storage.model import Capabilities, InvalidSetting, Scan, Secret, Setting
 from kvorum.storage.mounts import Mount
 
 VERSIONS = ("default", "2.0", "2.1", "3", "3.0", "3.11")
@@ -36,6 +35,7 @@ DISK_OPTIONS = ("nobrl", "nolease")
 Without ``nobrl``, QEMU's locks reach the server, which then refuses QEMU's own writes to the locked bytes.
 Without ``nolease``, the server lets other nodes wait for a dead node before they may open its disks.
 """
+_LOGIN = ("server", "username", "password", "domain")
 _CREDENTIALS = frozenset((
     "credentials", "cred", "username", "user", "password", "pass", "password2", "domain", "dom", "workgroup",
 ))  # fmt: skip
@@ -45,11 +45,27 @@ class CifsStorage(NetworkStorage):
     """A share of an SMB server."""
 
     type = "cifs"
+    title = "SMB/CIFS"
+    place = "//{server}/{share}"
     settings = (
-        *map(Setting, ("server", "share", "username", "domain", "smbversion", "subdir", "options")),
-        *DirectoryStorage.settings,
-    )
-    secrets: ClassVar[Mapping[str, tuple[str, ...]]] = {"password": ("username",)}
+        SERVER,
+        Setting("username", label="User name", description="Leave it out if the share allows guests."),
+        Setting(
+            "share", required=True, label="Share", description="The name of the share on the server.",
+            example="backup", scan=Scan("cifs", "share", tuple((key, key) for key in _LOGIN)),
+        ),
+        Setting("domain", label="Domain", description="The user's domain or workgroup."),
+        Setting(
+            "smbversion", label="SMB version", advanced=True, choices=VERSIONS,
+            description="The version of the protocol. By default, the server and the node agree on one.",
+        ),
+        Setting(
+            "subdir", label="Subdirectory", advanced=True, example="/kvorum",
+            description="Use only this directory of the share.",
+        ),
+        *MOUNT_SETTINGS,
+    )  # fmt: skip
+    secrets = (Secret("password", "The user's password at the server.", "Password", needs=("username",)),)
 
     @classmethod
     def needed_programs(cls, entry: StorageEntry) -> Mapping[str, str]:

@@ -51,20 +51,50 @@ from kvorum.storage.model import (
     snapshot_name,
 )
 
+PATH = Setting(
+    "path", fixed=True, required=True, label="Directory", description="The absolute path on the node.",
+    example="/mnt/backup",
+)  # fmt: skip
+SHARED = Setting(
+    "shared", bool, label="Shared",
+    description="All nodes see the same files at this path, for example on a mounted network drive.",
+)  # fmt: skip
+PRUNE_BACKUPS = Setting(
+    "prune-backups", label="Retention", advanced=True, example="keep-daily=7,keep-weekly=4",
+    description="Which backups to keep. Without rules, all are kept.",
+)  # fmt: skip
+VOLUME_CHAIN = Setting("snapshot-as-volume-chain", ignored="Kvorum makes no chains of images for snapshots")
 FOLDER_SETTINGS = (
-    Setting("path", fixed=True),
-    Setting("format"),
-    Setting("preallocation"),
-    Setting("mkdir", bool),
-    Setting("create-base-path", bool),
-    Setting("create-subdirs", bool),
-    Setting("is_mountpoint"),
-    Setting("content-dirs"),
-    Setting("prune-backups"),
-    Setting("maxfiles", int),
-    Setting("max-protected-backups", int),
-)
-"""The settings that all directory-based storages have (``dir``, ``btrfs``, ``nfs`` and ``cifs``)."""
+    Setting(
+        "format", label="Default format", advanced=True, choices=("raw", "qcow2"),
+        description="The format that a new disk gets if its request names none.",
+    ),
+    Setting(
+        "preallocation", label="Preallocation", advanced=True, choices=("off", "metadata", "falloc", "full"),
+        description="How to reserve space for new disk files. The default is off.",
+    ),
+    Setting("mkdir", bool),  # the older name of create-base-path
+    Setting(
+        "create-base-path", bool, label="Create the directory", advanced=True, default="1",
+        description="Create the storage's directory if it is missing.",
+    ),
+    Setting(
+        "create-subdirs", bool, label="Create the folders", advanced=True, default="1",
+        description="Create a folder for each type of content.",
+    ),
+    Setting(
+        "is_mountpoint", label="Required mount", advanced=True, example="yes",
+        description="Use the storage only while a file system is mounted: yes, or the mount point's path.",
+    ),
+    Setting(
+        "content-dirs", label="Folders", advanced=True, example="iso=isos,backup=copies",
+        description="Other folders for the types of content.",
+    ),
+    PRUNE_BACKUPS,
+    Setting("maxfiles", int, ignored="write 'prune-backups keep-last=N' instead"),
+    Setting("max-protected-backups", int, ignored="the number of protected backups is not limited"),
+)  # fmt: skip
+"""The settings besides ``path`` that ``dir``, ``btrfs``, ``nfs`` and ``cifs`` have in common."""
 
 _FORMATS = ("raw", "qcow2")
 _VMDK = re.compile(r"\d+/[A-Za-z0-9_.-]+\.vmdk")
@@ -84,11 +114,9 @@ class DirectoryStorage(DiskStorage):
     """A storage that keeps its volumes as files in a directory."""
 
     type = "dir"
-    settings: ClassVar[tuple[Setting, ...]] = (
-        *FOLDER_SETTINGS,
-        Setting("shared", bool),
-        Setting("snapshot-as-volume-chain"),
-    )
+    title = "Directory"
+    saved_despite_failure = True
+    settings: ClassVar[tuple[Setting, ...]] = (PATH, SHARED, *FOLDER_SETTINGS, VOLUME_CHAIN)
     supported_content = ("images", "rootdir", *_FOLDERS)
 
     @classmethod

@@ -8,6 +8,7 @@ import threading
 import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import TypedDict
 
 from kvorum.storage.errors import StorageError
@@ -123,6 +124,26 @@ def connect(portal: str, target: str) -> None:
             raise StorageError(attempts.error or lost(target))
 
 
+def prepare_undo(target: str) -> Callable[[], None]:
+    """Returns a function that undoes a later ``connect``: its login, its records and its udev rules.
+
+    A record keeps the CHAP settings that it was made with, so one that stayed would make the next try fail.
+    """
+    had_session, had_rules, old_records = devices.sessions(target), _rules(target).exists(), _known()
+
+    def undo() -> None:
+        with _attempts.setdefault(target, _Attempts()).lock:  # waits for a login that is still under way
+            if devices.sessions(target):
+                _iscsiadm("node", "--targetname", target, "--logout")
+            for name, portal in sorted(_known() - old_records):
+                if not devices.sessions(name):
+                    _iscsiadm("node", "--targetname", name, "--portal", portal, "--op", "delete")
+            if not had_rules:
+                _rules(target).unlink(missing_ok=True)
+
+    return (lambda: None) if had_session else undo
+
+
 def lost(target: str) -> str:
     """Returns the sentence for a target whose sessions are all down."""
     return f"target '{target}' does not answer; check the iSCSI server and the network to it"
@@ -181,7 +202,7 @@ def _add_portals(target: str) -> None:
 
 def _protect(target: str) -> None:
     """Give udev the rules for a target's LUNs. They run after its probe (60), and before mdadm's (64)."""
-    file, text = devices.ROOT / f"run/udev/rules.d/62-kvorum-{target}.rules", _RULES.format(target=target)
+    file, text = _rules(target), _RULES.format(target=target)
     try:
         if not file.exists() or file.read_text() != text:
             file.parent.mkdir(parents=True, exist_ok=True)
@@ -207,9 +228,18 @@ def _are_joined(target: str) -> bool:
     return all(lun.multipath or len(lun.paths) < 2 for lun in devices.luns(devices.sessions(target)).values())
 
 
+def _rules(target: str) -> Path:
+    return devices.ROOT / f"run/udev/rules.d/62-kvorum-{target}.rules"
+
+
 def _known_portals(target: str) -> set[str]:
+    return {portal for name, portal in _known() if name == target}
+
+
+def _known() -> set[tuple[str, str]]:
+    """Returns the target and the portal of each record in open-iscsi's database."""
     try:
-        return {each["portal"] for each in _records(_iscsiadm("node")) if each["target"] == target}
+        return {(each["target"], each["portal"]) for each in _records(_iscsiadm("node"))}
     except ProgramFailed:  # the database is empty
         return set()
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import re
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 
@@ -35,9 +35,12 @@ class IscsiStorage(StorageKind):
     """An iSCSI target. Its sessions stay up, so a volume needs no deactivation."""
 
     type = "iscsi"
+    title = "iSCSI"
+    place = "{target} ({portal})"
     settings = (
         Setting(
             "portal",
+            label="Portal",
             fixed=True,
             required=True,
             description="The host name or IP address of the iSCSI server, with an optional port.",
@@ -45,6 +48,7 @@ class IscsiStorage(StorageKind):
         ),
         Setting(
             "target",
+            label="Target",
             fixed=True,
             required=True,
             description="The name of the iSCSI target.",
@@ -87,6 +91,9 @@ class IscsiStorage(StorageKind):
 
     async def activate(self) -> None:
         await asyncio.to_thread(self._connect)
+
+    async def prepare_test(self) -> Callable[[], None]:
+        return await asyncio.to_thread(initiator.prepare_undo, self.target)
 
     async def activate_volume(self, volume: VolumeId) -> None:
         await asyncio.to_thread(self._prepare, volume)

@@ -27,7 +27,7 @@ T = TypeVar("T")
 _NAME = re.compile(r"[A-Za-z0-9_+][A-Za-z0-9_.+-]{0,126}")
 VGNAME = Setting(
     "vgname", fixed=True, required=True, description="The LVM volume group.", example="pve",
-    scan=Scan("lvm", "vg"),
+    label="Volume group", scan=Scan("lvm", "vg"),
 )  # fmt: skip
 
 

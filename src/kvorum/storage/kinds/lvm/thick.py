@@ -29,16 +29,26 @@ class LvmStorage(LogicalStorage):
     """A volume group, on a local disk or on a LUN that all nodes see."""
 
     type = "lvm"
+    title = "LVM"
     settings = (
         VGNAME,
-        Setting("base", fixed=True, description="The LUN that holds the group, as STORAGE:VOLUME."),
-        Setting("shared", bool, description="All nodes see the group, as on a LUN of a SAN."),
-        Setting("saferemove", bool, description="Overwrite a disk with zeroes before it is removed."),
-        Setting("tagged_only", bool, description="List only the volumes with the tag pve-vm-VMID."),
-        Setting("saferemove_throughput", description="Has no effect."),
-        Setting("saferemove-stepsize", int, description="Has no effect."),
-        Setting("snapshot-as-volume-chain", bool, description="Has no effect."),
-    )
+        Setting(
+            "base", fixed=True, label="Base LUN",
+            description="For a group on an iSCSI storage: the LUN that holds it, as STORAGE:VOLUME.",
+        ),
+        Setting("shared", bool, label="Shared", description="All nodes see the group, as on a LUN of a SAN."),
+        Setting(
+            "saferemove", bool, label="Erase removed disks", advanced=True,
+            description="Overwrite a disk with zeroes before it is removed.",
+        ),
+        Setting(
+            "tagged_only", bool, label="Only tagged volumes", advanced=True,
+            description="List only the volumes with the tag pve-vm-VMID.",
+        ),
+        Setting("saferemove_throughput", ignored="a disk is erased as fast as the storage allows"),
+        Setting("saferemove-stepsize", int, ignored="a disk is erased as fast as the storage allows"),
+        Setting("snapshot-as-volume-chain", bool, ignored="Kvorum makes no chains of images for snapshots"),
+    )  # fmt: skip
 
     @classmethod
     def find_invalid_setting(cls, entry: StorageEntry) -> InvalidSetting | None:

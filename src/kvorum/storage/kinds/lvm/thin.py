@@ -35,11 +35,12 @@ class LvmThinStorage(LogicalStorage):
     """A thin pool."""
 
     type = "lvmthin"
+    title = "LVM-thin"
     settings = (
         VGNAME,
         Setting(
             "thinpool", fixed=True, required=True, description="The thin pool in the volume group.",
-            example="data", scan=Scan("lvmthin", "lv", (("vg", "vgname"),)),
+            label="Thin pool", example="data", scan=Scan("lvmthin", "lv", (("vg", "vgname"),)),
         ),
     )  # fmt: skip
 

@@ -1,4 +1,4 @@
-"""Checks the settings that NFS and SMB storages have in common."""
+"""Declares and checks the settings that NFS and SMB storages have in common."""
 
 from __future__ import annotations
 
@@ -6,7 +6,25 @@ import re
 from collections.abc import Collection
 
 from kvorum.storage.entry import StorageEntry
-from kvorum.storage.model import InvalidSetting
+from kvorum.storage.kinds.directory.storage import FOLDER_SETTINGS, VOLUME_CHAIN
+from kvorum.storage.model import InvalidSetting, Setting
+
+SERVER = Setting(
+    "server", required=True, label="Server", description="A host name or an IP address.", example="192.0.2.10"
+)
+MOUNT_SETTINGS = (
+    Setting(
+        "options", label="Mount options", advanced=True, example="noatime",
+        description="Further mount options, separated by commas.",
+    ),
+    Setting(
+        "path", fixed=True, label="Mount point", advanced=True,
+        description="Where the nodes mount the storage. The default is /mnt/pve/ID.",
+    ),
+    *FOLDER_SETTINGS,
+    Setting("shared", bool),  # is accepted, but a storage on a server is always shared
+    VOLUME_CHAIN,
+)  # fmt: skip
 
 _SERVER = re.compile(r"[A-Za-z0-9]([A-Za-z0-9._-]*[A-Za-z0-9])?|\[?[0-9A-Fa-f:]*:[0-9A-Fa-f:.]*(%\w+)?\]?")
 

@@ -9,8 +9,8 @@ from pathlib import Path
 from kvorum.storage.entry import StorageEntry
 from kvorum.storage.kinds.directory.storage import DirectoryStorage
 from kvorum.storage.kinds.network.directory import NetworkStorage
-from kvorum.storage.kinds.network.settings import host, options_error, server_error
-from kvorum.storage.model import InvalidSetting, Setting
+from kvorum.storage.kinds.network.settings import MOUNT_SETTINGS, SERVER, host, options_error, server_error
+from kvorum.storage.model import InvalidSetting, Scan, Setting
 from kvorum.storage.mounts import Mount
 
 UNSAFE_OPTIONS = ("local_lock=all", "local_lock=posix", "soft", "softerr")
@@ -25,7 +25,16 @@ class NfsStorage(NetworkStorage):
     """An export of an NFS server."""
 
     type = "nfs"
-    settings = (Setting("server"), Setting("export"), Setting("options"), *DirectoryStorage.settings)
+    title = "NFS"
+    place = "{server}:{export}"
+    settings = (
+        SERVER,
+        Setting(
+            "export", required=True, label="Export", description="The exported directory on the server.",
+            example="/volume1/vms", scan=Scan("nfs", "path", (("server", "server"),)),
+        ),
+        *MOUNT_SETTINGS,
+    )  # fmt: skip
 
     @classmethod
     def needed_programs(cls, entry: StorageEntry) -> Mapping[str, str]:

@@ -5,7 +5,8 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable, Coroutine, Mapping, Sequence
-from typing import Any, ClassVar, Self, TypeVar
+from dataclasses import replace
+from typing import Any, Self, TypeVar
 
 import msgspec
 
@@ -16,6 +17,7 @@ from kvorum.storage.entry import StorageEntry
 from kvorum.storage.errors import StorageError
 from kvorum.storage.host import silence
 from kvorum.storage.kind import NodeResources, StorageKind
+from kvorum.storage.kinds.directory.storage import PRUNE_BACKUPS, SHARED
 from kvorum.storage.kinds.restic.address import address_error
 from kvorum.storage.kinds.restic.catalog import Backup, Catalog, Record
 from kvorum.storage.kinds.restic.reader import CatalogReader
@@ -27,7 +29,16 @@ from kvorum.storage.kinds.restic.repository import (
     RepositoryMissing,
     Snapshot,
 )
-from kvorum.storage.model import Capabilities, InvalidSetting, Setting, StorageStatus, Verification, Volume
+from kvorum.storage.model import (
+    Capabilities,
+    InvalidSetting,
+    Secret,
+    Setting,
+    StartsWith,
+    StorageStatus,
+    Verification,
+    Volume,
+)
 
 T = TypeVar("T")
 FORMAT = "restic"
@@ -50,15 +61,36 @@ class ResticStorage(StorageKind):
     """A storage that keeps backups in a restic repository."""
 
     type = "restic"
+    title = "restic (incremental backups)"
+    saved_despite_failure = True
     settings = (
-        Setting("repository", fixed=True),
-        Setting("username"),
-        Setting("prune-backups"),
-        Setting("shared", bool),
-    )
+        Setting(
+            "repository", fixed=True, required=True, label="Repository", example="/mnt/backup/restic",
+            description="A directory, sftp:USER@HOST:/PATH, rest:https://HOST/NAME or s3:HOST/BUCKET. It is "
+            "created if it does not exist.",
+        ),
+        Setting(
+            "username", label="User name or access key", only_if=StartsWith("repository", ("rest:", "s3:")),
+            description="The user at a REST server, or the access key for S3.",
+        ),
+        replace(SHARED, only_if=StartsWith("repository", ("/",))),
+        PRUNE_BACKUPS,
+    )  # fmt: skip
     supported_content = ("backup",)
     default_content = "backup"
-    secrets: ClassVar[Mapping[str, tuple[str, ...]]] = {"password": (), "server-password": ("username",)}
+    secrets = (
+        Secret(
+            "password",
+            "Keep a copy outside of this cluster. Without the password, nobody can restore the backups.",
+            "Encryption password",
+        ),
+        Secret(
+            "server-password",
+            "The password at a REST server, or the secret key for S3.",
+            "Password or secret key",
+            needs=("username",),
+        ),
+    )
     encrypted = True
 
     @classmethod
@@ -303,7 +335,8 @@ class ResticStorage(StorageKind):
 def _repository(entry: StorageEntry, resources: NodeResources, new_secrets: Mapping[str, str]) -> Repository:
     """Returns a storage's repository. The passwords in ``new_secrets`` override the stored ones."""
     secrets = {
-        name: new_secrets.get(name) or resources.password(entry.id, name) for name in ResticStorage.secrets
+        name: new_secrets.get(name) or resources.password(entry.id, name)
+        for name in (secret.key for secret in ResticStorage.secrets)
     }
     if not secrets["password"]:
         raise StorageError(f"storage '{entry.id}' has no password; run 'pvesm set {entry.id} --password'")

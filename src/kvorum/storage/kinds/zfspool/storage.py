@@ -42,6 +42,7 @@ from kvorum.storage.kinds.zfspool.datasets import (
 from kvorum.storage.model import (
     Capabilities,
     InvalidSetting,
+    Scan,
     Setting,
     SnapshotBy,
     Source,
@@ -73,7 +74,26 @@ class ZfsPoolStorage(DiskStorage):
     """A ZFS pool, or a dataset in one."""
 
     type = "zfspool"
-    settings = (Setting("pool"), Setting("sparse", bool), Setting("blocksize"), Setting("mountpoint"))
+    title = "ZFS"
+    saved_despite_failure = True
+    settings = (
+        Setting(
+            "pool", required=True, label="Pool or dataset", description="The pool or dataset for the disks.",
+            example="rpool/data", scan=Scan("zfs", "pool"),
+        ),
+        Setting(
+            "sparse", bool, label="Thin provisioning", suggested="1",
+            description="A disk takes only the space that its VM has written.",
+        ),
+        Setting(
+            "blocksize", label="Block size", advanced=True, example="16k",
+            description="The block size of new disks: a power of two from 512 to 1M.",
+        ),
+        Setting(
+            "mountpoint", label="Mount point", advanced=True,
+            description="Where the pool is mounted, if not at /POOL. Only zfs-fuse needs this.",
+        ),
+    )  # fmt: skip
     supported_content = ("images", "rootdir")
     command_deadline_s = zfs.DEADLINE_S
 
