@@ -84,7 +84,7 @@ class Server:
             "umount /media/guest; sync"
         )
 
-    def create_guest(self, vmid: int, *settings: str) -> Guest:
+    def create_guest(self, vmid: int, *settings: str, disk: str = "local:0.0157,format=qcow2") -> Guest:
         """Creates the test guest, with a card on vmbr0 and a small disk for its numbers.
 
         QEMU loads the guest's kernel itself, because a boot loader takes minutes under nested KVM.
@@ -94,7 +94,7 @@ class Server:
         boot = f"-kernel {GUEST_FILES}/vmlinuz -initrd {GUEST_FILES}/initrd -append '{append}'"
         self.run(
             *("qm", "create", str(vmid), "--memory", "160", "--vga", "none", "--serial0", "socket"),
-            *("--net0", f"virtio={guest.mac},bridge=vmbr0", "--virtio0", "local:0.0157,format=qcow2"),
+            *("--net0", f"virtio={guest.mac},bridge=vmbr0", "--virtio0", disk),
             *("--args", boot, *settings),
         )
         self.lab.exec("switch", ["ip", "route", "replace", "198.19.0.0/16", "dev", "sw0"], check=True)

@@ -16,6 +16,7 @@ from pathlib import Path
 import three_nodes
 from three_nodes import ThreeNodes, running_cluster, until
 
+from kvorum.guests import GuestManager
 from kvorum.storage import Storages
 from kvorum.storage.kinds.lvm.thin import LvmThinStorage
 
@@ -75,11 +76,16 @@ async def moves(cluster: ThreeNodes):
 
 
 async def failover(cluster: ThreeNodes):
-    await cluster.create(100, scsi0=f"thin:{SIZE}")
+    await cluster.create(100, scsi0=f"thin:{64 * SIZE},discard=on")
     await cluster.replicate(100, "n2")
     await cluster.manage(100)
+    await cluster.run_replication(100)
+    monitor = cluster["n1"].service(GuestManager).require_running(100).monitor
+    await monitor.execute("human-monitor-command", {"command-line": 'qemu-io -d scsi0 "discard 0 64M"'})
     await cluster.write(100, 7)
     await cluster.run_replication(100)
+    used = (await asyncio.to_thread(cluster["n2"].service(Storages).get("thin").status_blocking)).used
+    assert 0 < used < 4 << 20, f"the replica takes {used} bytes"
     await cluster["n1"].kill()
     await until(lambda: cluster.runs_on(100) == "n2")
     assert await read(cluster, 100) == 7

@@ -229,6 +229,15 @@ async def guests_signatures() -> None:
     assert "inner" not in sh("vgs")
 
 
+async def fakes_facts() -> None:
+    import lvm_facts
+
+    lvm_facts.thick(GROUP)
+    sh(f"lvremove -f {GROUP}/a")
+    thin()
+    lvm_facts.thin(GROUP)
+
+
 async def twenty_disks() -> None:
     """Two nodes' daemons create and remove disks in one shared group at the same time."""
     nodes = [storage("lvm", Storages(STORE, Paths.system(), ()), shared="1") for _ in range(2)]

@@ -92,8 +92,15 @@ async def partitions(disk: str) -> None:
     await call(make.init_gpt, disk=disk)
 
 
+async def use_storage(name: str) -> None:
+    kind = services.get(Storages).get(name)
+    assert kind.entry.nodes == {"n1"} and await kind.free(await kind.allocate(100, 1 << 20))
+    await store.write("storage.cfg", "dir: local\n\tpath /tmp/vz\n")
+
+
 async def lvm(disk: str) -> None:
-    await call(make.make_thin_pool, name="thin", device=disk)
+    await call(make.make_thin_pool, name="thin", device=disk, add_storage=True)
+    await use_storage("thin")
     (pool,), (group,) = await call(read.thin_pool_list), (await call(read.group_list))["children"]
     assert group["free"] >= pool["metadata_size"] == 64 << 20
     sh("lvcreate -q -V 8M -n data thin/thin")
@@ -102,6 +109,12 @@ async def lvm(disk: str) -> None:
     sh("lvremove -qy thin/data")
     await call(remove.remove_thin_pool, name="thin", volume_group="thin")
     await call(remove.remove_group, name="thin", cleanup_disks=True)
+
+
+async def thick(disk: str) -> None:
+    await call(make.make_group, name="thick", device=disk, add_storage=True)
+    await use_storage("thick")
+    await call(remove.remove_group, name="thick", cleanup_disks=True)
 
 
 async def zfs(disk: str) -> None:
@@ -119,7 +132,9 @@ async def zfs(disk: str) -> None:
 async def main() -> None:
     for step in sys.argv[1:]:
         disk = (await unused())["NVME1"]["devpath"]
-        await {"directory": directory, "partitions": partitions, "lvm": lvm, "zfs": zfs}[step](disk)
+        await {"directory": directory, "partitions": partitions, "lvm": lvm, "thick": thick, "zfs": zfs}[
+            step
+        ](disk)
         print(step, flush=True)
 
 

@@ -46,6 +46,14 @@ def test_logical_volumes(real_kernel: Vm, check: str) -> None:
 
 
 @_SLOW
+def test_real_lvm_behaves_like_the_fake(real_kernel: Vm) -> None:
+    prepare(real_kernel)
+    copy_test_helpers(real_kernel)
+    command = ("env", "PYTHONPATH=/opt/tests", PYTHON, "-", "fakes_facts")
+    assert "done" in real_kernel.run(*command, input=WALK.read_text(), timeout_s=1500).stdout
+
+
+@_SLOW
 @pytest.mark.parametrize("check", ["operations", "moves", "failover"])
 def test_guests_on_logical_volumes(large_kernel: Vm, check: str) -> None:
     prepare(large_kernel)

@@ -1,4 +1,7 @@
-"""Tests two whole servers and a QDevice: a replicated VM migrates under KVM and survives a power cut."""
+"""Tests two whole servers and a QDevice: a VM migrates under KVM and survives a power cut.
+
+Its disk is either replicated, or in a volume group on an iSCSI LUN.
+"""
 
 from __future__ import annotations
 
@@ -14,6 +17,8 @@ pytestmark = [
     pytest.mark.skipif("KVORUM_SOAK" not in os.environ, reason="runs with KVORUM_SOAK=1"),
     pytest.mark.timeout(10800),
 ]
+
+TARGET = "iqn.2005-10.org.example:vms"
 
 
 def prepare_node(server: Server) -> None:
@@ -76,3 +81,58 @@ def test_a_replicated_guest_migrates_under_kvm_and_survives_its_nodes_power_cut(
     first, second, qdevice = (Server(lab, name) for name in ("s1", "s2", "d1"))
     form_cluster(first, second, qdevice)
     fail_over(first, second)
+
+
+def share_a_volume_group(first: Server, second: Server, san: Server) -> None:
+    """Exports the empty disk of ``san``, and adds it as the storage ``vms``, as the manual says."""
+    install = "apt-get install -qq -y --no-install-recommends {} >/dev/null"
+    packages = {first: "lvm2 open-iscsi", second: "lvm2 open-iscsi", san: "tgt"}
+    with ThreadPoolExecutor() as pool:
+        list(pool.map(lambda server: server.shell(install.format(packages[server])), packages))
+    for step in (
+        f"target --op new --targetname {TARGET}",
+        "logicalunit --op new --lun 1 --backing-store /dev/vdb",
+        "target --op bind --initiator-address ALL",
+    ):
+        san.shell(f"tgtadm --lld iscsi --tid 1 --mode {step}")
+    first.run(
+        "pvesm", "add", "iscsi", "san", "--portal", san.address, "--target", TARGET, "--content", "none"
+    )
+    (lun,) = first.get(f"/nodes/{first.name}/storage/san/content")
+    first.run("pvesm", "add", "lvm", "vms", "--vgname", "vms", "--base", lun["volid"], "--shared", "1")
+    second.until("pvesm status --storage vms | grep -qw active")
+
+
+def fail_over_on_lvm(first: Server, second: Server) -> None:
+    device = "/dev/vms/vm-100-disk-0"
+    guest = first.create_guest(100, disk="vms:0.0157")
+    first.run("qm", "start", "100")
+    booted = guest.report()
+    second.shell(f"test ! -e {device}")
+
+    first.run("qm", "migrate", "100", second.name, "--online", "1")
+    migrated = guest.report(lambda report: report["disks"]["vda"]["flushed"] > booted["count"])
+    assert migrated["boot"] == booted["boot"]
+    first.until(f"test ! -e {device}")
+
+    for node in (first, second):
+        node.run("systemctl", "enable", "-q", "--now", "pve-ha-lrm", "pve-ha-crm")
+    second.run("ha-manager", "add", "100")
+    second.until(f"ha-manager status | grep -q 'vm:100 ({second.name}, started)'")
+    second.until("grep -qx active /sys/class/watchdog/*/state")
+    last = guest.report()
+
+    second.lab.cut(second.name)
+    first.until("qm status 100 | grep -q running", timeout_s=300)
+    restarted = guest.report()
+    assert restarted["boot"] != booted["boot"]
+    assert restarted["disks"]["vda"]["found"] >= last["disks"]["vda"]["flushed"] > 0
+    assert [machine["resets"] for machine in first.lab.status()["machines"]] == [0, 0, 0]
+
+
+def test_a_guest_on_shared_lvm_migrates_and_survives_its_nodes_power_cut(make_lab):
+    lab = make_lab(Plan(0, servers=2, fresh=1))
+    first, second, qdevice = (Server(lab, name) for name in ("s1", "s2", "d1"))
+    form_cluster(first, second, qdevice)
+    share_a_volume_group(first, second, qdevice)
+    fail_over_on_lvm(first, second)

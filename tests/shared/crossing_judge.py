@@ -232,5 +232,5 @@ def renamed_disks(vmid: int, before: Mapping[str, str], after: Mapping[str, str]
     return [
         f"{key} of VM {vmid} was '{volume}', and is now '{after.get(key, '')}'"
         for key, volume in before.items()
-        if volume.rpartition(".")[0] != after.get(key, "").rpartition(".")[0]
+        if volume.rsplit(".", 1)[0] != after.get(key, "").rsplit(".", 1)[0]
     ]

@@ -35,8 +35,9 @@ class Administrator:
         site, image, node = self._site, f"counting-{guest.vmid}.raw", self._site.nodes[guest.node]
         write_image(site.shared / image, len(guest.formats))
         contents = (f"0,import-from={site.shared_on_nodes / image}", f"{DISK_BYTES / (1 << 30)}")
+        storage = site.disk_storages[guest.storage]
         disks = {
-            key: f"{guest.storage}:{content},format={format},cache=writethrough"
+            key: f"{storage}:{content},format={self._format(format)},cache=writethrough"
             for key, content, format in zip(guest.keys, contents, guest.formats, strict=False)
         }
         settings = {"memory": 32, "vga": "none", "scsihw": "virtio-scsi-pci", "startup": "down=20", **disks}
@@ -47,6 +48,9 @@ class Administrator:
             await self._api.run("POST", f"/kvorum/nodes/{node}/replication/{id}/run")
         if guest.managed:
             await self._api.call("POST", "/cluster/ha/resources", {"sid": f"vm:{guest.vmid}"})
+
+    def _format(self, wanted: str) -> str:
+        return wanted if self._site.has_qcow2 else "raw"
 
     def _first_targets(self, guest: Guest) -> dict[str, str]:
         targets = dict.fromkeys(self._site.nodes[index] for index in guest.targets)
@@ -195,8 +199,14 @@ class Administrator:
 
     async def _move_disk(self, guest: Guest, rng: random.Random) -> None:
         vm, key = await self._api.vm(guest.vmid), rng.choice(guest.keys)
-        format = "qcow2" if volume_of(await self._api.get(f"{vm}/config"), key).endswith("raw") else "raw"
-        move = {"disk": key, "storage": guest.storage, "format": format, "delete": True}
+        volume, storage = (
+            volume_of(await self._api.get(f"{vm}/config"), key),
+            self._site.disk_storages[guest.storage],
+        )
+        format = "qcow2" if volume.endswith("raw") else "raw"
+        if not self._site.has_qcow2:  # go to the directory, or back
+            storage, format = (storage if volume.startswith(f"{guest.storage}:") else guest.storage), "raw"
+        move = {"disk": key, "storage": storage, "format": format, "delete": True}
         await self._api.run("POST", f"{vm}/move_disk", move)
 
     async def _extra_disk(self, guest: Guest, rng: random.Random) -> None:
@@ -205,7 +215,8 @@ class Administrator:
         if key in await self._api.get(f"{vm}/config"):
             await self._api.run("PUT", f"{vm}/unlink", {"idlist": key, "force": True})
         else:
-            await self._api.run("POST", f"{vm}/config", {key: f"{guest.storage}:0.001,format=qcow2"})
+            disk = f"{self._site.disk_storages[guest.storage]}:0.001,format={self._format('qcow2')}"
+            await self._api.run("POST", f"{vm}/config", {key: disk})
 
     async def _replicate(self, guest: Guest, rng: random.Random) -> None:
         node, id = await self._api.owner(guest.vmid), rng.choice(list(self._first_targets(guest)))

@@ -22,6 +22,10 @@ class Site(ABC):
     """The faults that this cluster can have (see ``crossing_plan.FAULTS``)."""
     daemons: tuple[str, ...]
     """The daemons that ``kill_daemon`` takes."""
+    disk_storages: Mapping[str, str] = {"local": "local", "shared": "shared"}
+    """The storages that hold the guests' local and shared disks."""
+    has_qcow2 = True
+    """Whether those storages offer qcow2. If not, all disks are raw."""
     quorum_device = ""
     """The QDevice's machine, if there is one."""
     shared: Path

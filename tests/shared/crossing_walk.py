@@ -463,8 +463,9 @@ class Walk:
             await api.run("POST", f"/kvorum/nodes/{node}/leftovers", {"last-state": vmid})
         for vmid in _VMIDS:
             await api.run("DELETE", await api.vm(vmid), {"purge": True})
+        shared = ("shared", self._site.disk_storages["shared"])
         listed = {
-            ("" if row["volume"].startswith("shared:") else node, row["volume"])
+            ("" if row["volume"].partition(":")[0] in shared else node, row["volume"])
             for node, row in leftovers
             if row["kind"] != "last-state"
         }

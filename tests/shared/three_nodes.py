@@ -34,6 +34,7 @@ import msgspec
 import psutil
 import pytest
 from built import daemon_in
+from fake_lvm import FakeLvm
 from guests_world import QEMU, NodeView, qemu_facts
 from stream_server import unix_server
 
@@ -41,6 +42,7 @@ import kvorum
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.errors import DeadlineExceeded, KvorumError, NoQuorum, Unreachable
 from kvorum.core.features import own_advertised, render_version_file, version_file_path
+from kvorum.core.ids import VolumeId
 from kvorum.core.paths import Paths
 from kvorum.corosync import ConfiguredNode, new_cluster
 from kvorum.guests import GuestConfig, GuestManager, config_path, owners
@@ -181,6 +183,8 @@ class Node(Peers):
         for folder in (self.paths.run, self.paths.state):
             folder.mkdir(parents=True, exist_ok=True)
         self.store = _View(self.name, cluster.store, cluster.root)
+        if cluster.lvm is not None:
+            cluster.lvm.switch_on(self.name)
         cluster.set_online(self.name, True)
         if folders := missing_folders(cluster.store, self.name):
             await cluster.store.transact(folders)  # as pve-cluster does
@@ -223,6 +227,8 @@ class Node(Peers):
         self.store.die()
         self._cluster.set_online(self.name, False)
         self._kill_processes()
+        if self._cluster.lvm is not None:
+            self._cluster.lvm.switch_off(self.name)
         # A cancelled task cleans up, which a dead node can't. So put the files back afterwards.
         kept = self.root.with_suffix(".kept")
         shutil.rmtree(kept, ignore_errors=True)
@@ -331,6 +337,9 @@ class ThreeNodes:
         network = "127.{}.{}".format(*random.SystemRandom().sample(range(1, 255), 2))
         members = tuple(Member(name, id, f"{network}.{id}", False) for id, name in enumerate(NAMES, 1))
         self.store = MemoryStore("n1", Membership("test", members, True, 1, config_version=1))
+        self.lvm: FakeLvm | None = None
+        self.patch = pytest.MonkeyPatch()
+        """Its changes last until the daemons have ended."""
         self.nodes = {name: Node(self, name) for name in NAMES}
 
     def __getitem__(self, name: str) -> Node:
@@ -356,6 +365,25 @@ class ThreeNodes:
         for name in NAMES:
             self.set_online(name, True)
         await asyncio.gather(*(node.boot() for node in self.nodes.values()))
+
+    async def add_lvm(self) -> FakeLvm:
+        """Add the storages ``thin``, a thin pool on each node, and ``san``, a shared volume group."""
+        self.lvm = lvm = FakeLvm(self.root / "lvm", self.patch)
+        lvm.give_each_node_its_view()
+        lvm.add_group("san")
+        for name in NAMES:
+            lvm.add_group(f"pve.{name}", pool="data")
+        thin = {"type": "lvmthin", "storage": "thin", "vgname": "pve", "thinpool": "data"}
+        for settings in (thin, {"type": "lvm", "storage": "san", "vgname": "san", "shared": 1}):
+            await self.call("POST", "/storage", settings)
+        return lvm
+
+    def image(self, node: str, volume: VolumeId) -> Path:
+        """Returns the file that holds a volume, without asking Kvorum."""
+        if self.lvm is not None and volume.storage in ("thin", "san"):
+            return self.lvm.files("san" if volume.storage == "san" else f"pve.{node}")[volume.name]
+        local = self[node].paths.state / "vz"
+        return (self.root / "shared" if volume.storage == "shared" else local) / "images" / volume.name
 
     def set_online(self, name: str, online: bool) -> None:
         """Tell the store that a node has come or gone. Two nodes have quorum."""
@@ -443,9 +471,8 @@ class ThreeNodes:
         """Returns the byte that ``write`` has left on a guest's disk."""
         volume = self.config(vmid).disks[key].volume
         assert volume is not None
-        local = self[self.node_of(vmid)].paths.state / "vz"
-        image = (self.root / "shared" if volume.storage == "shared" else local) / "images" / volume.name
-        command = ["qemu-io", "-r", "-U", "-f", image.suffix[1:], "-c", "read -v 64k 1", str(image)]
+        image = self.image(self.node_of(vmid), volume)
+        command = ["qemu-io", "-r", "-U", "-f", image.suffix[1:] or "raw", "-c", "read -v 64k 1", str(image)]
         return int(subprocess.run(command, check=True, capture_output=True, text=True).stdout.split()[1], 16)
 
     async def replicate(self, vmid: int, target: str, number: int = 0) -> None:
@@ -480,7 +507,8 @@ async def running_cluster(root: Path) -> AsyncIterator[ThreeNodes]:
         _facts.append(await qemu_facts())
     cluster = ThreeNodes(root, _facts[0])
     async with contextlib.AsyncExitStack() as stack:
-        patch = stack.enter_context(pytest.MonkeyPatch.context())
+        patch = cluster.patch
+        stack.callback(patch.undo)
         patch.setattr(watchdog_devices, "SYS", root)  # so that the test machine's watchdogs are never used
         patch.setattr(agent, "time", SimpleNamespace(monotonic=cluster.clock, time=time.time))
         await stack.enter_async_context(cancelled_on_exit(asyncio.create_task(cluster.clock.run())))

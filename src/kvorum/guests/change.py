@@ -166,11 +166,12 @@ class Changes:
             config, growth = await self.check_growth(vmid, key, size, digest=digest, skiplock=skiplock)
             volume, new_size = growth.volume, growth.new_bytes
             kind, guest = self._storages.of(volume), self._manager.running(vmid)
-            if new_size > growth.old_bytes and guest is not None:
-                await kind.before_growing(volume, new_size)
-                await self._grow_running(guest, key, config.disks[key], new_size)
-            elif new_size > growth.old_bytes:
-                await kind.grow(volume, new_size)
+            if new_size > growth.old_bytes:
+                await (kind.grow if guest is None else kind.before_growing)(volume, new_size)
+                if not kind.capabilities.files:  # a device grows in whole extents
+                    new_size = max(new_size, await kind.size(volume))
+                if guest is not None:
+                    await self._grow_running(guest, key, config.disks[key], new_size)
             elif guest is not None and names.is_lun(volume):  # the LUN may have grown on its server
                 await self._grow_running(guest, key, config.disks[key], new_size)
             log_line(f"{key}: '{volume}' now has {render_size(new_size)}")

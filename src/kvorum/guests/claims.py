@@ -20,7 +20,7 @@ from kvorum.guests.registry import config_path
 from kvorum.guests.status.statistics import read_records
 from kvorum.storage import Storages
 from kvorum.storage.claims import Claim, Claimant, Strength, names_in
-from kvorum.storage.names import is_lun
+from kvorum.storage.names import is_lun, wwid_of
 from kvorum.store import File, Store
 
 _FOLDERS = ("qemu-server", "lxc")
@@ -122,10 +122,19 @@ async def guests_naming(storages: Storages, *volumes: VolumeId) -> set[int]:
 async def check_luns(storages: Storages, vmid: int, disks: Mapping[str, Disk]) -> None:
     """Raise ``GuestError`` if another VM names a LUN among these drives, unless the drive has ``shared=1``.
 
-    A LUN has no owner in its name, and no lock that another node would see.
+    A LUN has no owner in its name, and no lock that another node would see. No VM may have the LUN that
+    holds a storage.
     """
     for key, disk in disks.items():
-        if disk.volume is None or not is_lun(disk.volume) or disk.flag("shared"):
+        if disk.volume is None or not is_lun(disk.volume):
+            continue
+        for entry in storages.config().entries:
+            if entry.base is not None and wwid_of(entry.base) == wwid_of(disk.volume):
+                raise GuestError(
+                    f"VM {vmid}: {key}: the LUN '{disk.volume}' holds the storage '{entry.id}'; create a "
+                    "disk on that storage instead"
+                )
+        if disk.flag("shared"):
             continue
         if others := await guests_naming(storages, disk.volume) - {vmid}:
             raise GuestError(

@@ -45,11 +45,13 @@ async def copy(
     extents: Mapping[str, Sequence[Extent]],
     limiter: RateLimiter,
     synced: Collection[str] = (),
+    fresh: Collection[str] = (),
 ) -> int:
     """Copy ranges of disks to the NBD server at the socket ``target``. Returns the number of bytes sent.
 
     Each disk is written to the export that is named after the disk's key, such as ``scsi0``, and is then
-    flushed. The disks in ``synced`` are not flushed, because the target node flushes them itself.
+    flushed. The disks in ``synced`` are not flushed, because the target node flushes them itself. The
+    copies of the disks in ``fresh`` are empty, so they get no zeroes, which would fill an LVM thin pool.
     """
     shares = [
         (disk, share) for key, disk in disks.items() for share in split_among_threads(extents[key], THREADS)
@@ -58,7 +60,8 @@ async def copy(
     # all other operations would have to wait.
     threads, loop = ThreadPoolExecutor(MAX_THREADS, "replication"), asyncio.get_running_loop()
     copies = (
-        partial(_copy, disk, target, share, limiter, flush=disk.key not in synced) for disk, share in shares
+        partial(_copy, disk, target, share, limiter, flush=disk.key not in synced, is_fresh=disk.key in fresh)
+        for disk, share in shares
     )
     try:
         return sum(await asyncio.gather(*(loop.run_in_executor(threads, call) for call in copies)))
@@ -81,7 +84,13 @@ def split_among_threads(extents: Sequence[Extent], threads: int) -> list[list[Ex
 
 
 def _copy(
-    disk: PointDisk, target: Path, pieces: Sequence[Extent], limiter: RateLimiter, *, flush: bool
+    disk: PointDisk,
+    target: Path,
+    pieces: Sequence[Extent],
+    limiter: RateLimiter,
+    *,
+    flush: bool,
+    is_fresh: bool,
 ) -> int:
     """Copy pieces of a disk, and return the number of bytes sent.
 
@@ -91,7 +100,8 @@ def _copy(
     with disk.open() as source, NbdClient(target, disk.key, max_writes=WRITES) as destination:
         for offset, data in source.read_ahead(pieces):
             if data == bytes(len(data)):
-                destination.zero_behind(offset, len(data))
+                if not is_fresh:
+                    destination.zero_behind(offset, len(data))
                 continue
             limiter.wait(len(data))
             destination.write_behind(offset, data)

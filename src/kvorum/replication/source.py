@@ -40,6 +40,7 @@ from kvorum.store.node_versions import node_versions
 
 COMPARED_BYTES = 256 << 20
 """The size of the disk range whose block digests are fetched from the target in one request."""
+SAMPLE_EVERY_BYTES = 16 << 20
 CALL_S = 120.0
 STALE_CONNECTION_S = 10.0
 """A reused connection counts as stale if a transfer fails within this many seconds of starting.
@@ -120,9 +121,11 @@ class Sender:
                     incremental = disk.incremental and newest is not None and newest.id == base
                     mode = send_mode(ready.replica, key, fresh=key in ready.fresh, incremental=incremental)
                     extents[key] = await self._extents(job, disk, mode, sizes[key])
+                    if mode is Send.CHANGES and self._zeroes_take_space(disks[key]):
+                        extents[key] = await self._without_known_zeroes(job, disk, extents[key])
                     size = sum(extent.length for extent in extents[key])
                     log.line(f"{key}: sending {size / MIB:.1f} of {sizes[key] / MIB:.1f} MiB ({mode.value})")
-                total = await self._send(job, point, extents)
+                total = await self._send(job, point, extents, ready.fresh)
                 text = point.config.document.render()
                 keep = self._keeping(job, base) if extra else {"beside": keep_point}
                 complete = self.call(
@@ -173,13 +176,29 @@ class Sender:
             return await asyncio.to_thread(_data_extents, disk, recorded=mode is Send.CHANGES)
         return await self.differences(job, disk, size)
 
-    async def differences(self, job: Job, disk: PointDisk, size: int) -> list[Extent]:
-        """Returns the ranges in which a local disk differs from its copy on the target.
+    def _zeroes_take_space(self, disk: GuestDisk) -> bool:
+        return disk.volume is not None and self._storages.of(disk.volume).capabilities.zeroes_take_space
+
+    async def _without_known_zeroes(
+        self, job: Job, disk: PointDisk, changes: Sequence[Extent]
+    ) -> list[Extent]:
+        """Returns the changes, but of a large one that seems to be a trim, only the blocks that differ.
+
+        A guest's trim marks all its free space as changed. Writing these zeroes would fill the replica.
+        """
+        extents: list[Extent] = []
+        for change, is_trim in zip(changes, await asyncio.to_thread(_find_trims, disk, changes), strict=True):
+            end = change.offset + change.length
+            extents += await self.differences(job, disk, end, change.offset) if is_trim else [change]
+        return extents
+
+    async def differences(self, job: Job, disk: PointDisk, size: int, start: int = 0) -> list[Extent]:
+        """Returns the ranges from ``start`` to ``size`` in which a local disk differs from its copy.
 
         Raises ``KvorumError``.
         """
         extents: list[Extent] = []
-        for offset in range(0, size, COMPARED_BYTES):
+        for offset in range(start, size, COMPARED_BYTES):
             length = min(COMPARED_BYTES, size - offset)
             remote, local = await asyncio.gather(
                 self.call(job, "digests", key=disk.key, offset=offset, length=length),
@@ -188,7 +207,9 @@ class Sender:
             extents += differing(local, base64.b64decode(str(remote)), offset, size)
         return extents
 
-    async def _send(self, job: Job, point: PointInTime, extents: Mapping[str, Sequence[Extent]]) -> int:
+    async def _send(
+        self, job: Job, point: PointInTime, extents: Mapping[str, Sequence[Extent]], fresh: Sequence[str]
+    ) -> int:
         """Send the ranges, and have the target write them to disk. Returns the number of bytes sent."""
         if not any(extents.values()):
             return 0
@@ -197,7 +218,7 @@ class Sender:
         async def send() -> int:
             async with self._connections.connect(endpoint, job.id) as path:
                 return await copy(
-                    point.disks, path, extents, RateLimiter(job.rate_bytes_s), synced=endpoint.synced
+                    point.disks, path, extents, RateLimiter(job.rate_bytes_s), endpoint.synced, fresh
                 )
 
         reused, started_at = self._connections.has(endpoint, job.id), time.monotonic()
@@ -273,6 +294,20 @@ def _sizes(disks: Iterable[PointDisk]) -> dict[str, int]:
 def _data_extents(disk: PointDisk, *, recorded: bool) -> list[Extent]:
     with disk.open(recorded=recorded) as source:
         return [extent for extent in source.extents() if extent.data]
+
+
+def _find_trims(disk: PointDisk, changes: Sequence[Extent]) -> list[bool]:
+    """Returns for each change whether one of its samples has only zeroes. Small changes have no samples."""
+    with disk.open() as source:
+        return [
+            any(
+                source.read(offset, BLOCK_BYTES) == bytes(BLOCK_BYTES)
+                for offset in range(
+                    change.offset + MIB, change.offset + change.length - MIB, SAMPLE_EVERY_BYTES
+                )
+            )
+            for change in changes
+        ]
 
 
 def _digests(disk: PointDisk, offset: int, length: int) -> bytes:

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import builtins
+import contextlib
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import ClassVar
 
 from kvorum.core import property_string
+from kvorum.core.ids import VolumeId
 from kvorum.core.sections import Section
 from kvorum.storage.model import Secret, Setting
 
@@ -84,6 +86,13 @@ class StorageEntry:
     def path(self) -> str:
         """The storage's directory or mount point, or "" if it has none."""
         return self.options.get("path", self.kind.default_path(self))
+
+    @property
+    def base(self) -> VolumeId | None:
+        """The volume of another storage that holds this storage, if there is one."""
+        with contextlib.suppress(KeyError, ValueError):
+            return VolumeId.parse(self.options["base"])
+        return None
 
     @property
     def content(self) -> tuple[str, ...]:

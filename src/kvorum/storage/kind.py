@@ -145,6 +145,10 @@ class StorageKind(KindDeclaration, ABC):
     def capabilities(self) -> Capabilities:
         """The capabilities of this storage. They may depend only on ``entry``."""
 
+    async def set_up(self) -> None:
+        """Prepare ``entry.base`` for a storage that is being added. Raises ``StorageError``."""
+        return
+
     @abstractmethod
     async def activate(self) -> None:
         """Make the storage usable on this node. Raises ``StorageError`` if it is not available."""

@@ -50,6 +50,8 @@ class Capabilities:
     """Whether linked clones can be made from snapshots, as well as from templates' disks."""
     thin: bool = False
     """Whether space is allocated when data is written, and not when the volume is created."""
+    zeroes_take_space: bool = False
+    """Whether writing zeroes allocates space, although the storage is ``thin``."""
     files: bool = False
     """Whether each volume is a file in a directory, which needs no activation."""
     owners: bool = True

@@ -102,6 +102,11 @@ def is_base(volume: VolumeId) -> bool:
     return owner(volume) is not None and file_name(volume).startswith("base-")
 
 
+def wwid_of(lun: VolumeId) -> str:
+    """Returns the world-wide id in a LUN's name. Several names may lead to one LUN."""
+    return lun.name.partition(".scsi-")[2]
+
+
 def is_lun(volume: VolumeId) -> bool:
     """Returns whether a volume is an iSCSI LUN, such as ``0.0.1.scsi-36001405…``. No guest owns a LUN."""
     return _LUN.fullmatch(volume.name) is not None

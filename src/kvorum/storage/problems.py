@@ -41,7 +41,7 @@ async def thin_pools(storages: Storages, node: str) -> list[Problem]:
         for entry in storages.config().entries:
             with contextlib.suppress(KvorumError):
                 if isinstance(kind := storages.open(entry), LvmThinStorage):
-                    pool = kind.pool_in(await kind.group.call(kind.report))
+                    pool = kind.pool_in(await kind.read())
                     problems += health.pool_problems(node, kind.id, kind.group.of(kind.pool), pool)
     return problems
 

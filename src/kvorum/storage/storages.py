@@ -123,6 +123,15 @@ class Storages:
         """Let the next operation contact a storage's server, even if that has just failed to answer."""
         self._resources.mounts.forget_error(storage)
 
+    async def set_up(self, entry: StorageEntry) -> None:
+        """Prepare the base of a new storage, if it has one and this node uses it. Raises ``StorageError``."""
+        if (base := entry.base) is None:
+            return
+        if claims := (await self.volumes.claims([base]))[base]:
+            raise StorageError(f"'{base}' can't hold storage '{entry.id}', because {claims[0].reason}")
+        if entry.available_on(self._store.node):
+            await self.open(entry).set_up()
+
     async def try_secrets(self, entry: StorageEntry, secrets: Mapping[str, str], *, is_new: bool) -> None:
         """Check that a storage accepts the new passwords in ``secrets``. Call this before saving them.
 

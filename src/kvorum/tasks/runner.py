@@ -11,6 +11,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 
 from kvorum.core.connection_errors import describe_unexpected
+from kvorum.core.current_task import logging_to
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import Conflict, DeadlineExceeded, Failure, KvorumError
 from kvorum.core.ids import Upid
@@ -237,7 +238,8 @@ class TaskRunner:
         failure, cause = None, None
         with file:
             try:
-                await work.run(file)
+                with logging_to(file):
+                    await work.run(file)
                 status = f"WARNINGS: {file.warnings}" if file.warnings else OK
             except asyncio.CancelledError:
                 # Don't re-raise: the task ends anyway, and the code below must still record its end.

@@ -1,7 +1,7 @@
 """Tests the contract that every kind of storage must fulfil.
 
-Directories stand in for btrfs, ZFS and file servers here. tests/lab/test_storage_kinds.py and
-tests/lab/test_file_servers.py test the real ones.
+Directories stand in for btrfs, ZFS, LVM and file servers here. tests/lab/test_storage_kinds.py,
+tests/lab/test_lvm.py and tests/lab/test_file_servers.py test the real ones.
 """
 
 from __future__ import annotations
@@ -12,14 +12,17 @@ import subprocess
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import fake_subvolumes
 import fake_zfs
 import pytest
+from fake_lvm import FakeLvm
 from file_server import FileServer
 
 from kvorum.core.ids import VolumeId
-from kvorum.storage import StorageConfig, StorageError, StorageKind
+from kvorum.core.paths import Paths
+from kvorum.storage import StorageConfig, StorageError, StorageKind, Storages
 from kvorum.storage.disks import DiskStorage
 from kvorum.storage.images import inspection, operations
 from kvorum.storage.kinds.lvm.base import LogicalStorage
@@ -28,6 +31,7 @@ from kvorum.storage.kinds.nfs.storage import NfsStorage
 from kvorum.storage.kinds.registry import KINDS, entry_of
 from kvorum.storage.kinds.zfspool import storage as zfspool
 from kvorum.storage.mounts import Mounts
+from kvorum.store.memory import MemoryStore
 
 pytestmark = pytest.mark.skipif(not shutil.which("qemu-img"), reason="no qemu-img here")
 
@@ -46,24 +50,20 @@ def mounted_here(folder: Path, monkeypatch: pytest.MonkeyPatch) -> Mounts:
     return Mounts(folder / "notes", lambda storage: "", table=server.table, run=server.run)
 
 
-ON_FILES = sorted(
-    name
-    for name, kind in KINDS.items()
-    if issubclass(kind, DiskStorage) and not issubclass(kind, LogicalStorage)
-)
-"""tests/lab/test_lvm.py tests logical volumes, on a real kernel."""
-
-
-@pytest.fixture(params=ON_FILES)
+@pytest.fixture(params=sorted(name for name, kind in KINDS.items() if issubclass(kind, DiskStorage)))
 def open_kind(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Open:
     """Returns a function that opens a storage of the kind under test.
 
     Every call opens the same storage, and may add settings.
     """
+    is_logical = issubclass(KINDS[request.param], LogicalStorage)
     if request.param == "zfspool":
         fake_zfs.install(tmp_path / "zfs", monkeypatch, "tank")
         monkeypatch.setattr(zfspool, "CONTROL_DEVICE", tmp_path / "none")
         location = {"pool": "tank", "mountpoint": str(tmp_path / "zfs/tank")}
+    elif is_logical:
+        FakeLvm(tmp_path / "lvm", monkeypatch).add_group("pve", pool="data", extent=MIB)
+        location = {"vgname": "pve"} | ({"thinpool": "data"} if request.param == "lvmthin" else {})
     else:
         fake_subvolumes.install(monkeypatch)
         location = {"path": str(tmp_path / "place")}
@@ -75,6 +75,8 @@ def open_kind(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytes
     def opened(**settings: str) -> StorageKind:
         entry = entry_of(request.param, "s1", {**location, "content": "images", **settings})
         StorageConfig(()).add(entry)
+        if is_logical:
+            return Storages(MemoryStore(), Paths.under(tmp_path), ()).open(entry)
         return KINDS[request.param](entry, *mounts)
 
     return opened
@@ -187,6 +189,7 @@ async def test_a_failed_or_stopped_operation_leaves_nothing(
         monkeypatch.setattr(operations, name, fails)
     with pytest.raises(StorageError, match="no room"):
         await kind.import_disk(100, source)
+    monkeypatch.setattr(operations, "make_durable", Mock(side_effect=StorageError("no room")))
     with pytest.raises(StorageError, match="no room"):
         await kind.allocate(100, MIB)
     assert kind.list_blocking() == []

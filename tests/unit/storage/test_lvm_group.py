@@ -7,14 +7,129 @@ import threading
 import time
 from pathlib import Path
 
+import lvm_facts
 import pytest
+from fake_lvm import FakeLvm
 
 from kvorum.core.errors import NoQuorum
-from kvorum.storage import StorageError
-from kvorum.storage.kinds.lvm import group, health, report
+from kvorum.core.paths import Paths
+from kvorum.storage import StorageError, Storages
+from kvorum.storage.kinds.lvm import commands, group, health, report, reporter
 from kvorum.storage.kinds.lvm.group import Group
 from kvorum.storage.kinds.lvm.report import Logical, Report
+from kvorum.storage.kinds.registry import entry_of
 from kvorum.store.memory import MemoryStore
+
+
+@pytest.fixture
+def lvm(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> FakeLvm:
+    fake = FakeLvm(tmp_path / "lvm", monkeypatch)
+    fake.add_group("pve", pool="data")
+    return fake
+
+
+class Held:
+    """Holds back the answers of one of LVM's commands."""
+
+    def __init__(self, name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+        self.reached, self.release = threading.Event(), threading.Event()
+        execute = commands.execute
+
+        def held(arguments: list[str], abort: threading.Event | None) -> tuple[int, str, str]:
+            answer = execute(arguments, abort)
+            if arguments[0] == name:
+                self.reached.set()
+                self.release.wait(60)
+            return answer
+
+        monkeypatch.setattr(commands, "execute", held)
+
+
+def create(name: str) -> tuple[str, ...]:
+    return ("lvcreate", "--name", name, "--size", "1b", "pve")
+
+
+def test_the_fake_behaves_like_lvm(lvm: FakeLvm) -> None:
+    lvm.add_group("empty")
+    lvm_facts.thick("empty")
+    lvm_facts.thin("pve")
+
+
+async def test_readers_share_a_report_that_began_after_they_asked(
+    lvm: FakeLvm, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    pve, held = Group("pve"), Held("vgs", monkeypatch)
+    early = asyncio.create_task(pve.read())
+    await asyncio.to_thread(held.reached.wait, 60)
+    commands.run(create("new"))
+    impatient, *late = (asyncio.create_task(pve.read()) for _ in range(20))
+    await asyncio.sleep(0)
+    impatient.cancel()
+    held.release.set()
+    assert "new" not in (await early).volumes
+    assert all("new" in each.volumes for each in await asyncio.gather(*late))
+    assert lvm.commands == ["vgs", "lvcreate", "vgs"]
+
+
+async def test_the_readers_of_a_group_that_hangs_cost_one_thread(
+    lvm: FakeLvm, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(group, "DEADLINE_S", 0.05)
+    pve, held, before = Group("pve"), Held("vgs", monkeypatch), set(threading.enumerate())
+    for _ in range(5):
+        with pytest.raises(StorageError, match="volume group 'pve' did not answer within"):
+            await pve.read()
+    assert len(set(threading.enumerate()) - before) == 1
+    held.release.set()
+
+
+async def test_a_reader_waits_only_for_a_change_whose_caller_has_left(lvm: FakeLvm) -> None:
+    pve, reached, release = Group("pve"), threading.Event(), threading.Event()
+
+    def slow() -> None:
+        reached.set()
+        release.wait(60)
+        pve.run(*create("new"))
+
+    change = asyncio.create_task(pve.change(slow, None))
+    await asyncio.to_thread(reached.wait, 60)
+    assert "new" not in (await pve.read()).volumes
+    change.cancel()
+    await asyncio.wait([change])
+    reader = asyncio.create_task(pve.read())
+    await asyncio.wrap_future(pve.reporter.ask())
+    release.set()
+    assert "new" in (await reader).volumes
+
+
+async def test_an_activation_does_not_wait_behind_a_change_that_lacks_the_lease() -> None:
+    store, san = MemoryStore(), Group("san")
+    await store.hold("lvm:san", "a dead node", 60)
+    change = asyncio.create_task(san.change(lambda: "changed", store))
+    await asyncio.sleep(0)
+    assert await san.call(lambda: "activated") == "activated" and not change.done()
+    await store.release_lease("lvm:san", "a dead node")
+    assert await change == "changed"
+
+
+async def test_a_long_queue_that_moves_is_no_fault(monkeypatch: pytest.MonkeyPatch) -> None:
+    pve, loop, skipped = Group("pve"), asyncio.get_running_loop(), [0.0]
+    monkeypatch.setattr(loop, "time", lambda: time.monotonic() + sum(skipped))
+    await asyncio.gather(*(pve.change(lambda: skipped.append(group.DEADLINE_S / 2), None) for _ in range(9)))
+    assert len(skipped) == 10
+
+
+async def test_creating_opening_and_listing_disks_takes_few_commands(
+    lvm: FakeLvm, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(reporter, "RECENT_S", 1e6)
+    storages = Storages(MemoryStore(), Paths.under(tmp_path), ())
+    kind = storages.open(entry_of("lvmthin", "s1", {"vgname": "pve", "thinpool": "data"}))
+    disk = await kind.allocate(100, 1)
+    assert lvm.commands == ["vgs", "vgs", "lvcreate"]
+    async with storages.volumes.opened.using(kind, disk, "a test"):
+        assert len(kind.list_blocking()) == 1
+    assert lvm.commands[3:] == ["vgs", "vgs"]
 
 
 async def test_two_nodes_never_change_a_shared_group_at_once() -> None:
@@ -27,7 +142,7 @@ async def test_two_nodes_never_change_a_shared_group_at_once() -> None:
         inside.pop()
 
     nodes = [Group("san"), Group("san")]
-    await asyncio.gather(*(nodes[number % 2].call(change, store) for number in range(20)))
+    await asyncio.gather(*(nodes[number % 2].change(change, store) for number in range(20)))
     assert seen == {1}
 
 
@@ -50,13 +165,13 @@ async def test_a_change_that_hangs_keeps_the_lease_and_costs_one_thread(
     try:
         for node in (here, here, there):
             with pytest.raises(StorageError, match="volume group 'san' did not answer within"):
-                await node.call(hang, store)
+                await node.change(hang, store)
         assert calls == [1]
         assert await there.call(lambda: "read") == "read"
     finally:
         back.set()
     monkeypatch.setattr(group, "DEADLINE_S", 60.0)
-    assert await there.call(lambda: "changed", store) == "changed" and calls == [1]
+    assert await there.change(lambda: "changed", store) == "changed" and calls == [1]
 
 
 async def test_a_node_that_loses_the_lease_kills_its_command(
@@ -77,9 +192,9 @@ async def test_a_node_that_loses_the_lease_kills_its_command(
 
     monkeypatch.setattr(store, "hold", only_once)
     with pytest.raises(StorageError, match="has lost the cluster's lock"):
-        await san.call(lambda: san.run("lvcreate"), store)
+        await san.change(lambda: san.run("lvcreate"), store)
     with pytest.raises(StorageError, match="can't be changed: the other nodes are away"):
-        await san.call(lambda: san.run("lvcreate"), store)
+        await san.change(lambda: san.run("lvcreate"), store)
 
 
 def test_a_snapshot_belongs_to_the_disk_with_the_longest_fitting_name() -> None:

@@ -1,7 +1,8 @@
 """Runs the crossing walk (``tests/shared/crossing_walk.py``) on the cluster in one process.
 
 KVORUM_WALK_SEED names the first seed, KVORUM_WALK_SEEDS the number of seeds, and KVORUM_WALK_ROUNDS the
-length of each walk. A chosen seed gets a longer walk, and KVORUM_SOAK gives twenty such walks.
+length of each walk. A chosen seed gets a longer walk, and KVORUM_SOAK gives twenty such walks. With an odd
+seed, the guests' disks are on LVM.
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ from typing import Any
 import pytest
 from crossing_site import Site, files, volumes_in
 from crossing_walk import Walk
+from fake_lvm import FakeLvm
 from three_nodes import DEADLINE_S, NAMES, TIMING, ThreeNodes
 
 from kvorum.interface import Identity
@@ -79,10 +81,34 @@ class OneProcess(Site):
             await self._cluster[name].boot()
 
 
+class OnLvm(OneProcess):
+    """The local disks are in thin pools, and the shared disks in one volume group."""
+
+    has_qcow2 = False
+
+    def __init__(self, cluster: ThreeNodes, log: pytest.LogCaptureFixture, lvm: FakeLvm) -> None:
+        super().__init__(cluster, log)
+        self._lvm, self.disk_storages = lvm, {"local": "thin", "shared": "san"}
+
+    def volumes(self) -> list[tuple[str, str]]:
+        groups = [("", "san", "san"), *((node, "thin", f"pve.{node}") for node in self.up())]
+        found = {(node, storage, name) for node, storage, group in groups for name in self._lvm.files(group)}
+        # A snapshot is a stray only without its disk.
+        prefixes = [(node, f"snap_{name}_") for node, _, name in found]
+        return super().volumes() + [
+            (node, f"{storage}:{name}")
+            for node, storage, name in found
+            if not any(node == owner and name.startswith(prefix) for owner, prefix in prefixes)
+        ]
+
+
 @pytest.mark.timeout(1200 + 120 * ROUNDS)
 @pytest.mark.parametrize("seed", range(FIRST, FIRST + SEEDS))
 async def test_guests_survive_random_operations_and_faults(
     three_nodes: ThreeNodes, caplog: pytest.LogCaptureFixture, seed: int
 ) -> None:
     caplog.handler.setFormatter(logging.Formatter("%(asctime)s.%(msecs)03d %(message)s", "%T"))
-    await Walk(OneProcess(three_nodes, caplog), seed).run(rounds=ROUNDS)
+    site = OneProcess(three_nodes, caplog)
+    if seed % 2:
+        site = OnLvm(three_nodes, caplog, await three_nodes.add_lvm())
+    await Walk(site, seed).run(rounds=ROUNDS)

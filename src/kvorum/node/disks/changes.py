@@ -6,7 +6,6 @@ The caller checks the disks with ``guard`` first.
 from __future__ import annotations
 
 import asyncio
-import json
 import os
 import uuid
 from collections.abc import AsyncIterator, Sequence
@@ -20,6 +19,8 @@ from kvorum.core.intents import IntentLog
 from kvorum.core.recovery import DaemonLog, Log, Pending
 from kvorum.node.disks import inventory, mount_units, zpool
 from kvorum.node.disks.tools import CHANGE_S, DiskError, Missing, Tools
+from kvorum.storage.kinds.lvm.commands import REPORT
+from kvorum.storage.kinds.lvm.report import rows
 
 MIB = 1 << 20
 _METADATA_MIN, _METADATA_MAX = 64 * MIB, 16192 * MIB
@@ -149,12 +150,11 @@ class Changes:
 
     async def report(self, kind: str, columns: str) -> list[dict[str, str]]:
         """Returns LVM's rows of one kind (``pv``, ``vg`` or ``lv``). A node without LVM has none."""
-        options = ("--reportformat", "json", "--units", "b", "--nosuffix", "--options", columns)
         try:
-            output = await self.tools.run("lvm", f"{kind}s", *options)
+            output = await self.tools.run("lvm", f"{kind}s", *REPORT, "--options", columns)
         except Missing:
             return []
-        return list(json.loads(output)["report"][0][kind])
+        return rows(output, kind)
 
 
 def _stable_name(device: str) -> str:

@@ -253,6 +253,7 @@ async def create(ctx: Context, p: CreateParameters) -> Stored:
     secret_operations = _secret_operations(entry, p.secrets())
     if entry.kind.encrypted and not p.password:
         raise _missing_password_error(entry)
+    await storages.set_up(entry)
     await storages.try_secrets(entry, p.secrets(), is_new=True)
 
     async def save() -> None:

@@ -213,7 +213,7 @@ class IscsiStorage(StorageKind):
     def _wwid(self, volume: VolumeId) -> str:
         if not names.is_lun(volume):
             raise StorageError(f"'{volume}' is not the name of a LUN; 'pvesm list {self.id}' shows the names")
-        return volume.name.partition(".scsi-")[2]
+        return names.wwid_of(volume)
 
     def _missing(self, volume: VolumeId) -> StorageError:
         return NoVolume(f"volume '{volume}' does not exist: target '{self.target}' has no such LUN").because(

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import re
 from abc import abstractmethod
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Self, TypeVar
 
@@ -18,8 +18,9 @@ from kvorum.storage.host import in_use
 from kvorum.storage.kind import NodeResources
 from kvorum.storage.kinds.lvm import group
 from kvorum.storage.kinds.lvm.commands import LvmError
-from kvorum.storage.kinds.lvm.group import Group, NoGroup
+from kvorum.storage.kinds.lvm.group import Group
 from kvorum.storage.kinds.lvm.report import DISK, GROWTH, ROLLBACK, Logical, Report, snapshot_volume
+from kvorum.storage.kinds.lvm.reporter import NoGroup
 from kvorum.storage.model import InvalidSetting, Scan, Setting, Source, Volume
 
 T = TypeVar("T")
@@ -82,13 +83,22 @@ class LogicalStorage(DiskStorage):
         return "raw"
 
     async def activate(self) -> None:
-        await self._read(self.status_blocking)
+        # Every operation reads the group itself, and says what is missing.
+        if (recent := self.group.reporter.recent()) is None or not self._is_ready(recent):
+            await self._make_ready()
+
+    def _is_ready(self, report: Report) -> bool:
+        """Returns whether ``_make_ready`` has nothing to do."""
+        return True
+
+    async def _make_ready(self) -> None:
+        await self.read()
 
     async def exists(self, volume: VolumeId) -> bool:
-        return self._find(await self._read(self.report), self._name(volume)) is not None
+        return self._find(await self.read(), self._name(volume)) is not None
 
     async def size(self, volume: VolumeId) -> int:
-        return self._require(await self._read(self.report), volume).size
+        return self._require(await self.read(), volume).size
 
     def list_blocking(self, vmid: int | None = None, content: Sequence[str] = ()) -> list[Volume]:
         if "images" not in self.entry.content or (content and "images" not in content):
@@ -99,24 +109,30 @@ class LogicalStorage(DiskStorage):
                 used=int(disk.size * (disk.data_percent or 0) / 100) if disk.is_thin else disk.size,
                 ctime=disk.created,
             )
-            for name, disk in self.report().disks().items()
-            if self._is_own(disk) and vmid in (None, owner := int(name.split("-")[1]))
+            for name, disk in self.read_blocking().disks().items()
+            if self._is_listed(name, disk) and vmid in (None, owner := int(name.split("-")[1]))
         ]  # fmt: skip
+
+    def _is_listed(self, name: str, disk: Logical) -> bool:
+        return self._is_own(disk)
+
+    def _check_removable(self, volume: VolumeId, disk: Logical) -> None:
+        in_use.check_not_in_use(str(volume), self.path(volume))
 
     async def free(self, volume: VolumeId) -> bool:
         name = self._name(volume)
 
         def remove() -> bool:
             report = self.report()
-            if self._find(report, name) is None:
+            if (disk := self._find(report, name)) is None:
                 return False
-            in_use.check_not_in_use(str(volume), self.path(volume))
+            self._check_removable(volume, disk)
             snapshots = [each.name for each in report.snapshots(name).values()]
             doomed = (*snapshots, GROWTH + name, ROLLBACK + name)
-            # The disk goes first only from the kernel, so that a disk in use keeps its snapshots.
-            if name in report.volumes and report.volumes[name].is_active:
-                self.group.run("lvchange", "--activate", "n", self.group.of(name))
             if others := [each for each in doomed if each in report.volumes]:
+                # The disk goes first only from the kernel, so that a disk in use keeps its snapshots.
+                if name in report.volumes and report.volumes[name].is_active:
+                    self.group.run("lvchange", "--activate", "n", self.group.of(name))
                 self._remove(*others)
             if name in report.volumes:
                 self._remove(name)
@@ -142,10 +158,25 @@ class LogicalStorage(DiskStorage):
         await self.size(volume)
         yield Source(self.path(volume), "raw")
 
+    # The group's current state. These methods raise ``StorageError``.
+
+    async def read(self) -> Report:
+        with self._explained():
+            return await self.group.read()
+
+    def read_blocking(self) -> Report:
+        with self._explained():
+            return self.group.reporter.ask().result()
+
     def report(self) -> Report:
-        """Returns the group's current state. This call blocks. Raises ``StorageError``."""
-        try:
+        """Like ``read_blocking``, for a function that has the group's turn."""
+        with self._explained():
             return self.group.report()
+
+    @contextlib.contextmanager
+    def _explained(self) -> Iterator[None]:
+        try:
+            yield
         except (NoGroup, LvmError) as error:
             raise self._unavailable(str(error)) from error
 
@@ -154,12 +185,8 @@ class LogicalStorage(DiskStorage):
             ErrorCode.STORAGE_UNAVAILABLE, storage=self.id
         )
 
-    async def _read(self, function: Callable[[], T]) -> T:
-        """Run a function that does not change the group's metadata."""
-        return await self.group.call(function)
-
     async def _change(self, function: Callable[[], T]) -> T:
-        return await self.group.call(function, self._resources.leases if self.entry.shared else None)
+        return await self.group.change(function, self._resources.leases if self.entry.shared else None)
 
     # Creating disks
 

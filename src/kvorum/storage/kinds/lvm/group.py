@@ -1,9 +1,10 @@
 """Lets the operations on one volume group take turns: on this node, and for a shared group in the cluster.
 
-    await group.call(lambda: group.run("lvremove", ...), cluster=leases)
+    await group.change(lambda: group.run("lvremove", ...), cluster=leases)
 
 LVM's own locks end at the node. So a node changes a shared group only while it holds the group's lease.
 Activating a volume only reads the group, so a failover never waits for a dead node's lease.
+A plain look at the group (``read``) needs no turn either.
 """
 
 from __future__ import annotations
@@ -21,20 +22,20 @@ from typing import TypeVar
 from kvorum.core.errors import Conflict, KvorumError
 from kvorum.storage.errors import StorageError
 from kvorum.storage.kind import Leases
-from kvorum.storage.kinds.lvm import commands, report
+from kvorum.storage.kinds.lvm import commands
 from kvorum.storage.kinds.lvm.report import Report
+from kvorum.storage.kinds.lvm.reporter import Reporter
 
 T = TypeVar("T")
 
 DEVICES = Path("/dev")
 DEADLINE_S = 90.0
-"""How long a caller waits. After the whole cluster has started, the store grants no lease for a minute."""
+"""How long a caller waits while no change of the group ends.
+
+After the whole cluster has started, the store grants no lease for a minute.
+"""
 LEASE_S = 20.0
 _RETRY_S = 0.1
-
-
-class NoGroup(StorageError):
-    """This node does not see the volume group."""
 
 
 class Group:
@@ -44,8 +45,14 @@ class Group:
         self.name = name
         self.readers = Counter[str]()
         """The number of readers of each snapshot's volume."""
+        self.reporter = Reporter(name)
         self._turn = asyncio.Lock()
+        self._changing = asyncio.Lock()
+        """Changes queue here, so that an activation waits neither for all of them nor for the lease."""
+        self._deadlines: set[asyncio.Timeout] = set()
         self._running: asyncio.Task[object] | None = None
+        self._abandoned: asyncio.Task[object] | None = None
+        self._known: Report | None = None
         self._abort: threading.Event | None = None
 
     def device(self, volume: str) -> Path:
@@ -56,48 +63,84 @@ class Group:
         """Returns a logical volume's name for commands."""
         return f"{self.name}/{volume}"
 
-    def report(self) -> Report:
-        """Returns the group with all its volumes. This call blocks, and needs no turn.
-
-        It runs one command. An empty group needs a second, because LVM prints one row for each volume.
-        """
-        command = ("vgs", *commands.REPORT, self.name, "--options", report.GROUP_FIELDS)
+    async def read(self) -> Report:
+        """Returns a report that began after this call. Raises ``StorageError``."""
         try:
-            output = commands.run([*command, "--options", f"+{report.FIELDS}"])
-            return report.parse(output if report.rows(output, "vg") else commands.run(command))
-        except commands.LvmError as error:
-            if "not found" not in str(error):
-                raise
-            raise NoGroup(
-                f"there is no volume group '{self.name}' on this node; check its disks, or create it"
-            ) from None
+            async with asyncio.timeout(DEADLINE_S):
+                if self._abandoned is not None and not self._abandoned.done():
+                    await asyncio.wait([self._abandoned])  # its caller may be asking what it has to undo
+                return await asyncio.wrap_future(self.reporter.ask())
+        except TimeoutError:
+            raise self._silent() from None
+
+    def report(self) -> Report:
+        """Returns the group with all its volumes. Use this inside ``call``, where it holds until ``run``."""
+        if self._known is None:
+            self._known = self.reporter.fetch()
+        return self._known
 
     def run(self, *arguments: str) -> str:
         """Run one of LVM's commands. Use this inside ``call``."""
+        self._known = None
         return commands.run(arguments, self._abort)
 
-    async def call(self, function: Callable[[], T], cluster: Leases | None = None) -> T:
-        """Run a blocking function in a thread when it is its turn. With ``cluster``, hold the group's lease.
+    async def call(self, function: Callable[[], T]) -> T:
+        """Run a blocking function in a thread when it is its turn. It must not change the group's metadata.
 
         A function that has begun always runs to its end, and keeps its turn, even if the caller has stopped
-        waiting. So a group that hangs costs one thread. Raises ``StorageError``.
+        waiting. So the calls to a group that hangs cost one thread. Raises ``StorageError``.
         """
+        async with self._waiting(), contextlib.AsyncExitStack() as held:
+            return await self._in_turn(function, held, None)
+
+    async def change(self, function: Callable[[], T], cluster: Leases | None) -> T:
+        """Like ``call``, for a function that changes the group. With ``cluster``, hold the group's lease."""
+        async with self._waiting(), contextlib.AsyncExitStack() as held:
+            await held.enter_async_context(self._changing)
+            abort = await held.enter_async_context(self._lease(cluster)) if cluster is not None else None
+            held.callback(self._postpone_deadlines)
+            return await self._in_turn(function, held, abort)
+
+    async def _in_turn(
+        self, function: Callable[[], T], held: contextlib.AsyncExitStack, abort: threading.Event | None
+    ) -> T:
+        await held.enter_async_context(self._turn)
+        self._known, self._abort = None, abort
+        self._running = task = asyncio.create_task(_finish(function, held.pop_all()))
+        task.add_done_callback(lambda done: done.cancelled() or done.exception())
         try:
-            async with asyncio.timeout(DEADLINE_S), contextlib.AsyncExitStack() as held:
-                await held.enter_async_context(self._turn)
-                if cluster is not None:
-                    await held.enter_async_context(self._lease(cluster))
-                self._running = task = asyncio.create_task(_finish(function, held.pop_all()))
-                task.add_done_callback(lambda done: done.cancelled() or done.exception())
-                return await asyncio.shield(task)
-        except TimeoutError:
-            raise StorageError(
-                f"volume group '{self.name}' did not answer within {DEADLINE_S:g} s; check its disks, and "
-                "whether another node is changing it"
-            ) from None
+            return await asyncio.shield(task)
+        except asyncio.CancelledError:
+            if not task.done():
+                self._abandoned = task
+            raise
 
     @contextlib.asynccontextmanager
-    async def _lease(self, cluster: Leases) -> AsyncIterator[None]:
+    async def _waiting(self) -> AsyncIterator[None]:
+        try:
+            async with asyncio.timeout(DEADLINE_S) as deadline:
+                self._deadlines.add(deadline)
+                try:
+                    yield
+                finally:
+                    self._deadlines.discard(deadline)
+        except TimeoutError:
+            raise self._silent() from None
+
+    def _postpone_deadlines(self) -> None:
+        """A long queue that moves is no fault."""
+        for deadline in self._deadlines:
+            if not deadline.expired():
+                deadline.reschedule(asyncio.get_running_loop().time() + DEADLINE_S)
+
+    def _silent(self) -> StorageError:
+        return StorageError(
+            f"volume group '{self.name}' did not answer within {DEADLINE_S:g} s; check its disks, and "
+            "whether another node is changing it"
+        )
+
+    @contextlib.asynccontextmanager
+    async def _lease(self, cluster: Leases) -> AsyncIterator[threading.Event]:
         name, owner = f"lvm:{self.name}", f"{cluster.node}:{secrets.token_hex(4)}"
         while True:
             try:
@@ -109,7 +152,7 @@ class Group:
                 raise StorageError(
                     f"the shared volume group '{self.name}' can't be changed: {error}"
                 ) from error
-        self._abort = abort = threading.Event()
+        abort = threading.Event()
 
         async def renew(until: float) -> None:
             pause_s = LEASE_S / 4
@@ -122,10 +165,9 @@ class Group:
 
         renewal = asyncio.create_task(renew(until))
         try:
-            yield
+            yield abort
         finally:
             renewal.cancel()
-            self._abort = None
             with contextlib.suppress(KvorumError):  # it expires
                 await cluster.release_lease(name, owner)
 

@@ -9,17 +9,20 @@ In a shared group, a disk is active only on the nodes that use it.
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Sequence
 
 from kvorum.core.ids import VolumeId
+from kvorum.storage import names
+from kvorum.storage.disks import DiskStorage
 from kvorum.storage.entry import StorageEntry, is_on
 from kvorum.storage.errors import StorageError
-from kvorum.storage.host import in_use, programs
+from kvorum.storage.host import programs
+from kvorum.storage.kind import StorageKind
 from kvorum.storage.kinds.lvm import commands, erasing
 from kvorum.storage.kinds.lvm.base import VGNAME, LogicalStorage, name_error, owner_tag
 from kvorum.storage.kinds.lvm.group import DEADLINE_S
 from kvorum.storage.kinds.lvm.report import GROWTH, Logical, Report, rows
-from kvorum.storage.model import Capabilities, InvalidSetting, Setting, StorageStatus, Volume
+from kvorum.storage.kinds.lvm.reporter import NoGroup
+from kvorum.storage.model import Capabilities, InvalidSetting, Setting, StorageStatus
 
 UNERASED = "kvorum-unerased:"
 """The prefix of a new disk's tag. It is followed by the node that is erasing the disk."""
@@ -63,69 +66,89 @@ class LvmStorage(LogicalStorage):
     def capabilities(self) -> Capabilities:
         return Capabilities(self.entry.shared, ("raw",))
 
-    async def activate(self) -> None:
-        if "base" in self.entry.options:
-            lun = VolumeId.parse(self.entry.options["base"])
-            if isinstance(kind := self._resources.storage(lun.storage), LogicalStorage):
-                raise self._unavailable(f"its base '{lun}' is not a LUN")
-            await kind.activate()
-            await kind.activate_volume(lun)
-        await super().activate()
+    async def set_up(self) -> None:
+        """Create the group on its base, unless it exists."""
+        if (lun := self.entry.base) is None:
+            return
+        kind = await self._connect(lun)
+        await kind.size(lun)  # names a missing LUN
+
+        def create() -> None:
+            with contextlib.suppress(NoGroup):
+                self.group.report()
+                return
+            if not erasing.is_blank(device := kind.path(lun)):
+                raise StorageError(
+                    f"LUN '{lun}' holds data, but no volume group '{self.group.name}'; check the name with "
+                    f"'pvesm scan lvm', or create the group yourself: vgcreate {self.group.name} {device}"
+                )
+            self.group.run("vgcreate", self.group.name, str(device))
+
+        await self._change(create)
+
+    async def _make_ready(self) -> None:
+        if (lun := self.entry.base) is not None:
+            await self._connect(lun)
+        await self.read()
+
+    async def _connect(self, lun: VolumeId) -> StorageKind:
+        if not names.is_lun(lun) or isinstance(kind := self._resources.storage(lun.storage), DiskStorage):
+            raise self._unavailable(f"its base '{lun}' is not a LUN")
+        await kind.activate()
+        await kind.activate_volume(lun)
+        return kind
 
     def status_blocking(self) -> StorageStatus:
-        report = self.report()
+        report = self.read_blocking()
         return StorageStatus(total=report.size, used=report.size - report.free, avail=report.free)
 
-    def list_blocking(self, vmid: int | None = None, content: Sequence[str] = ()) -> list[Volume]:
-        volumes = super().list_blocking(vmid, content)
-        if not is_on(self.entry.options.get("tagged_only")):
-            return volumes
-        tagged = {name for name, disk in self.report().disks().items() if owner_tag(name) in disk.tags}
-        return [volume for volume in volumes if volume.volid.partition(":")[2] in tagged]
+    def _is_listed(self, name: str, disk: Logical) -> bool:
+        needs_tag = is_on(self.entry.options.get("tagged_only"))
+        return self._is_own(disk) and (owner_tag(name) in disk.tags or not needs_tag)
+
+    # ``OpenVolumes`` lets only one of the next two methods work on a volume at a time.
 
     async def activate_volume(self, volume: VolumeId) -> None:
-        def activate() -> None:
-            if (disk := self._find(self.report(), self._name(volume))) is None:
-                self._drop_stale_device(volume.name)
-            elif node := _erasing_node(disk):
-                raise StorageError(
-                    f"'{volume}' may hold old data, because node {node} has not finished erasing it; if that "
-                    f"was interrupted, run there: pvesm free {volume}"
-                )
-            else:
-                self._activate(disk)
-
-        await self._read(activate)
+        if (disk := self._find(await self.read(), self._name(volume))) is None:
+            await self.group.call(lambda: self._drop_stale_device(volume.name))
+        elif node := _erasing_node(disk):
+            raise StorageError(
+                f"'{volume}' may hold old data, because node {node} has not finished erasing it; if that "
+                f"was interrupted, run there: pvesm free {volume}"
+            )
+        elif not disk.is_active or (self.entry.shared and not disk.is_open):
+            await self.group.call(lambda: self._activate(disk))
 
     async def deactivate_volume(self, volume: VolumeId) -> None:
-        def deactivate() -> None:
-            disk = self._find(self.report(), self._name(volume))
-            if disk is not None and disk.is_active and not _erasing_node(disk):
-                self.group.run("lvchange", "--activate", "n", self.group.of(disk.name))
-
-        if self.entry.shared:
-            await self._read(deactivate)
+        disk = self._find(await self.read(), self._name(volume)) if self.entry.shared else None
+        if disk is not None and disk.is_active and not _erasing_node(disk):
+            await self.group.call(
+                lambda: self.group.run("lvchange", "--activate", "n", self.group.of(disk.name))
+            )
 
     async def active_volumes(self) -> tuple[VolumeId, ...]:
-        disks = (await self._read(self.report)).disks() if self.entry.shared else {}
+        disks = (await self.read()).disks() if self.entry.shared else {}
         idle = (name for name, disk in disks.items() if disk.is_active and not disk.is_open)
         return tuple(VolumeId(self.id, name) for name in idle)
 
-    async def free(self, volume: VolumeId) -> bool:
-        if (disk := self._find(await self._read(self.report), self._name(volume))) is None:
-            return False
+    def _check_removable(self, volume: VolumeId, disk: Logical) -> None:
         if (node := _erasing_node(disk)) not in ("", self._node) and self.entry.shared:
             raise StorageError(
                 f"'{volume}' can't be removed while node {node} may be erasing it; remove it on that node"
             )
-        if is_on(self.entry.options.get("saferemove")) and not node:
+        super()._check_removable(volume, disk)
 
-            def prepare() -> None:
-                in_use.check_not_in_use(str(volume), self.path(volume))
-                self._activate(disk)
+    async def free(self, volume: VolumeId) -> bool:
+        def prepare() -> int:
+            disk = self._find(self.report(), self._name(volume))
+            if disk is None or _erasing_node(disk):
+                return 0
+            self._check_removable(volume, disk)
+            self._activate(disk)
+            return disk.size
 
-            await self._read(prepare)
-            await erasing.erase(self.path(volume), disk.size)
+        if is_on(self.entry.options.get("saferemove")):
+            await erasing.erase(self.path(volume), await self.group.call(prepare))
         return await super().free(volume)
 
     async def grow(self, volume: VolumeId, size_bytes: int) -> None:

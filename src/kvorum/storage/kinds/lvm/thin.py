@@ -13,8 +13,8 @@ from kvorum.storage.disks import not_a_base_error
 from kvorum.storage.entry import StorageEntry
 from kvorum.storage.errors import NoSpace, StorageError
 from kvorum.storage.kind import OnReserve, ignore_reservation
+from kvorum.storage.kinds.lvm import commands
 from kvorum.storage.kinds.lvm.base import VGNAME, LogicalStorage, name_error, owner_tag
-from kvorum.storage.kinds.lvm.commands import LvmError
 from kvorum.storage.kinds.lvm.report import ROLLBACK, Logical, Report, snapshot_volume
 from kvorum.storage.model import (
     Capabilities,
@@ -61,17 +61,27 @@ class LvmThinStorage(LogicalStorage):
     def capabilities(self) -> Capabilities:
         raw = frozenset({"raw"})
         return Capabilities(
-            False, ("raw",), raw, SnapshotBy.STORAGE, clones=raw, snapshot_clones=True, thin=True
-        )
+            False, ("raw",), raw, SnapshotBy.STORAGE, clones=raw, snapshot_clones=True, thin=True,
+            zeroes_take_space=True,
+        )  # fmt: skip
+
+    def _is_ready(self, report: Report) -> bool:
+        pool = report.volumes.get(self.pool)
+        return pool is not None and pool.is_pool and pool.data_percent is not None
+
+    async def _make_ready(self) -> None:
+        if self.pool_in(await self.read()).data_percent is None:
+            await self.group.call(self._activate_pool)
+
+    def _activate_pool(self) -> None:
+        with self._explained():
+            commands.run(("lvchange", "--activate", "y", self.group.of(self.pool)))
 
     def status_blocking(self) -> StorageStatus:
-        pool = self.pool_in(self.report())
+        pool = self.pool_in(self.read_blocking())
         if pool.data_percent is None:
-            try:
-                self.group.run("lvchange", "--activate", "y", self.group.of(self.pool))
-            except LvmError as error:
-                raise self._unavailable(str(error)) from error
-            pool = self.pool_in(self.report())
+            self._activate_pool()
+            pool = self.pool_in(self.read_blocking())
         used = int(pool.size * (pool.data_percent or 0) / 100)
         return StorageStatus(total=pool.size, used=used, avail=pool.size - used)
 
@@ -86,7 +96,10 @@ class LvmThinStorage(LogicalStorage):
         return pool
 
     async def activate_volume(self, volume: VolumeId) -> None:
-        await self._read(lambda: self._activate(self._name(volume)))
+        name, report = self._name(volume), await self.read()
+        disk = self._find(report, name)
+        if ROLLBACK + name in report.volumes or (disk is not None and not disk.is_active):
+            await self.group.call(lambda: self._activate(name))
 
     async def grow(self, volume: VolumeId, size_bytes: int) -> None:
         def extend() -> None:
@@ -104,7 +117,7 @@ class LvmThinStorage(LogicalStorage):
     # Snapshots
 
     async def snapshots(self, volume: VolumeId) -> frozenset[str]:
-        report = await self._read(self.report)
+        report = await self.read()
         self._require(report, volume)
         return frozenset(report.snapshots(volume.name))
 
@@ -166,12 +179,12 @@ class LvmThinStorage(LogicalStorage):
 
         readers[name] += 1
         try:
-            await self._read(activate)
+            await self.group.call(activate)
             yield Source(self.group.device(name), "raw")
         finally:
             readers[name] -= 1
             with contextlib.suppress(StorageError):  # an active snapshot does no harm
-                await self._read(deactivate)
+                await self.group.call(deactivate)
 
     # Templates and clones
 

@@ -1,0 +1,35 @@
+"""Lets slow code far below a task report its progress, without a log in every signature in between."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator
+from contextvars import ContextVar
+from typing import Protocol
+
+
+class ProgressLog(Protocol):
+    """The part of a task's log that such code may use."""
+
+    def line(self, text: str) -> None: ...
+    def progress(self, fraction: float, text: str = "") -> None: ...
+
+
+_logs: ContextVar[list[ProgressLog]] = ContextVar("logs")
+
+
+@contextlib.contextmanager
+def logging_to(log: ProgressLog) -> Iterator[None]:
+    """Make ``log`` the current log. Background work that outlives the ``with`` block loses it."""
+    logs = [log]
+    token = _logs.set(logs)
+    try:
+        yield
+    finally:
+        logs.clear()
+        _logs.reset(token)
+
+
+def current_log() -> ProgressLog | None:
+    """Returns the log of the task that runs the caller, or ``None`` outside a task."""
+    return next(iter(_logs.get([])), None)
