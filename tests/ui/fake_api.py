@@ -185,6 +185,7 @@ def application(world: World) -> web.Application:
         (f"/api2/png/kvorum{guest.removeprefix(api)}/screenshot", fake_vms.screenshot),
         (f"{api}/cluster/nextid", fake_vms.next_id),
         (f"{api}/storage", fake_storage.entries),
+        (f"{api}/kvorum/storage-kinds", fake_storage.kinds),
         (f"{api}/nodes/{{node}}/scan/{{kind}}", fake_storage.scan),
         (f"{api}/nodes/{{node}}/storage", fake_storage.node_storages),
         (f"{api}/nodes/{{node}}/storage/{{storage}}/content", fake_storage.volumes),

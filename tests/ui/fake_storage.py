@@ -2,9 +2,20 @@
 
 from __future__ import annotations
 
+import json
+import re
+
 from aiohttp import web
 from fake_digest import digest_of, expect_digest
 from fake_world import GIB, WORLD, Json, data, refuse
+
+from kvorum.storage.descriptions import describe
+from kvorum.storage.kinds.registry import KINDS
+
+
+async def kinds(request: web.Request) -> web.Response:
+    text = json.dumps([describe(kind) for kind in KINDS.values()])
+    return data(json.loads(re.sub(r": (true|false)\b", lambda flag: f": {int(flag[1] == 'true')}", text)))
 
 
 async def node_storages(request: web.Request) -> web.Response:
@@ -26,12 +37,16 @@ async def entries(request: web.Request) -> web.Response:
 
 
 def _shown(entry: Json) -> Json:
-    row = {key: value for key, value in entry.items() if "password" not in key}
+    row = {key: value for key, value in entry.items() if "password" not in key and key != "keyring"}
     return row | {key: int(row[key]) for key in ("disable", "shared", "sparse") if key in row}
 
 
 async def add(request: web.Request) -> web.Response:
     form = {key: str(value) for key, value in (await request.post()).items()}
+    if form.pop("must-work", "") and (reason := request.app[WORLD].refuse_scans):
+        values = {"storage": form["storage"], "node": "pve", "reason": reason}
+        cause = {"code": "storage-test-failed", "values": values}
+        return web.json_response({"data": None, "message": reason, "cause": cause}, status=500)
     request.app[WORLD].storage_entries.append(dict(form))
     return data({"storage": form["storage"], "type": form["type"]})
 
@@ -65,6 +80,16 @@ async def scan(request: web.Request) -> web.Response:
         return refuse(500, reason)
     if request.match_info["kind"] == "zfs":
         return data([] if request.match_info["node"] == "pve3" else [{"pool": "tank"}])
+    if request.match_info["kind"] == "lvm":
+        groups = ["big", "pve"] if request.match_info["node"] == "pve2" else ["pve"]
+        return data([{"vg": name, "size": GIB, "free": 0} for name in groups])
+    if request.match_info["kind"] == "lvmthin":
+        pools = {"pve": ["data"], "big": ["fast"] if request.match_info["node"] == "pve2" else []}
+        return data([{"lv": name} for name in pools[request.query["vg"]]])
+    if request.match_info["kind"] == "iscsi":
+        return data(
+            [{"target": "iqn.2005-10.org.example:vms", "portal": f"192.0.2.{n}:3260"} for n in (1, 2)]
+        )
     if request.match_info["kind"] == "nfs":
         return data([{"path": "/volume1/vms", "options": "*"}, {"path": "/volume1/home", "options": "*"}])
     return data([{"share": "Data", "description": ""}])

@@ -4,11 +4,17 @@ from __future__ import annotations
 
 import re
 import time
+from pathlib import Path
 from typing import Any
 
 import pytest
 from fake_rights import AUDITOR
 from playwright.sync_api import Page, Route, expect
+
+from kvorum.storage.descriptions import describe
+from kvorum.storage.kinds.directory.storage import DirectoryStorage
+from kvorum.storage.kinds.registry import KINDS
+from kvorum.storage.model import Secret, Setting
 
 pytestmark = pytest.mark.timeout(90)
 SHA = "ab" * 32
@@ -190,7 +196,8 @@ def test_a_directory_becomes_a_storage(page: Page, server: Any, where: str, sent
     page.locator("#storage").fill("usb")
     page.locator("#path").fill("/mnt/usb")
     if where:
-        page.locator("#nodes").select_option(where)
+        page.locator("#nodes-pve").uncheck()
+        page.locator("#nodes-pve3").uncheck()
     else:
         page.locator("#shared").check()
     press(page, "Add")
@@ -241,7 +248,7 @@ def test_zfs_and_btrfs_become_storages_with_the_defaults(page: Page, server: Any
 
     page.evaluate("location.hash = '#/datacenter/storage'")
     open_dialog("ZFS")
-    expect(page.get_by_role("dialog")).to_contain_text("the nodes that have it: pve, pve2")
+    expect(page.get_by_role("dialog")).to_contain_text("Found on: pve, pve2")
     press(page, "Add")
     expect(page.get_by_role("row", name="tank")).to_contain_text("zfspool")
     sent = server.world.storage_entries[-1]
@@ -251,6 +258,78 @@ def test_zfs_and_btrfs_become_storages_with_the_defaults(page: Page, server: Any
     page.locator("#path").fill("/mnt/fast")
     press(page, "Add")
     expect(page.get_by_role("row", name="/mnt/fast")).to_contain_text("btrfs")
+
+
+def open_add_dialog(page: Page, kind: str) -> None:
+    page.evaluate("location.hash = '#/datacenter/storage'")
+    page.get_by_role("region", name="Storage").get_by_role("button", name="Add").click()
+    page.get_by_role("menuitem", name=kind, exact=True).click()
+
+
+def test_a_thin_pool_is_added_on_the_nodes_that_have_it(page: Page, server: Any) -> None:
+    open_add_dialog(page, "LVM-thin")
+    page.locator("select#vgname").select_option("pve")
+    expect(page.locator("#storage")).to_have_value("pve-data")
+    page.locator("#vgname").select_option("big")
+    expect(page.get_by_role("dialog")).to_contain_text("Found on: pve2")
+    press(page, "Add")
+    expect(page.get_by_role("row", name="big-fast")).to_contain_text("big/fast")
+    place = {"storage": "big-fast", "vgname": "big", "thinpool": "fast", "nodes": "pve2"}
+    assert server.world.storage_entries[-1] == {"type": "lvmthin", "content": "images", **place}
+
+
+def test_an_iscsi_target_must_pass_its_test_and_may_have_no_content(page: Page, server: Any) -> None:
+    open_add_dialog(page, "iSCSI")
+    page.locator("#storage").fill("san")
+    page.locator("#portal").fill("192.0.2.1")
+    press(page, "Ask the server")
+    press(page, "iqn.2005-10.org.example:vms")
+    page.get_by_text("More settings").click()
+    page.get_by_label("VM disk").uncheck()
+    server.world.refuse_scans = "the portal refused the login"
+    press(page, "Add")
+    expect(page.get_by_role("dialog").get_by_role("alert")).to_contain_text("refused the login")
+    server.world.refuse_scans = ""
+    press(page, "Add")
+    expect(page.get_by_role("row", name="san")).to_contain_text("example:vms (192.0.2.1)")
+    assert server.world.storage_entries[-1]["content"] == "none"
+
+
+def test_a_new_kind_gets_its_dialogs_from_its_declaration(
+    open_page: Any, logged_in: Any, server: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    class Cloud(DirectoryStorage):
+        type, title = "cloud", "Cloud"
+        settings = (
+            Setting("pool", required=True, label="Bucket"),
+            Setting("base", description="The price.", choices=("hot", "cold")),
+        )
+        secrets = (Secret("password", label="Key file", multiline=True),)
+
+    monkeypatch.setitem(KINDS, "cloud", Cloud)
+    page = logged_in(open_page())
+    open_add_dialog(page, "Cloud")
+    page.locator("#storage").fill("sky")
+    page.get_by_label("Bucket").fill("b1")
+    page.get_by_label("base").select_option("cold")
+    page.get_by_label("Key file").fill("one\ntwo\n")
+    press(page, "Add")
+    expect(page.get_by_role("row", name="sky")).to_contain_text("b1")
+    entry = server.world.storage_entries[-1]
+    assert (entry["base"], entry["password"]) == ("cold", "one\ntwo\n")
+    page.get_by_role("button", name="Edit sky").click()
+    page.get_by_label("base").select_option("")
+    press(page, "Save")
+    expect(page.get_by_role("dialog")).to_have_count(0)
+    assert "base" not in entry and entry["password"] == "one\ntwo\n"
+
+
+def test_each_german_text_translates_a_text_that_a_kind_declares() -> None:
+    source = (Path(__file__).parents[2] / "ui/src/i18n/deStorageKinds.ts").read_text()
+    translated = {quoted or bare for quoted, bare in re.findall(r'(?m)^  (?:"(.+?)"|(\w+)):', source)}
+    kinds = [describe(kind) for kind in KINDS.values()]
+    texts = {each[part] for kind in kinds for each in kind["settings"] for part in ("label", "description")}
+    assert translated and translated <= texts | {kind["title"] for kind in kinds}
 
 
 def test_a_storages_retention_is_set_shown_to_jobs_and_removed(page: Page, server: Any) -> None:

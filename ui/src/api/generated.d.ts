@@ -1937,8 +1937,8 @@ export interface Answers {
       nocow?: 0 | 1;
       server?: string;
       username?: string;
-      share?: string;
       domain?: string;
+      share?: string;
       smbversion?: string;
       subdir?: string;
       options?: string;
@@ -1992,8 +1992,8 @@ export interface Answers {
       nocow?: 0 | 1;
       server?: string;
       username?: string;
-      share?: string;
       domain?: string;
+      share?: string;
       smbversion?: string;
       subdir?: string;
       options?: string;

@@ -1,10 +1,7 @@
-/**
- * The requests that manage the cluster's storages (storage.cfg), and that list a file server's exports or
- * shares.
- */
+/** The requests that manage the cluster's storages (storage.cfg), and that scan for new ones. */
 
 import { useQueries, useQuery } from "@tanstack/react-query";
-import type { Row } from "./answers";
+import type { Item, Row } from "./answers";
 import { call, type Parameters } from "./client";
 import { callAndRefresh } from "./live";
 import { nodePath } from "./paths";
@@ -28,34 +25,45 @@ export async function removeStorage(storage: string): Promise<void> {
   await callAndRefresh("DELETE", entryPath(storage));
 }
 
-/** Returns each node's ZFS pools and datasets. A node without ZFS has none. */
-export function useZfsPools(nodes: readonly string[]) {
+export type StorageKind = Row<"/kvorum/storage-kinds">;
+type Setting = Item<StorageKind["settings"]>;
+
+/** Returns the kinds of storage that the node of this page supports. Requested once. */
+export const useStorageKinds = () =>
+  useQuery({
+    queryKey: ["storage kinds"],
+    queryFn: () => call("GET", "/kvorum/storage-kinds"),
+    staleTime: Infinity,
+  });
+
+/** Returns the values that a node finds for a setting. */
+export async function scan(node: string, setting: Setting, parameters: Parameters): Promise<string[]> {
+  if (!setting.scan) return [];
+  const { method, field } = setting.scan;
+  // The server names the method, so the compiler can't know it. All scans return a list of rows.
+  const rows = await call("GET", `${nodePath(node)}/scan/${method as "zfs"}`, parameters);
+  return [...new Set(rows.map((row) => row[field as keyof typeof row]))];
+}
+
+interface Question {
+  node: string;
+  setting: Setting;
+  parameters: Parameters;
+}
+
+/** Runs several scans. A node whose scan fails, for example because it has no ZFS, finds nothing. */
+export function useScans(questions: readonly Question[]) {
   const answers = useQueries({
-    queries: nodes.map((node) => ({
-      queryKey: ["zfs pools", node],
-      queryFn: () => call("GET", `${nodePath(node)}/scan/zfs`),
+    queries: questions.map(({ node, setting, parameters }) => ({
+      queryKey: ["scan", node, setting.scan, parameters],
+      queryFn: () => scan(node, setting, parameters),
+      retry: false,
+      gcTime: 0,
     })),
   });
-  const poolsOf = (index: number) => answers[index]?.data?.map(({ pool }) => pool) ?? [];
-  return {
-    byNode: new Map(nodes.map((node, index) => [node, poolsOf(index)])),
-    isPending: answers.some(({ isPending }) => isPending),
-  };
-}
-
-/** Returns the paths that an NFS server exports, as a node sees them. */
-export async function exportsOf(node: string, server: string): Promise<string[]> {
-  const rows = await call("GET", `${nodePath(node)}/scan/nfs`, { server });
-  return rows.map(({ path }) => path);
-}
-
-/**
- * Returns the shares of an SMB server that a user can see. Without a user, it logs in with SMB guest access.
- */
-export async function sharesOf(node: string, server: string, credentials: Parameters): Promise<string[]> {
-  const rows = await call("GET", `${nodePath(node)}/scan/cifs`, {
-    server,
-    ...credentials,
-  });
-  return rows.map(({ share }) => share);
+  return questions.map((question, index) => ({
+    ...question,
+    values: answers[index]?.data ?? [],
+    isPending: answers[index]?.isPending ?? true,
+  }));
 }

@@ -4,7 +4,7 @@
  */
 
 import { useState } from "react";
-import { setDevices, useStorages, type PendingRow, type Settings } from "../api/guest";
+import { setDevices, type PendingRow, type Settings } from "../api/guest";
 import { freeKey } from "../guest/properties";
 import { useText } from "../i18n/text";
 import { Dialog } from "../shell/Dialog";
@@ -13,7 +13,7 @@ import { Field, useAttempt } from "../shell/form";
 import { useTaskFocus } from "../tasks/focus";
 import { bootDevices, bootOrder } from "../options/model";
 import type { Guest } from "../tree/model";
-import { defaultFormatOn } from "./disk";
+import { useDefaultFormat } from "./defaultFormat";
 import { BUSES, ImportField, StorageField } from "./drives";
 import { nextSettingsOf, usedKeysOf } from "./model";
 
@@ -50,7 +50,8 @@ export function MakeDialog({ guest, rows, kind, onClose }: Props) {
   );
   const boot = bootFirst ? { boot: bootOrder([{ key, on: true }, ...bootDevices(settings)]) } : {};
   const source = path.trim() === "" ? volume : path.trim();
-  const defaultFormat = defaultFormatOn(storage, useStorages(guest.node).data);
+  const { formatOn, isKnown } = useDefaultFormat(guest.node);
+  const defaultFormat = formatOn(storage);
   const format = defaultFormat === "" ? "" : `,format=${defaultFormat}`;
   const settingsByKind: Record<SpecialKind, () => Settings> = {
     efi: () => ({ [key]: `${storage}:1,efitype=4m${enrollKeys ? ",pre-enrolled-keys=1" : ""}${format}` }),
@@ -59,7 +60,7 @@ export function MakeDialog({ guest, rows, kind, onClose }: Props) {
     import: () => ({ [key]: `${storage}:0,import-from=${source}${format}`, ...boot }),
     cloudinit: () => ({ [key]: `${storage}:cloudinit` }),
   };
-  const ready = kind === "rng" || (storage !== "" && (kind !== "import" || source !== ""));
+  const ready = kind === "rng" || (isKnown && storage !== "" && (kind !== "import" || source !== ""));
   const submit = () =>
     attempt(async () => {
       follow(

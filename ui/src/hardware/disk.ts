@@ -3,21 +3,6 @@
 import type { StorageRow } from "../api/guest";
 import { printProperties, readProperties } from "../guest/properties";
 
-/**
- * The storage types that keep disks as files. On these storages, only qcow2 disks support snapshots.
- * Kvorum can't use cephfs or glusterfs, but a storage.cfg from Proxmox VE may contain them.
- */
-const FILE_STORAGE_TYPES: ReadonlySet<string> = new Set(["dir", "nfs", "cifs", "cephfs", "glusterfs"]);
-
-/**
- * Returns the default format of a new disk: qcow2 on file storages, and "" (the storage's own format) on all
- * others.
- */
-export function defaultFormatOn(storage: string, rows: readonly StorageRow[] | undefined): string {
-  const type = rows?.find((row) => row.storage === storage)?.type;
-  return type !== undefined && FILE_STORAGE_TYPES.has(type) ? "qcow2" : "";
-}
-
 export interface DiskForm {
   /** The present volume; empty for a new disk. */
   file: string;

@@ -7,7 +7,8 @@ import { bytes } from "../i18n/units";
 import { CheckField, plain, SelectField, type Option } from "../shell/fields";
 import { Field } from "../shell/form";
 import { fileName } from "../storage/model";
-import { defaultFormatOn, isDiskImage, storagesFor, type DiskForm } from "./disk";
+import { useDefaultFormat } from "./defaultFormat";
+import { isDiskImage, storagesFor, type DiskForm } from "./disk";
 import { IsoUpload } from "./IsoUpload";
 
 export const BUSES: readonly Option[] = [
@@ -32,12 +33,12 @@ interface DiskProps {
 export function DiskFields({ node, disk, onChange, isNew, error, prefix = "" }: DiskProps) {
   const { t } = useLanguage();
   const storages = useStorages(node).data;
+  const { formatOn, isKnown } = useDefaultFormat(node);
   const set = (options: Record<string, string | undefined>) =>
     onChange({ ...disk, options: { ...disk.options, ...options } });
-  const selectStorage = (storage: string) =>
-    onChange({ ...disk, storage, format: defaultFormatOn(storage, storages) });
+  const selectStorage = (storage: string) => onChange({ ...disk, storage, format: formatOn(storage) });
   const defaultStorage =
-    isNew && disk.storage === "" ? storagesFor(storages, "images")[0]?.storage : undefined;
+    isNew && isKnown && disk.storage === "" ? storagesFor(storages, "images")[0]?.storage : undefined;
   useEffect(() => {
     if (defaultStorage !== undefined) selectStorage(defaultStorage);
   });

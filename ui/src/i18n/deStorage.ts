@@ -1,3 +1,4 @@
+import { deStorageKinds } from "./deStorageKinds";
 import type { Shape } from "./en";
 import type { enStorage } from "./enStorage";
 
@@ -55,48 +56,25 @@ export const deStorage: Shape<typeof enStorage> = {
     ofGuest: (vmid) => `Gehört zu VM ${vmid}. Löschen Sie sie dort unter Hardware.`,
   },
   restic: {
-    choice: "restic (inkrementelle Sicherungen)",
-    repository: "Repository",
-    repositoryText:
-      "Ein Verzeichnis, sftp:BENUTZER@HOST:/PFAD, rest:https://HOST/NAME oder s3:HOST/BUCKET. Es wird bei Bedarf angelegt.",
-    password: "Passwort für die Verschlüsselung",
-    passwordText:
-      "Bewahren Sie eine Kopie außerhalb des Clusters auf. Ohne das Passwort lässt sich keine Sicherung wiederherstellen.",
     again: "Passwort wiederholen",
     differs: "Die beiden Passwörter stimmen nicht überein.",
-    users: { rest: "Benutzername am Server", s3: "Access Key" },
-    secrets: { rest: "Passwort am Server", s3: "Secret Key" },
     removeText:
       "Die Sicherungen bleiben, aber der Cluster löscht ihr Passwort. Stellen Sie sicher, dass Sie eine Kopie davon haben.",
   },
   storageEntries: {
     add: "Hinzufügen",
-    addOf: (kind) => `${kind}-Storage hinzufügen`,
+    addOf: (kind) => `Storage hinzufügen: ${kind}`,
     id: "ID",
     idText: "VMs und Befehle verwenden diesen Namen für den Storage.",
     none: "Es gibt keinen Storage, auf den Sie Zugriff haben.",
-    addDirectory: "Verzeichnis als Storage hinzufügen",
-    pool: "Pool oder Dataset",
-    foundOn: (nodes) => `Der Storage wird auf den Knoten angelegt, die ihn haben: ${nodes}`,
-    noPool: "Kein erreichbarer Knoten meldet einen ZFS-Pool. Legen Sie zuerst einen mit zpool create an.",
-    sparse: "Thin Provisioning",
-    sparseText: "Eine Festplatte belegt nur den Platz, den ihre VM beschrieben hat.",
+    foundOn: (nodes) => `Gefunden auf: ${nodes}`,
+    noneFound:
+      "Auf keinem erreichbaren Knoten gefunden. Anlegen lässt sich das unter „Datenträger“ eines Knotens.",
+    unset: "Standard",
+    example: (value) => `etwa ${value}`,
+    declared: deStorageKinds,
     retentionText: "Ohne Zahl bleiben alle Sicherungen erhalten. Ein Sicherungsjob kann eigene Regeln haben.",
-    directory: "Verzeichnis",
-    directoryText: "Der Pfad auf dem Knoten, etwa /mnt/backup.",
     nodes: "Knoten",
-    allNodes: "alle",
-    shared: "Gemeinsam",
-    sharedText:
-      "Alle Knoten sehen unter diesem Pfad dieselben Dateien, etwa auf einem eingehängten Netzlaufwerk.",
-    server: "Server",
-    serverText: "Hostname oder IP-Adresse.",
-    export: "Export",
-    share: "Freigabe",
-    username: "Benutzername",
-    usernameText: "Leer lassen, wenn die Freigabe Gastzugriff erlaubt.",
-    password: "Passwort",
-    domain: "Domäne (optional)",
     offered: "Angebot des Servers",
     look: "Server abfragen",
     nothing: "Der Server bietet diesem Knoten nichts an.",
@@ -105,8 +83,6 @@ export const deStorage: Shape<typeof enStorage> = {
     enabledText: "Einen deaktivierten Storage verwendet kein Knoten. Seine Daten bleiben.",
     disabled: "deaktiviert",
     missingOn: (nodes) => `auf ${nodes} nicht verfügbar`,
-    untested: (reason) =>
-      `Der Test des Servers ist fehlgeschlagen, daher wurde nichts gespeichert: ${reason}`,
     addAnyway: "Trotzdem hinzufügen",
     place: "Ort",
     remove: "Entfernen",

@@ -9,12 +9,11 @@ import {
   rollBack,
   takeSnapshot,
   useSnapshots,
-  useStorages,
   type SnapshotRow,
 } from "../api/guest";
 import { useGuestConfig } from "../api/live";
 import type { Refusal } from "../guest/refusal";
-import { defaultFormatOn } from "../hardware/disk";
+import { useDefaultFormat } from "../hardware/defaultFormat";
 import { useLanguage, useText } from "../i18n/text";
 import { dateAndTime } from "../i18n/units";
 import { Dialog } from "../shell/Dialog";
@@ -161,11 +160,11 @@ function ConvertOffer({ guest, onDone }: { guest: Guest; onDone: () => void }) {
   const { follow } = useTaskFocus();
   const { attempt, failure, working } = useAttempt();
   const config = useGuestConfig(guest.node, guest.vmid).data ?? {};
-  const storages = useStorages(guest.node).data;
+  const { formatOn } = useDefaultFormat(guest.node);
   const disks = Object.entries(config).flatMap(([key, value]) => {
     const [, storage = "", file = ""] = /^([^:,]+):([^,]+)/.exec(String(value)) ?? [];
     const needsConversion = /^(scsi|virtio|sata|ide)\d+$/.test(key) && /\.(raw|vmdk)$/.test(file);
-    return needsConversion && defaultFormatOn(storage, storages) === "qcow2" ? [{ key, storage }] : [];
+    return needsConversion && formatOn(storage) === "qcow2" ? [{ key, storage }] : [];
   });
   if (disks.length === 0) return null;
   const convert = (disk: string, storage: string) =>

@@ -3,62 +3,83 @@
 import { useState } from "react";
 import { FormGroup } from "@patternfly/react-core";
 import { useDigest } from "../api/digest";
-import { changeStorage, entryPath, type StorageEntry } from "../api/storages";
+import { changeStorage, entryPath, type StorageEntry, type StorageKind } from "../api/storages";
 import { printRules, readRules } from "../backup/jobForm";
 import { RetentionFields } from "../backup/RetentionFields";
 import { useText } from "../i18n/text";
 import { Dialog } from "../shell/Dialog";
 import { CheckField } from "../shell/fields";
-import { Field, Help, useAttempt } from "../shell/form";
-import { ContentField } from "./fields";
-
-/** The types of storage that hold only one type of content. */
-const FIXED_CONTENT = new Set(["restic", "zfspool"]);
+import { Help, useAttempt } from "../shell/form";
+import { ContentField, offeredContent } from "./fields";
+import { applicable, changedValues, initialValues, isSecret, type Setting } from "./kinds";
+import { MoreSettings, NodesField, SettingField } from "./SettingFields";
 
 interface Props {
   entry: StorageEntry;
+  /** Undefined if Kvorum does not support the storage's type. */
+  kind: StorageKind | undefined;
   nodes: readonly string[];
   onClose: () => void;
 }
 
-export function EditDialog({ entry, nodes, onClose }: Props) {
+export function EditDialog({ entry, kind, nodes, onClose }: Props) {
   const t = useText();
   const oldNodes = entry.nodes?.split(",") ?? nodes;
   const [content, setContent] = useState<readonly string[]>(
     entry.content.split(",").filter((type) => type !== "none"),
   );
   const [chosen, setChosen] = useState(oldNodes);
-  const [shared, setShared] = useState(Boolean(entry.shared));
   const [enabled, setEnabled] = useState(!entry.disable);
-  const [password, setPassword] = useState("");
+  const [oldValues] = useState(kind ? initialValues(kind, entry) : {});
+  const [values, setValues] = useState(oldValues);
+  const settings = (kind ? applicable(kind, values) : []).filter(
+    ({ key, fixed, required }) =>
+      !fixed && !required && key !== "prune-backups" && (key !== "shared" || nodes.length > 1),
+  );
   const [oldRules] = useState(readRules(entry["prune-backups"]));
   const [rules, setRules] = useState(oldRules);
-  const { errors, attempt, ...state } = useAttempt("password", "prune-backups");
+  const { errors, attempt, ...state } = useAttempt("prune-backups", ...settings.map(({ key }) => key));
   const withDigest = useDigest(entryPath(entry.storage));
   const submit = () =>
     attempt(async () => {
       const everywhere = nodes.every((node) => chosen.includes(node));
       const nodesChanged = chosen !== oldNodes;
       const retention = printRules(rules) === printRules(oldRules) ? undefined : printRules(rules);
-      const emptied = [nodesChanged && everywhere && "nodes", retention === "" && "prune-backups"];
-      const settings = {
-        content: content.join(),
+      const changes = Object.entries(changedValues(settings, values, oldValues));
+      const emptied = [
+        nodesChanged && everywhere && "nodes",
+        retention === "" && "prune-backups",
+        ...changes.map(([key, value]) => value === "" && key),
+      ];
+      const request = {
+        ...Object.fromEntries(changes.filter(([, value]) => value !== "")),
+        content: content.join() || "none",
         nodes: nodesChanged && !everywhere ? chosen.join() : undefined,
         "prune-backups": retention || undefined,
         delete: emptied.filter(Boolean).join() || undefined,
-        shared: shared === Boolean(entry.shared) ? undefined : Number(shared),
         disable: enabled === !entry.disable ? undefined : Number(!enabled),
-        password: password || undefined,
       };
-      await withDigest((digest) => changeStorage(entry.storage, { ...settings, digest }));
+      await withDigest((digest) => changeStorage(entry.storage, { ...request, digest }));
       onClose();
     });
+  const draw = (setting: Setting) => (
+    <SettingField
+      key={setting.key}
+      setting={setting}
+      value={values[setting.key] ?? ""}
+      onChange={(value) => setValues({ ...values, [setting.key]: value })}
+      hint={isSecret(setting) ? t.notifications.keeps : undefined}
+      error={errors[setting.key]}
+    />
+  );
+  const advanced = settings.filter((setting) => setting.advanced);
+  const types = offeredContent(kind?.content ?? entry.content.split(","));
   return (
     <Dialog
       title={t.storageEntries.editOf(entry.storage)}
       attempt={state}
       submit={t.ha.save}
-      ready={content.length > 0 && chosen.length > 0}
+      ready={chosen.length > 0}
       onSubmit={() => void submit()}
       onClose={onClose}
     >
@@ -69,49 +90,17 @@ export function EditDialog({ entry, nodes, onClose }: Props) {
         checked={enabled}
         onChange={setEnabled}
       />
-      {nodes.length > 1 && (
-        <FormGroup role="group" label={t.storageEntries.nodes} fieldId="nodes">
-          <div className="kv-inline">
-            {nodes.map((node) => (
-              <CheckField
-                key={node}
-                id={`nodes-${node}`}
-                label={node}
-                checked={chosen.includes(node)}
-                onChange={(on) =>
-                  setChosen(on ? [...chosen, node] : chosen.filter((other) => other !== node))
-                }
-              />
-            ))}
-          </div>
-        </FormGroup>
-      )}
-      {entry.type === "dir" && nodes.length > 1 && (
-        <CheckField
-          id="shared"
-          label={t.storageEntries.shared}
-          description={t.storageEntries.sharedText}
-          checked={shared}
-          onChange={setShared}
-        />
-      )}
-      {entry.type === "cifs" && entry.username !== undefined && (
-        <Field
-          id="password"
-          label={t.storageEntries.password}
-          secret="new-password"
-          value={password}
-          onChange={setPassword}
-          hint={t.notifications.keeps}
-          error={errors.password}
-        />
-      )}
-      {!FIXED_CONTENT.has(entry.type) && <ContentField value={content} onChange={setContent} />}
+      <NodesField nodes={nodes} chosen={chosen} onChange={setChosen} />
+      {settings.filter((setting) => !setting.advanced).map(draw)}
+      {types.length > 0 && <ContentField types={types} value={content} onChange={setContent} />}
       {content.includes("backup") && (
         <FormGroup role="group" label={t.backupJobs.retention} fieldId="retention">
           <RetentionFields rules={rules} onChange={setRules} />
           <Help id="retention" hint={t.storageEntries.retentionText} error={errors["prune-backups"]} />
         </FormGroup>
+      )}
+      {advanced.length > 0 && (
+        <MoreSettings hasError={advanced.some(({ key }) => key in errors)}>{advanced.map(draw)}</MoreSettings>
       )}
     </Dialog>
   );

@@ -1,9 +1,15 @@
-/** The section Storage: the storages of all nodes. Adds directories, file servers and repositories. */
+/** The section Storage: the storages of all nodes. Adds, changes and removes them. */
 
 import { useState } from "react";
 import { Button, DropdownItem } from "@patternfly/react-core";
 import { useRights } from "../api/rights";
-import { removeStorage, useStorageEntries, type StorageEntry } from "../api/storages";
+import {
+  removeStorage,
+  useStorageEntries,
+  useStorageKinds,
+  type StorageEntry,
+  type StorageKind,
+} from "../api/storages";
 import { useText } from "../i18n/text";
 import { Dialog } from "../shell/Dialog";
 import { useAttempt } from "../shell/form";
@@ -16,34 +22,38 @@ import { wide } from "../shell/Table";
 import { Trouble } from "../shell/Trouble";
 import { StateText } from "../tree/icons";
 import type { Cluster } from "../tree/model";
-import { DirectoryDialog } from "./DirectoryDialog";
+import { AddDialog } from "./AddDialog";
 import { EditDialog } from "./EditDialog";
+import { placeOf } from "./kinds";
 import { contentText } from "./model";
-import { ResticDialog } from "./ResticDialog";
-import { ServerDialog } from "./ServerDialog";
-import { ZfsDialog } from "./ZfsDialog";
+import { useDeclaredText } from "./SettingFields";
 
 export function StoragesTab({ cluster }: { cluster: Cluster }) {
   const t = useText();
   const entries = useStorageEntries();
   const canEdit = useRights()("/storage", "Datastore.Allocate") && cluster.quorate;
-  const [typeToAdd, setTypeToAdd] = useState<"dir" | "btrfs" | "zfspool" | "nfs" | "cifs" | "restic">();
+  const kinds = useStorageKinds();
+  const say = useDeclaredText();
+  const [kindToAdd, setKindToAdd] = useState<StorageKind>();
   const [entryToEdit, setEntryToEdit] = useState<StorageEntry>();
   const [entryToRemove, setEntryToRemove] = useState<StorageEntry>();
-  if (!entries.data) {
-    return <Loading error={entries.error} />;
+  if (!entries.data || !kinds.data) {
+    return <Loading error={entries.error ?? kinds.error} />;
   }
+  const kindOf = (entry: StorageEntry) => kinds.data.find(({ type }) => type === entry.type);
+  const locationOf = (entry: StorageEntry) => placeOf(entry, kindOf(entry));
   return (
     <Panel
       title={t.tab.storage}
       aside={
         <Menu label={t.storageEntries.add} isDisabled={!canEdit}>
-          <DropdownItem onClick={() => setTypeToAdd("dir")}>{t.storageEntries.directory}</DropdownItem>
-          <DropdownItem onClick={() => setTypeToAdd("btrfs")}>btrfs</DropdownItem>
-          <DropdownItem onClick={() => setTypeToAdd("zfspool")}>ZFS</DropdownItem>
-          <DropdownItem onClick={() => setTypeToAdd("nfs")}>NFS</DropdownItem>
-          <DropdownItem onClick={() => setTypeToAdd("cifs")}>SMB/CIFS</DropdownItem>
-          <DropdownItem onClick={() => setTypeToAdd("restic")}>{t.restic.choice}</DropdownItem>
+          {kinds.data
+            .toSorted((a, b) => say(a.title).localeCompare(say(b.title)))
+            .map((kind) => (
+              <DropdownItem key={kind.type} onClick={() => setKindToAdd(kind)}>
+                {say(kind.title)}
+              </DropdownItem>
+            ))}
         </Menu>
       }
     >
@@ -103,36 +113,23 @@ export function StoragesTab({ cluster }: { cluster: Cluster }) {
           }
         </SortedTable>
       )}
-      {typeToAdd === "zfspool" && (
-        <ZfsDialog
-          nodes={cluster.nodes.filter(({ state }) => state === "online").map(({ name }) => name)}
-          onClose={() => setTypeToAdd(undefined)}
-        />
+      {kindToAdd && (
+        <AddDialog kind={kindToAdd} nodes={cluster.nodes} onClose={() => setKindToAdd(undefined)} />
       )}
-      {(typeToAdd === "dir" || typeToAdd === "btrfs") && (
-        <DirectoryDialog
-          type={typeToAdd}
-          nodes={cluster.nodes.map(({ name }) => name)}
-          onClose={() => setTypeToAdd(undefined)}
-        />
-      )}
-      {(typeToAdd === "nfs" || typeToAdd === "cifs") && (
-        <ServerDialog
-          type={typeToAdd}
-          node={cluster.nodes.find(({ state }) => state === "online")?.name}
-          onClose={() => setTypeToAdd(undefined)}
-        />
-      )}
-      {typeToAdd === "restic" && <ResticDialog onClose={() => setTypeToAdd(undefined)} />}
       {entryToEdit && (
         <EditDialog
           entry={entryToEdit}
+          kind={kindOf(entryToEdit)}
           nodes={cluster.nodes.map(({ name }) => name)}
           onClose={() => setEntryToEdit(undefined)}
         />
       )}
       {entryToRemove !== undefined && (
-        <RemoveDialog entry={entryToRemove} onClose={() => setEntryToRemove(undefined)} />
+        <RemoveDialog
+          storage={entryToRemove.storage}
+          isEncrypted={kindOf(entryToRemove)?.encrypted === 1}
+          onClose={() => setEntryToRemove(undefined)}
+        />
       )}
     </Panel>
   );
@@ -172,13 +169,13 @@ function State({ entry, cluster }: { entry: StorageEntry; cluster: Cluster }) {
   return <StateText state={state} text={t.state[state]} />;
 }
 
-/** Returns where a storage keeps its data: an export or share on a server, a repository, a pool or a directory. */
-function locationOf({ server, export: exported, share, path, pool, repository }: StorageEntry): string {
-  if (server === undefined) return repository ?? pool ?? path ?? "";
-  return share === undefined ? `${server}:${exported ?? ""}` : `//${server}/${share}`;
+interface RemoveProps {
+  storage: string;
+  isEncrypted: boolean;
+  onClose: () => void;
 }
 
-function RemoveDialog({ entry: { storage, type }, onClose }: { entry: StorageEntry; onClose: () => void }) {
+function RemoveDialog({ storage, isEncrypted, onClose }: RemoveProps) {
   const t = useText();
   const { attempt, ...state } = useAttempt();
   const submit = () =>
@@ -195,7 +192,7 @@ function RemoveDialog({ entry: { storage, type }, onClose }: { entry: StorageEnt
       onSubmit={() => void submit()}
       onClose={onClose}
     >
-      <p>{type === "restic" ? t.restic.removeText : t.storageEntries.removeText}</p>
+      <p>{isEncrypted ? t.restic.removeText : t.storageEntries.removeText}</p>
     </Dialog>
   );
 }

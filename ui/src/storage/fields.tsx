@@ -53,18 +53,24 @@ const CONTENT = ["images", "iso", "backup", "import", "snippets"] as const;
 /** The default content of a new storage. */
 export const DEFAULT_CONTENT: readonly string[] = ["images", "iso", "backup"];
 
+/** Returns those of a kind's types of content that the page offers. The types for containers are not. */
+export const offeredContent = (supported: readonly string[]) =>
+  CONTENT.filter((type) => supported.includes(type));
+
 /** Selects the types of content that a storage accepts. */
 export function ContentField({
+  types,
   value,
   onChange,
 }: {
+  types: ReturnType<typeof offeredContent>;
   value: readonly string[];
   onChange: (content: readonly string[]) => void;
 }) {
   const t = useText();
   return (
     <FormGroup role="group" label={t.fact.content} fieldId="content">
-      {CONTENT.map((type) => (
+      {types.map((type) => (
         <CheckField
           key={type}
           id={`content-${type}`}

@@ -50,11 +50,11 @@ class CifsStorage(NetworkStorage):
     settings = (
         SERVER,
         Setting("username", label="User name", description="Leave it out if the share allows guests."),
+        Setting("domain", label="Domain", description="The user's domain or workgroup."),
         Setting(
             "share", required=True, label="Share", description="The name of the share on the server.",
             example="backup", scan=Scan("cifs", "share", tuple((key, key) for key in _LOGIN)),
         ),
-        Setting("domain", label="Domain", description="The user's domain or workgroup."),
         Setting(
             "smbversion", label="SMB version", advanced=True, choices=VERSIONS,
             description="The version of the protocol. By default, the server and the node agree on one.",

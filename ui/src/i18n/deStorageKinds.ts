@@ -1,0 +1,88 @@
+/** The texts of GET /kvorum/storage-kinds in German. A text that is missing here is shown in English. */
+export const deStorageKinds: Readonly<Record<string, string>> = {
+  Directory: "Verzeichnis",
+  "restic (incremental backups)": "restic (inkrementelle Sicherungen)",
+  "The absolute path on the node.": "Der absolute Pfad auf dem Knoten.",
+  Shared: "Gemeinsam",
+  "All nodes see the same files at this path, for example on a mounted network drive.":
+    "Alle Knoten sehen unter diesem Pfad dieselben Dateien, etwa auf einem eingehängten Netzlaufwerk.",
+  Retention: "Aufbewahrung",
+  "Which backups to keep. Without rules, all are kept.":
+    "Welche Sicherungen erhalten bleiben. Ohne Regeln bleiben alle erhalten.",
+  "Default format": "Standardformat",
+  "The format that a new disk gets if its request names none.":
+    "Das Format einer neuen Festplatte, wenn keines angegeben wird.",
+  Preallocation: "Vorabbelegung",
+  "How to reserve space for new disk files. The default is off.":
+    "Wie Platz für neue Festplattendateien reserviert wird. Standard ist off.",
+  "Create the directory": "Verzeichnis anlegen",
+  "Create the storage's directory if it is missing.": "Fehlt das Verzeichnis des Storage, wird es angelegt.",
+  "Create the folders": "Ordner anlegen",
+  "Create a folder for each type of content.": "Für jede Art von Inhalt wird ein Ordner angelegt.",
+  "Required mount": "Nur wenn eingehängt",
+  "Use the storage only while a file system is mounted: yes, or the mount point's path.":
+    "Den Storage nur verwenden, solange ein Dateisystem eingehängt ist: yes oder der Pfad des Einhängepunkts.",
+  Folders: "Ordner",
+  "Other folders for the types of content.": "Abweichende Ordner für die Arten von Inhalt.",
+  "No copy-on-write": "Ohne Copy-on-Write",
+  "Write new raw disks in place. They then have no checksums and no compression.":
+    "Neue raw-Festplatten werden direkt überschrieben. Sie haben dann weder Prüfsummen noch Kompression.",
+  "A host name or an IP address.": "Hostname oder IP-Adresse.",
+  "Mount options": "Mount-Optionen",
+  "Further mount options, separated by commas.": "Weitere Mount-Optionen, durch Kommas getrennt.",
+  "Mount point": "Einhängepunkt",
+  "Where the nodes mount the storage. The default is /mnt/pve/ID.":
+    "Wo die Knoten den Storage einhängen. Standard ist /mnt/pve/ID.",
+  "The exported directory on the server.": "Das exportierte Verzeichnis auf dem Server.",
+  "User name": "Benutzername",
+  "Leave it out if the share allows guests.": "Leer lassen, wenn die Freigabe Gastzugriff erlaubt.",
+  Password: "Passwort",
+  "The user's password at the server.": "Das Passwort des Benutzers am Server.",
+  Share: "Freigabe",
+  "The name of the share on the server.": "Der Name der Freigabe auf dem Server.",
+  Domain: "Domäne",
+  "The user's domain or workgroup.": "Die Domäne oder Arbeitsgruppe des Benutzers.",
+  "SMB version": "SMB-Version",
+  "The version of the protocol. By default, the server and the node agree on one.":
+    "Die Version des Protokolls. Ohne Angabe handeln Server und Knoten sie aus.",
+  Subdirectory: "Unterverzeichnis",
+  "Use only this directory of the share.": "Nur dieses Verzeichnis der Freigabe verwenden.",
+  "Pool or dataset": "Pool oder Dataset",
+  "The pool or dataset for the disks.": "Der Pool oder das Dataset für die Festplatten.",
+  "Thin provisioning": "Thin Provisioning",
+  "A disk takes only the space that its VM has written.":
+    "Eine Festplatte belegt nur den Platz, den ihre VM beschrieben hat.",
+  "Block size": "Blockgröße",
+  "The block size of new disks: a power of two from 512 to 1M.":
+    "Die Blockgröße neuer Festplatten: eine Zweierpotenz von 512 bis 1M.",
+  "Where the pool is mounted, if not at /POOL. Only zfs-fuse needs this.":
+    "Wo der Pool eingehängt ist, falls nicht unter /POOL. Nur für zfs-fuse nötig.",
+  "A directory, sftp:USER@HOST:/PATH, rest:https://HOST/NAME or s3:HOST/BUCKET. It is created if it does not exist.":
+    "Ein Verzeichnis, sftp:BENUTZER@HOST:/PFAD, rest:https://HOST/NAME oder s3:HOST/BUCKET. Es wird bei Bedarf angelegt.",
+  "User name or access key": "Benutzername oder Access Key",
+  "The user at a REST server, or the access key for S3.":
+    "Der Benutzer am REST-Server oder der Access Key für S3.",
+  "Password or secret key": "Passwort oder Secret Key",
+  "The password at a REST server, or the secret key for S3.":
+    "Das Passwort am REST-Server oder der Secret Key für S3.",
+  "Encryption password": "Passwort für die Verschlüsselung",
+  "Keep a copy outside of this cluster. Without the password, nobody can restore the backups.":
+    "Bewahren Sie eine Kopie außerhalb des Clusters auf. Ohne das Passwort lässt sich keine Sicherung wiederherstellen.",
+  "Volume group": "Volume Group",
+  "The LVM volume group.": "Die Volume Group von LVM.",
+  "Thin pool": "Thin Pool",
+  "The thin pool in the volume group.": "Der Thin Pool in der Volume Group.",
+  "Base LUN": "Zugrunde liegende LUN",
+  "For a group on an iSCSI storage: the LUN that holds it, as STORAGE:VOLUME.":
+    "Bei einer Volume Group auf einem iSCSI-Storage: ihre LUN, als STORAGE:VOLUME.",
+  "All nodes see the group, as on a LUN of a SAN.":
+    "Alle Knoten sehen die Volume Group, etwa auf einer LUN im SAN.",
+  "Erase removed disks": "Entfernte Festplatten überschreiben",
+  "Overwrite a disk with zeroes before it is removed.":
+    "Eine Festplatte wird vor dem Entfernen mit Nullen überschrieben.",
+  "Only tagged volumes": "Nur Volumes mit Tag",
+  "List only the volumes with the tag pve-vm-VMID.": "Nur die Volumes mit dem Tag pve-vm-VMID auflisten.",
+  "The host name or IP address of the iSCSI server, with an optional port.":
+    "Hostname oder IP-Adresse des iSCSI-Servers, wahlweise mit Port.",
+  "The name of the iSCSI target.": "Der Name des iSCSI-Targets.",
+};
