@@ -37,7 +37,7 @@ SLOW = {
     "server": "access_over_tls api downloads ending events faults join_over_tls page spiceproxy strangers "
     "uploads websockets weight",
     "storage": "directory_snapshots half_made kinds network ovf prune restic_storage",
-    "together": "open_volumes volume_claims crossing_walk features_meet",
+    "together": "open_volumes volume_claims crossing_walk features_meet on_ceph on_lvm",
     "store": "store_filesystem store_journal store_stall",
 }
 """Modules below ``tests/unit`` that take about two seconds or more. Most start QEMU or servers."""

@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import json
-import shlex
 import socket
 import subprocess
 import sys
 import time
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any
 
@@ -34,45 +33,55 @@ def run(*argv: str) -> str:
     return subprocess.run(argv, check=True, stdout=subprocess.PIPE, text=True).stdout
 
 
-def rate(blockdev: dict[str, Any], load: tuple[str, ...], aio: str) -> float:
+def rate(blockdev: dict[str, Any], load: tuple[str, ...]) -> float:
     """Returns the requests per second. The guest has no system, so it never writes beside the benchmark."""
-    node = {**blockdev, "file": {**blockdev["file"], "aio": aio, "locking": "off"}}
     cache = "none" if blockdev["cache"]["direct"] else "writeback"
-    output = run("qemu-img", "bench", "-t", cache, *load, f"json:{json.dumps(node)}")
+    output = run("qemu-img", "bench", "-t", cache, *load, f"json:{json.dumps(blockdev)}")
     return int(load[load.index("-c") + 1]) / max(float(output.split()[-2]), 0.001)
 
 
-def io(storage: str, rounds: int) -> dict[str, dict[str, list[float]]]:
+def plain_modes(guest: dict[str, Any]) -> dict[str, dict[str, Any]]:
+    """Returns the ways in which QEMU alone can open the guest's volume."""
+    plain, file = {key: value for key, value in guest.items() if key != "detect-zeroes"}, guest["file"]
+    if file["driver"] == "rbd":
+        caches = {"uncached": {"direct": True}, "cached": {"direct": False}}
+        return {
+            name: {**plain, "cache": each, "file": {**file, "cache": each}} for name, each in caches.items()
+        }
+    modes = {}
+    for aio in ("threads", "native", "io_uring"):
+        with suppress(subprocess.CalledProcessError):  # the kernel or the file system does not offer it
+            rate(mode := {**plain, "file": {**file, "aio": aio}}, LOADS["read_1m"])
+            modes[aio] = mode
+    return modes
+
+
+def io(disk: str, rounds: int) -> dict[str, dict[str, list[float]]]:
     with ExitStack() as stack:
-        run("qm", "create", VMID, "--memory", "64", "--scsi0", f"{storage}:0.25")
+        run("qm", "create", VMID, "--memory", "64", "--scsi0", disk)
         stack.callback(run, "qm", "destroy", VMID)
         run("qm", "start", VMID)  # keeps the volume active
         stack.callback(run, "qm", "stop", VMID)
-        words = shlex.split(run("qm", "showcmd", VMID))
-        (guest,) = (json.loads(words[at + 1]) for at, word in enumerate(words) if word == "-blockdev")
-        config = run("qm", "config", VMID)
-        guest["file"]["filename"] = run("pvesm", "path", config.split("scsi0: ")[1].split(",")[0]).strip()
-        plain = {key: value for key, value in guest.items() if key != "detect-zeroes"}
-        rate(guest, FILL, "threads")
-        modes = {"guest": (guest, guest["file"]["aio"]), "threads": (plain, "threads")}
-        for aio in ("native", "io_uring"):
-            try:
-                rate(plain, LOADS["read_1m"], aio)
-            except subprocess.CalledProcessError:  # the kernel or the file system does not offer it
-                continue
-            modes[aio] = (plain, aio)
+        words = Path(f"/proc/{Path(f'/run/qemu-server/{VMID}.pid').read_text().strip()}/cmdline").read_text()
+        (guest,) = (json.loads(each.partition("\0")[0]) for each in words.split("-blockdev\0")[1:])
+        if guest["file"]["driver"] != "rbd":
+            volume = run("qm", "config", VMID).split("scsi0: ")[1].split(",")[0]
+            guest["file"] |= {"filename": run("pvesm", "path", volume).strip(), "locking": "off"}
+        rate(guest, FILL)
+        modes = {"guest": guest, **plain_modes(guest)}
         rates: dict[str, dict[str, list[float]]] = {load: {mode: [] for mode in modes} for load in LOADS}
         for _ in range(rounds):
             for name, load in LOADS.items():
-                for mode, (blockdev, aio) in modes.items():
-                    rates[name][mode].append(rate(blockdev, load, aio))
+                for mode, blockdev in modes.items():
+                    rates[name][mode].append(rate(blockdev, load))
         return rates
 
 
 async def listing(storage: str, count: int) -> dict[str, float]:
     store = MemoryStore(socket.gethostname().partition(".")[0])
-    if (file := Path("/etc/pve/storage.cfg")).exists():
-        await store.write("storage.cfg", await asyncio.to_thread(file.read_text))
+    for name in ("storage.cfg", f"priv/ceph/{storage}.keyring"):
+        if (file := Path("/etc/pve", name)).exists():
+            await store.write(name, await asyncio.to_thread(file.read_text))
     kind = Storages(store, Paths.system(), ()).get(storage)
     with ExitStack() as stack:
         for _ in range(count):
@@ -93,13 +102,13 @@ def main() -> None:
     found = {
         row["storage"]: {
             "type": row["type"],
-            "io": io(row["storage"], int(rounds)),
+            "io": io(f"{row['storage']}:0.25", int(rounds)),
             "listing": asyncio.run(listing(row["storage"], int(count))),
         }
         for row in rows
-        # A LUN holds somebody's data, and an rbd image has no file for these options.
-        if row["active"] and row["type"] not in ("iscsi", "rbd") and (not chosen or row["storage"] in chosen)
+        if row["active"] and row["type"] != "iscsi" and (not chosen or row["storage"] in chosen)
     }
+    found |= {lun: {"type": "iscsi", "io": io(lun, int(rounds))} for lun in chosen if ":" in lun}
     print(json.dumps(found))
 
 

@@ -14,7 +14,7 @@ from pathlib import Path
 from kvorum.cli.client import quote
 from kvorum.cli.failures import UsageFailure
 
-_FROM_FILE = {("qm", "sshkeys"), ("pvenode", "certificates"), ("pvenode", "key")}
+_FROM_FILE = {("qm", "sshkeys"), ("pvesm", "keyring"), ("pvenode", "certificates"), ("pvenode", "key")}
 """Parameters for which the user names a file and the API expects the file's content."""
 _ENCODED = {("qm", "sshkeys")}
 """Parameters whose content must be percent-encoded for the API."""

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from kvorum.storage.images.direct_io import supports_guest_direct_io
     from kvorum.storage.images.inspection import check_importable, inspect
     from kvorum.storage.images.operations import Progress, convert, make_durable, qcow2_copy_bytes
-    from kvorum.storage.images.protocol import protocol_of
+    from kvorum.storage.images.protocol import has_file, protocol_options
     from kvorum.storage.imports.ova import part
     from kvorum.storage.imports.ova import read as read_appliance
     from kvorum.storage.imports.ovf import Appliance
@@ -73,11 +73,12 @@ __all__ = [
     "Volume",
     "check_importable",
     "convert",
+    "has_file",
     "inspect",
     "machine_settings",
     "make_durable",
     "part",
-    "protocol_of",
+    "protocol_options",
     "qcow2_copy_bytes",
     "rate_kib_s",
     "read_appliance",
@@ -104,7 +105,7 @@ __getattr__ = lazy_getattr(
         "model": "Capabilities Part SnapshotBy Source StorageStatus Verification Volume snapshot_name",
         "imports.ova": "part read_appliance=read",
         "imports.ovf": "Appliance machine_settings=settings",
-        "images.protocol": "protocol_of",
+        "images.protocol": "has_file protocol_options",
         "opened": "OpenVolume",
         "statistics": "StorageRecord read_records",
         "storages": "Storages StorageState",

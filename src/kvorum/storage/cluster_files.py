@@ -13,6 +13,7 @@ from kvorum.core.sections import Problem
 from kvorum.storage import prune
 from kvorum.storage.config import FILE, KEYS, TYPES, StorageConfig, parse_sections
 from kvorum.storage.errors import StorageError
+from kvorum.storage.kinds.rbd.storage import CLUSTER_CONF, OWN_CONF
 from kvorum.storage.kinds.registry import KINDS
 from kvorum.storage.passwords import PASSWORD_FILES, SECRETS, drop_passwords, password_of
 from kvorum.store.cluster_files import ClusterFile, Listed, NodeOptions, RemovedNode
@@ -108,5 +109,5 @@ FILES = (
         rename_node=_NODES.rename,
         remove_node=_remove_node,
     ),
-    *map(ClusterFile, PASSWORD_FILES),
+    *map(ClusterFile, (*PASSWORD_FILES, OWN_CONF, CLUSTER_CONF)),
 )

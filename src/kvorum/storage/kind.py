@@ -75,6 +75,10 @@ class NodeResources:
     leases: Leases
     storage: Callable[[str], StorageKind]
     """Returns another storage of this node, by its id."""
+    guests_dir: Path = Path("/run/qemu-server")
+    """A folder in memory that guests' users may enter."""
+    text_of: Callable[[str], str] = lambda path: ""
+    """Returns the text of a file in /etc/pve, or "" if there is none."""
     cache: dict[str, Hashable] = field(default_factory=dict)
     """Maps a storage's id to a reusable object, such as a connection.
 
@@ -117,6 +121,11 @@ class StorageKind(KindDeclaration, ABC):
 
         ``is_new`` means that the storage is being added.
         """
+        return
+
+    @classmethod
+    def release_others(cls, entries: Sequence[StorageEntry], resources: NodeResources) -> None:
+        """Remove what this node keeps for storages of this kind that are not in ``entries``. This blocks."""
         return
 
     @classmethod
@@ -179,6 +188,35 @@ class StorageKind(KindDeclaration, ABC):
 
     async def active_volumes(self) -> tuple[VolumeId, ...]:
         """Returns the volumes that ``deactivate_volume`` would deactivate on this node."""
+        return ()
+
+    # A kind whose volumes have no file (``protocol.has_file``) implements the next three methods. The volume
+    # must be open, and closing it undoes what they have made on this node.
+
+    async def path_for_guest(self, volume: VolumeId, vmid: int, give: Callable[[Path], None]) -> Path:
+        """Returns the path at which a guest's QEMU opens a volume. Raises ``StorageError``.
+
+        ``give`` blocks, and makes the guest's user the owner of a file.
+        """
+        await asyncio.to_thread(give, path := self.path(volume))
+        return path
+
+    async def take_from_guest(self, volume: VolumeId, vmid: int) -> None:
+        """End the access that ``path_for_guest`` has given to another guest than the volume's owner."""
+        return
+
+    async def open_file(self, volume: VolumeId, vmid: int) -> tuple[Path, int]:
+        """Returns a file with a guest's volume, and the pid of the process that serves the file, or 0."""
+        return self.path(volume), 0
+
+    # A shared storage that can lock a dead node's programs out implements the next two methods.
+
+    async def record_users(self, volumes: Sequence[VolumeId]) -> None:
+        """Note who has these volumes open. Call this before a guest uses them. Raises ``StorageError``."""
+        return
+
+    async def cut_off_users(self, volumes: Sequence[VolumeId]) -> tuple[str, ...]:
+        """Lock out whoever has or had these volumes open, and return their names. Raises ``StorageError``."""
         return ()
 
     async def run_with_watchdog(self, work: Coroutine[Any, Any, T]) -> T:

@@ -1,7 +1,7 @@
 """Reads and writes the passwords of storages.
 
-Each password has its own file in /etc/pve/priv/storage, with the single line ``password=…``. Passwords are
-never in storage.cfg.
+Each password has its own file in /etc/pve/priv/storage, with the single line ``password=…``. A Ceph
+keyring is stored as it is, in /etc/pve/priv/ceph. Passwords are never in storage.cfg.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ _FILES = {
     # The .cred file is an older location, which is read as a fallback. It may also have a line username=….
     "password": ("priv/storage/{name}.pw", "priv/{name}.cred"),
     "server-password": ("priv/storage/{name}.login",),
+    "keyring": ("priv/ceph/{name}.keyring",),
 }
 SECRETS = tuple(_FILES)
 """The settings that are secrets."""
@@ -25,6 +26,8 @@ def password_of(store: Store, storage: str, setting: str = "password") -> str:
     """
     for path in _paths(storage, setting):
         if (file := store.read(path)) is not None:
+            if setting == "keyring":
+                return file.text
             lines = file.text.removeprefix("\ufeff").splitlines()
             passwords = [line.partition("=")[2] for line in lines if line.startswith("password=")]
             return (passwords or lines or [""])[0]
@@ -33,7 +36,8 @@ def password_of(store: Store, storage: str, setting: str = "password") -> str:
 
 def put_password(storage: str, password: str, setting: str = "password") -> list[Operation]:
     """Returns the store operations that save a secret of a storage."""
-    return [Write.of(_paths(storage, setting)[0], f"password={password}\n")]
+    text = f"{password.rstrip()}\n" if setting == "keyring" else f"password={password}\n"
+    return [Write.of(_paths(storage, setting)[0], text)]
 
 
 def drop_passwords(store: Store, storage: str, *settings: str) -> list[Operation]:

@@ -1,4 +1,4 @@
-"""Finds the problems of this node's mounts and thin pools, for the list of problems."""
+"""Finds the problems of this node's mounts, thin pools and Ceph pools, for the list of problems."""
 
 from __future__ import annotations
 
@@ -11,6 +11,8 @@ from kvorum.storage.kinds.cifs.storage import CifsStorage
 from kvorum.storage.kinds.lvm import health
 from kvorum.storage.kinds.lvm.thin import LvmThinStorage
 from kvorum.storage.kinds.nfs.storage import NfsStorage
+from kvorum.storage.kinds.rbd.health import ceph_problems
+from kvorum.storage.kinds.rbd.storage import RbdStorage
 from kvorum.storage.storages import Storages
 
 
@@ -43,6 +45,20 @@ async def thin_pools(storages: Storages, node: str) -> list[Problem]:
                 if isinstance(kind := storages.open(entry), LvmThinStorage):
                     pool = kind.pool_in(await kind.read())
                     problems += health.pool_problems(node, kind.id, kind.group.of(kind.pool), pool)
+    return problems
+
+
+async def ceph_pools(storages: Storages) -> list[Problem]:
+    """Returns the problems of the Ceph storages. Another check reports those that don't answer."""
+    problems: list[Problem] = []
+    with contextlib.suppress(KvorumError):
+        for entry in storages.config().entries:
+            with contextlib.suppress(KvorumError):
+                if isinstance(kind := storages.open(entry), RbdStorage):
+                    state = await storages.state(entry)
+                    if state.status is not None and not state.error:
+                        makes_keys = await kind.client.call("makes_keys")
+                        problems += ceph_problems(kind.id, state.status, makes_keys=makes_keys)
     return problems
 
 

@@ -62,8 +62,9 @@ class Storages:
         self._hung_listings: dict[tuple[StorageEntryKey, frozenset[str]], Probe[list[Volume]]] = {}
         mounts = mounts or Mounts(paths.run / "mounts", lambda storage: password_of(store, storage))
         self._resources = NodeResources(
-            partial(password_of, store), paths.state, mounts, opened.OpenVolumes(), store, self.get
-        )
+            partial(password_of, store), paths.state, mounts, opened.OpenVolumes(), store, self.get,
+            paths.guests_run, lambda path: file.text if (file := store.read(path)) else "",
+        )  # fmt: skip
         self.volumes = Volumes(self.get, self._is_shared, self._resources.opened, claimants)
         self._release_probe = Probe("the mounts", self._release)
         self._in_test: list[StorageEntry] = []
@@ -278,8 +279,12 @@ class Storages:
 
     def _release(self) -> None:
         known = (*self._in_test, *self.config().entries)
-        entries = (entry for entry in known if entry.available_on(self._store.node))
+        entries = [entry for entry in known if entry.available_on(self._store.node)]
         self._resources.mounts.release({(entry.id, entry.path) for entry in entries})
+        for type, kind in KINDS.items():
+            kind.release_others(
+                [each for each in entries if each.type == type and not each.error], self._resources
+            )
 
     async def change(
         self,

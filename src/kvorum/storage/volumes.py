@@ -141,8 +141,8 @@ class Volumes:
         ]  # fmt: skip
         return claims + [
             Claim(
-                name=str(use.path), type=OPEN, holder=use.user, reason=f"{use.user} has it open",
-                strength=Strength.USES,
+                name=str(use.path if use.path.is_absolute() else use.id), type=OPEN, holder=use.user,
+                reason=f"{use.user} has it open", strength=Strength.USES,
             )
             for use in self.opened.all()
         ]  # fmt: skip

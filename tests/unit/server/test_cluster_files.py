@@ -63,7 +63,7 @@ priv/ha.key.next priv/notifications.cfg priv/pve-root-ca.key priv/qdevice/hostke
 priv/qdevice/qdevice-net-node.p12
 priv/qdevice/qnetd-cacert.crt priv/realm/{name}.pw priv/shadow.cfg priv/storage/{name}.login
 priv/storage/{name}.pw priv/tfa.cfg priv/token.cfg priv/{name}.cred firewall/cluster.fw
-notification-templates/default/{name}.hbs
+notification-templates/default/{name}.hbs ceph.conf priv/ceph/{name}.conf priv/ceph/{name}.keyring
 """
 """The files that contain no names of nodes or guests."""
 RECORDS = (

@@ -85,13 +85,13 @@ ALWAYS_REPORTED = ("vzdump.cron", "firewall/cluster.fw", "firewall/{vmid}.fw", "
 TEMPLATES = "notification-templates/default/{name}.hbs"
 """These files are free text with tags. They have tests of their own."""
 NOT_CHECKED = """
-corosync.conf priv/known_hosts priv/authorized_keys
+corosync.conf priv/known_hosts priv/authorized_keys ceph.conf
 authkey.pub authkey.pub.old backup-state.json disk-ids/{vmid} ha/crm_commands ha/failover/{vmid}
 failures.jsonl ha/fence/{node} ha/off/{node} identities/{vmid}
 ha/manager_status job-runs.json link-change.json notification-state.json pve-root-ca.pem pve-www.key
 removed-nodes.json renamed-nodes.json replicated/{vmid} sessions.json
 """
-"""The store itself checks corosync.conf, and SSH its own files. Only Kvorum writes the others."""
+"""The store itself checks corosync.conf, and SSH and Ceph their own files. Only Kvorum writes the others."""
 OPEN_VALUES = frozenset({"agent", "from-address", "server", "server1", "user_attr", "wakeonlan"})
 """The options that name something outside the cluster. No check can know that such a name is mistyped."""
 MAY_BE_EMPTY = frozenset({"exclude", "fleecing", "group", "performance", "prune-backups"})

@@ -1,7 +1,7 @@
 """Tests the contract that every kind of storage must fulfil.
 
 Directories stand in for btrfs, ZFS, LVM and file servers here. tests/lab/test_storage_kinds.py,
-tests/lab/test_lvm.py and tests/lab/test_file_servers.py test the real ones.
+tests/lab/test_lvm.py and tests/lab/test_file_servers.py test the real ones. Ceph is real.
 """
 
 from __future__ import annotations
@@ -9,7 +9,8 @@ from __future__ import annotations
 import asyncio
 import shutil
 import subprocess
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
@@ -17,6 +18,7 @@ from unittest.mock import Mock
 import fake_subvolumes
 import fake_zfs
 import pytest
+from ceph_cluster import Ceph, running_ceph
 from fake_lvm import FakeLvm
 from file_server import FileServer
 
@@ -25,6 +27,7 @@ from kvorum.core.paths import Paths
 from kvorum.storage import StorageConfig, StorageError, StorageKind, Storages
 from kvorum.storage.disks import DiskStorage
 from kvorum.storage.images import inspection, operations
+from kvorum.storage.images.protocol import has_file
 from kvorum.storage.kinds.lvm.base import LogicalStorage
 from kvorum.storage.kinds.network import client, worker
 from kvorum.storage.kinds.nfs.storage import NfsStorage
@@ -50,6 +53,12 @@ def mounted_here(folder: Path, monkeypatch: pytest.MonkeyPatch) -> Mounts:
     return Mounts(folder / "notes", lambda storage: "", table=server.table, run=server.run)
 
 
+@pytest.fixture(scope="module")
+def ceph_pool() -> Iterator[tuple[Ceph, str]]:
+    with running_ceph() as ceph:
+        yield ceph, ceph.new_pool()
+
+
 @pytest.fixture(params=sorted(name for name, kind in KINDS.items() if issubclass(kind, DiskStorage)))
 def open_kind(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Open:
     """Returns a function that opens a storage of the kind under test.
@@ -57,7 +66,14 @@ def open_kind(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytes
     Every call opens the same storage, and may add settings.
     """
     is_logical = issubclass(KINDS[request.param], LogicalStorage)
-    if request.param == "zfspool":
+    store = MemoryStore()
+    if request.param == "rbd":
+        ceph, pool = request.getfixturevalue("ceph_pool")
+        ceph.empty(pool)
+        with ThreadPoolExecutor() as thread:  # the test's own event loop stays as it is
+            thread.submit(asyncio.run, store.write("priv/ceph/s1.keyring", ceph.keyring)).result()
+        location = {"monhost": ceph.address, "pool": pool}
+    elif request.param == "zfspool":
         fake_zfs.install(tmp_path / "zfs", monkeypatch, "tank")
         monkeypatch.setattr(zfspool, "CONTROL_DEVICE", tmp_path / "none")
         location = {"pool": "tank", "mountpoint": str(tmp_path / "zfs/tank")}
@@ -75,8 +91,8 @@ def open_kind(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytes
     def opened(**settings: str) -> StorageKind:
         entry = entry_of(request.param, "s1", {**location, "content": "images", **settings})
         StorageConfig(()).add(entry)
-        if is_logical:
-            return Storages(MemoryStore(), Paths.under(tmp_path), ()).open(entry)
+        if is_logical or request.param == "rbd":
+            return Storages(store, Paths.under(tmp_path), ()).open(entry)
         return KINDS[request.param](entry, *mounts)
 
     return opened
@@ -105,7 +121,7 @@ async def test_a_disk_is_made_found_grown_and_freed(kind: StorageKind) -> None:
     volume = await kind.allocate(100, 2 * MIB, on_reserve=reserved.append)
     assert reserved == [volume]
     path = kind.path(volume)
-    assert path.exists() and path.is_absolute()
+    assert await kind.exists(volume) and (not has_file(path) or (path.exists() and path.is_absolute()))
     assert kind.format(volume) == kind.capabilities.formats[0]
     (listed,) = kind.list_blocking(100, ("images",))
     assert (listed.volid, listed.size, listed.vmid, listed.content) == (str(volume), 2 * MIB, 100, "images")
@@ -117,7 +133,7 @@ async def test_a_disk_is_made_found_grown_and_freed(kind: StorageKind) -> None:
         await kind.grow(volume, MIB)
     assert kind.list_blocking(101) == [] and kind.list_blocking(100, ("iso",)) == []
     assert await kind.free(volume)
-    assert not path.exists() and kind.list_blocking() == []
+    assert not await kind.exists(volume) and not path.exists() and kind.list_blocking() == []
     assert not await kind.free(volume)
     with pytest.raises(StorageError, match="does not exist"):
         await kind.size(volume)
@@ -190,8 +206,9 @@ async def test_a_failed_or_stopped_operation_leaves_nothing(
     with pytest.raises(StorageError, match="no room"):
         await kind.import_disk(100, source)
     monkeypatch.setattr(operations, "make_durable", Mock(side_effect=StorageError("no room")))
-    with pytest.raises(StorageError, match="no room"):
-        await kind.allocate(100, MIB)
+    if kind.type != "rbd":  # where a single request creates the disk
+        with pytest.raises(StorageError, match="no room"):
+            await kind.allocate(100, MIB)
     assert kind.list_blocking() == []
     reached = asyncio.Event()
 
@@ -234,7 +251,8 @@ async def test_handing_a_disk_to_another_guest_can_be_repeated(kind: StorageKind
     for _ in range(2):
         assert await kind.hand_over(volume, 102) == free
     assert sorted(names(kind)) == sorted([other.name, free.name])
-    assert kind.path(free).read_bytes()[:4] == b"boot"
+    compare = ["qemu-img", "compare", "-F", kind.format(free), source, kind.path(free)]
+    assert subprocess.run(compare, capture_output=True).returncode == 0
     with pytest.raises(StorageError, match="no longer exists"):
         await kind.hand_over(volume, 103)
 
@@ -283,12 +301,13 @@ def test_a_storage_describes_itself(kind: StorageKind) -> None:
 def write(kind: StorageKind, volume: VolumeId, byte: int) -> None:
     """Fill the first 64 KiB of a disk."""
     command = ["qemu-io", "-f", kind.format(volume), "-c", f"write -P {byte} 0 64k", str(kind.path(volume))]
-    kind.path(volume).chmod(0o600)
+    if has_file(kind.path(volume)):
+        kind.path(volume).chmod(0o600)
     subprocess.run(command, check=True, capture_output=True)
 
 
 def reads(path: Path, format: str, byte: int, snapshot: str = "") -> bool:
-    image_options = ["--image-opts", f"driver={format},file.filename={path}"]
+    image_options = ["-f", format, str(path)]
     if snapshot:
         copy = path.with_name("copied.raw")
         argv = ["qemu-img", "convert", "-U", "-f", format, "-l", f"snapshot.name={snapshot}", "-O", "raw"]

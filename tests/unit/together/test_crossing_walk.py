@@ -2,18 +2,20 @@
 
 KVORUM_WALK_SEED names the first seed, KVORUM_WALK_SEEDS the number of seeds, and KVORUM_WALK_ROUNDS the
 length of each walk. A chosen seed gets a longer walk, and KVORUM_SOAK gives twenty such walks. With an odd
-seed, the guests' disks are on LVM.
+seed, the guests' disks are on LVM. With every second even seed, the shared disks are in a real Ceph cluster.
 """
 
 from __future__ import annotations
 
+import contextlib
 import logging
 import os
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
 import pytest
+from ceph_cluster import Ceph, running_ceph
 from crossing_site import Site, files, volumes_in
 from crossing_walk import Walk
 from fake_lvm import FakeLvm
@@ -102,13 +104,35 @@ class OnLvm(OneProcess):
         ]
 
 
+class OnCeph(OnLvm):
+    """The local disks are in thin pools, and the shared disks in Ceph."""
+
+    def __init__(self, cluster: ThreeNodes, log: pytest.LogCaptureFixture, lvm: FakeLvm, ceph: Ceph) -> None:
+        super().__init__(cluster, log, lvm)
+        self._ceph, self.pool, self.disk_storages = ceph, ceph.new_pool(), {"local": "thin", "shared": "ceph"}
+
+    def volumes(self) -> list[tuple[str, str]]:
+        images = self._ceph.python(f"result = rbd.RBD().list(cluster.open_ioctx({self.pool!r}))")
+        return super().volumes() + [("", f"ceph:{name}") for name in images]
+
+
+@pytest.fixture
+def ceph(seed: int) -> Iterator[Ceph | None]:
+    with running_ceph() if seed % 4 == 2 else contextlib.nullcontext() as running:
+        yield running
+
+
 @pytest.mark.timeout(1200 + 120 * ROUNDS)
 @pytest.mark.parametrize("seed", range(FIRST, FIRST + SEEDS))
 async def test_guests_survive_random_operations_and_faults(
-    three_nodes: ThreeNodes, caplog: pytest.LogCaptureFixture, seed: int
+    ceph: Ceph | None, three_nodes: ThreeNodes, caplog: pytest.LogCaptureFixture, seed: int
 ) -> None:
     caplog.handler.setFormatter(logging.Formatter("%(asctime)s.%(msecs)03d %(message)s", "%T"))
     site = OneProcess(three_nodes, caplog)
     if seed % 2:
         site = OnLvm(three_nodes, caplog, await three_nodes.add_lvm())
+    elif ceph is not None:
+        site = OnCeph(three_nodes, caplog, await three_nodes.add_lvm(), ceph)
+        place = {"monhost": ceph.address, "pool": site.pool, "keyring": ceph.keyring}
+        await three_nodes.call("POST", "/storage", {"type": "rbd", "storage": "ceph", **place})
     await Walk(site, seed).run(rounds=ROUNDS)

@@ -159,6 +159,10 @@ export const deProblems: Shape<typeof enProblems> = {
       "Für das Fence-Gerät {device} steht ein Geheimnis in /etc/pve/ha/fence.cfg: {options}.|Verschieben Sie es mit „ha-manager fence-set {device}“ dorthin, wo nur root es lesen kann.",
     "smb-mount-unsafe":
       "Knoten {node} hat den Storage {storage} ohne {options} eingehängt. Seine VMs können den Schreibzugriff auf ihre Festplatten verlieren, und ein Failover verzögert sich.|Fahren Sie auf {node} alle VMs herunter, die den Storage nutzen, und starten Sie sie, sobald dieser Eintrag verschwunden ist. Entfernen Sie „brl“ aus den Optionen des Storage, falls es dort steht.",
+    "ceph-pool-filling":
+      "Der Ceph-Pool des Storage {storage} ist zu {percent} % voll; ein voller Pool hält seine VMs an.|Löschen Sie Snapshots, trimmen Sie die Festplatten der Gäste oder geben Sie dem Pool mehr Platz.",
+    "ceph-key-shared":
+      "Das QEMU jeder VM auf dem Storage {storage} hat einen Schlüssel, der alle Festplatten im Pool öffnet.|Damit jede Festplatte einen eigenen Schlüssel bekommt, geben Sie dem Storage einen Ceph-Benutzer, der Schlüssel anlegen darf.",
     "thin-pool-broken":
       "Der Thin-Pool {pool} auf {node} ist schreibgeschützt oder muss repariert werden.|Stoppen Sie seine VMs, deaktivieren Sie den Pool und führen Sie „lvconvert --repair {pool}“ aus.",
     "thin-pool-filling":

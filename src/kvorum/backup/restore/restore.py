@@ -42,7 +42,7 @@ from kvorum.guests.restoring import RestoreOptions
 from kvorum.guests.volumes.creation import MAC_PREFIX
 from kvorum.guests.volumes.unfinished import CREATE_LOCK, Unfinished, VolumeOperation
 from kvorum.interface import TaskLog
-from kvorum.storage import OpenVolume, Source, StorageError, StorageKind, Storages
+from kvorum.storage import OpenVolume, Source, StorageError, StorageKind, Storages, has_file
 from kvorum.storage.names import is_own
 from kvorum.store import Delete, Write
 
@@ -267,7 +267,11 @@ class Restores:
     async def _extract_to(
         self, prepared: Prepared, targets: Mapping[str, OpenVolume], rate_kib_s: int, log: TaskLog
     ) -> None:
-        images = {key: target.source for key, target in targets.items() if target.format != "raw"}
+        images = {
+            key: target.source
+            for key, target in targets.items()
+            if target.format != "raw" or not has_file(target.path)
+        }
         disks: list[ArchivedDisk | RawDisk] = [
             RawDisk(device=archived.device, path=str(targets[archived.key].path))
             for archived in prepared.plan.disks
@@ -292,7 +296,7 @@ class Restores:
                     device=archived.device,
                     socket=server,
                     export=archived.key,
-                    image=str(images[archived.key].path),
+                    image=str(path) if has_file(path := images[archived.key].path) else "",
                 )
                 for archived in prepared.plan.disks
                 if archived.key in images

@@ -74,7 +74,7 @@ class NewDisk:
             self._writer, path = disk.open(), disk.image
         self.size = self._writer.size
         try:
-            self._writeback = Writeback(path)
+            self._writeback = Writeback(path) if path else None
         except OSError as error:
             self._writer.close()
             raise NbdError(f"the disk '{path}' can't be opened: {error.strerror}", path) from error
@@ -82,7 +82,8 @@ class NewDisk:
     def write(self, offset: int, data: memoryview) -> None:
         """Write data at an offset. If the write fails, the error may surface only in a later ``flush``."""
         self._writer.write_behind(offset, data)
-        self._writeback.add(len(data))
+        if self._writeback is not None:
+            self._writeback.add(len(data))
 
     def flush(self) -> None:
         """Make all written data durable."""
@@ -90,7 +91,8 @@ class NewDisk:
 
     def close(self) -> None:
         """Close the disk."""
-        self._writeback.close()
+        if self._writeback is not None:
+            self._writeback.close()
         self._writer.close()
 
 

@@ -21,7 +21,7 @@ class Disk(msgspec.Struct, frozen=True, kw_only=True, tag="nbd"):
     socket: str
     export: str
     image: str = ""
-    """The path of the image file behind the NBD export. Only ``Extract`` uses it."""
+    """The path of the image file behind the NBD export, if there is one. Only ``Extract`` uses it."""
     bitmap: str = ""
     """The NBD metadata context of the dirty bitmap, if there is one. Only ``Save`` uses it."""
     by_blocks: bool = False

@@ -12,6 +12,7 @@ import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Mapping
 from dataclasses import dataclass
+from functools import partial
 
 from kvorum.access import put_in_pool
 from kvorum.core.error_codes import ErrorCode
@@ -32,7 +33,7 @@ from kvorum.guests.qemu.firmware import guest_visible_bytes
 from kvorum.guests.registry import config_path, missing_folders
 from kvorum.guests.volumes.unfinished import Unfinished, VolumeOperation
 from kvorum.interface import TaskLog
-from kvorum.storage import StorageError, StorageKind, Storages, convert
+from kvorum.storage import StorageError, StorageKind, Storages, convert, has_file
 from kvorum.storage.disks import not_a_base_error
 from kvorum.store import Expect, Rename, Write
 from kvorum.store import Operation as StoreOperation
@@ -279,7 +280,8 @@ class Clones:
     ) -> dict[str, Disk]:
         """Copy all drives of a running guest as of the same instant, while the guest continues to run."""
         guest, resources = self._manager.require_running(options.vmid), self._manager.starter.resources
-        new, targets, paths = {}, {}, []
+        new, targets, files = {}, {}, []
+        give = partial(resources.chown_to_guest, options.vmid)
         async with contextlib.AsyncExitStack() as stack:
             for copy in copies:
                 if not copy.target.capabilities.owners:
@@ -291,14 +293,13 @@ class Clones:
                 new[copy.key], size = await self._allocate(options, copy, operation, visible_size)
                 volume = new[copy.key].volume
                 assert volume is not None
-                path = (
-                    await stack.enter_async_context(self._storages.volumes.writing(volume, "a clone"))
-                ).path
-                paths.append(path)
-                await asyncio.to_thread(resources.chown_to_guest, options.vmid, path)
+                await stack.enter_async_context(self._storages.volumes.writing(volume, "a clone"))
+                path = await copy.target.path_for_guest(volume, options.vmid, give)
+                stack.push_async_callback(copy.target.take_from_guest, volume, options.vmid)
+                files += [path] if has_file(path) else []
                 targets[copy.key] = (str(path), copy.format, size)
             await copy_running(self._manager, guest, targets, options.rate_kib_s, log)
-            for path in paths:
+            for path in files:
                 await asyncio.to_thread(resources.chown_to_guest, options.newid, path)
         return new
 

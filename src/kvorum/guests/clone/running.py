@@ -16,7 +16,7 @@ from kvorum.guests.migration.transfer import cancel_disk_jobs, finish_disks, mir
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.snapshots.quiesce import Quiesce
 from kvorum.interface import TaskLog
-from kvorum.storage import protocol_of
+from kvorum.storage import protocol_options
 
 
 async def copy_running(
@@ -66,11 +66,10 @@ async def cancel_stale_clone_jobs(manager: GuestManager, guest: RunningGuest) ->
 
 def _node(path: str, format: str, size_bytes: int) -> dict[str, object]:
     """Returns the ``blockdev-add`` options for the target file of a mirror. Zeroes are stored as holes."""
-    protocol = protocol_of(path)
     return {
         "driver": format,
         **({"size": size_bytes} if format == "raw" else {}),
         "discard": "unmap",
         "detect-zeroes": "unmap",
-        "file": {"driver": protocol, "filename": path, "discard": "unmap"},
+        "file": {**protocol_options(path), "discard": "unmap"},
     }

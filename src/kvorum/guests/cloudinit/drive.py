@@ -21,7 +21,7 @@ from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import is_cloudinit
 from kvorum.guests.config.pending import Row
 from kvorum.guests.errors import GuestError
-from kvorum.storage import StorageError, StorageKind, Storages, convert, make_durable
+from kvorum.storage import StorageError, StorageKind, Storages, convert, has_file, make_durable
 from kvorum.storage.host import mount_table
 from kvorum.storage.images.image_locks import SMB_TYPES
 from kvorum.storage.kind import OnReserve, ignore_reservation
@@ -191,10 +191,15 @@ def _read(path: Path) -> str:
 async def _replace(path: Path, format: str, image: bytes) -> None:
     """Write an ISO image to a drive's volume, in the given format. Raises ``OSError`` or ``StorageError``.
 
-    A block device is overwritten in place. A file is replaced with a new file, because the old file may be a
-    link, or may have the wrong size, format or owner. But an SMB server can't replace a file that a
-    QEMU has open, even a dead node's. There, the file is overwritten too.
+    A block device and an image in Ceph are overwritten in place. A file is replaced with a new file, because
+    the old file may be a link, or may have the wrong size, format or owner. But an SMB server can't replace a
+    file that a QEMU has open, even a dead node's. There, the file is overwritten too.
     """
+    if not has_file(path):
+        with tempfile.NamedTemporaryFile() as raw:
+            await asyncio.to_thread(Path(raw.name).write_bytes, image)
+            await convert(Path(raw.name), "raw", ("-n", "-O", format, str(path)))
+        return
     if await asyncio.to_thread(path.is_block_device):
         await asyncio.to_thread(_overwrite, path, image)
         return

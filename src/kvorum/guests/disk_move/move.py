@@ -189,16 +189,17 @@ async def mirror_to(
     name = mirror.free_name(await block_nodes.current(monitor, key), block_nodes.names(key))
     is_second = name != node_name(key)
     await descriptors.hand_over(monitor, guest.vmid, key, disk, drive, moved=is_second)
-    filename = f"/dev/fdset/{fd_set(key, moved=is_second)}" if drive.pass_fd else drive.path
+    filename = f"/dev/fdset/{fd_set(key, moved=is_second)}" if drive.pass_fd else ""
     target = with_node_name(blockdev(key, disk, drive), name, filename)
     await mirror.mirror_until_synced(monitor, key, target, log, rate_kib_s)
+    await starter.record_use([disk])
     await asyncio.to_thread(make_durable, Path(drive.path))
 
 
 def with_node_name(node: dict[str, object], name: str, filename: str) -> dict[str, object]:
-    """Returns a block node's options with a new node name and file. The file node gets a matching name."""
+    """Returns a block node's options with a new name, and with another file if ``filename`` is given."""
     assert isinstance(node["file"], dict)
-    file = {**node["file"], "filename": filename}
+    file = {**node["file"], "filename": filename} if filename else node["file"]
     # Enable discard on both nodes, so that zeroes become holes.
     file_node = {**file, "node-name": name.replace("drive-", "file-", 1), "discard": "unmap"}
     return {**node, "node-name": name, "file": file_node, "discard": "unmap"}

@@ -23,6 +23,7 @@ from kvorum.guests.qemu import block_nodes, descriptors
 from kvorum.guests.qemu.disks import fd_set, lock_fd_set
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.storage import Storages
+from kvorum.storage.images.protocol import is_same_volume
 
 log = logging.getLogger(__name__)
 
@@ -105,7 +106,7 @@ class DiskReconciler:
         file = await block_nodes.current_file(guest.monitor, key)
         path = Path(self._storages.of(volume).location(volume))
         if not file.startswith(_FD_SETS):
-            return file == str(path)
+            return is_same_volume(file, path)
         unknown = f"VM {guest.vmid}: can't find out whether {key} uses '{volume}'"
         descriptor = (await descriptors.fd_sets(guest.monitor)).get(int(file.removeprefix(_FD_SETS)))
         if descriptor is None:

@@ -27,6 +27,7 @@ from kvorum.guests.lifecycle.manager import GuestManager, LogLine
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.registry import SUSPENDED
 from kvorum.guests.snapshots import memory
+from kvorum.guests.snapshots.memory_file import for_loading
 from kvorum.guests.snapshots.quiesce import Quiesce, resume_if_left_paused, thaw
 from kvorum.guests.snapshots.state_volume import make_state, saving, start_incoming_qemu, state_settings
 from kvorum.guests.volumes.settling import MarkedGuests, alive, run_to_completion, warn_on_error
@@ -130,8 +131,8 @@ class Hibernator:
             self._manager, self._storages, config, name, operation.record_volume, log, storage
         ) as saved:
             started_at = time.monotonic()
-            async with saving(guest, log) as saver:
-                await saver.save_until_paused(saved.path)
+            async with saved.given_to(guest) as path, saving(guest, log) as saver:
+                await saver.save_until_paused(path)
                 await saver.finish()
         log.line(f"memory saved in {time.monotonic() - started_at:.1f} s")
         return state_settings(saved.id, guest, config)
@@ -155,16 +156,15 @@ class Hibernator:
         await hooks.run(self._storages, config, Phase.PRE_START, log_line)
         async with (
             self._unfinished.operation(vmid, "resume from disk", volumes=[volume]),
-            self._storages.volumes.open(volume, f"VM {vmid}") as saved,
+            for_loading(self._manager.starter, vmid, volume) as saved,
         ):
-            resources = self._manager.starter.resources
-            await asyncio.to_thread(resources.chown_volume_to_guest, vmid, volume, saved.path)
             guest = await start_incoming_qemu(
                 self._manager, config, config.text("runningmachine"), config.text("runningcpu")
             )
             after = state.awake(config)
             try:
-                await memory.load(guest.monitor, saved.path, config.memory_mib, log_line)
+                async with saved.given_to(guest) as path:
+                    await memory.load(guest.monitor, path, config.memory_mib, log_line)
                 await self._registry.replace(config, after, who="root@pam")
             except BaseException:
                 await run_to_completion(self._finish_or_undo(vmid, DaemonLog()))

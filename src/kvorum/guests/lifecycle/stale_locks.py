@@ -9,6 +9,8 @@ A file server can't tell whether a lock's holder is dead. Only two things prove 
 
 Neither passes the lock of a holder that is known to be alive. Fencing does not pass the lock of a disk that
 a second guest names, because that guest may be the holder.
+
+Ceph's locks stop no writer. So there, the same two proofs put the former QEMU on Ceph's blocklist.
 """
 
 from __future__ import annotations
@@ -25,7 +27,7 @@ from kvorum.guests.claims import guests_naming
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.errors import DiskLocked, GuestError
 from kvorum.guests.lifecycle.stray_qemus import StrayQemus
-from kvorum.guests.qemu.disks import is_read_only
+from kvorum.guests.qemu.disks import writable_volumes
 from kvorum.guests.qemu.starter import QemuStarter
 from kvorum.guests.registry import Registry
 from kvorum.storage.images import image_locks, lock_generations
@@ -72,12 +74,13 @@ class StaleLocks:
             if (record := self._store.read(path)) is None or not self._is_stopped_here(vmid):
                 return
             node = f"node '{name}'" if (name := record.text.strip()) else "node"
+            clients = await self._cut_off(vmid, log_line)
             locks = await self._locks(self._registry.config(vmid))
             for volume in (volume for volume, lock in locks.items() if lock.is_held):
                 if not await self._other_guests(vmid, volume) and not await self._live_holder(vmid, volume):
                     await self._pass(volume)
                     log_line(f"'{volume}' was still locked by the fenced {node}; passed that lock")
-            if locks:  # otherwise the record excuses nothing, and the start need not wait for its removal
+            if locks or clients:  # otherwise the record excuses nothing, so the start need not wait for this
                 await self._store.transact([Delete(path)], who="root@pam")
 
     async def pass_confirmed(self, vmid: int, log_line: LogLine) -> None:
@@ -94,6 +97,20 @@ class StaleLocks:
             for volume in locked:
                 await self._pass(volume)
                 log_line(f"broke the lock on '{volume}', as confirmed with --break-locks")
+            if not self._runs_here(vmid) and not self._strays.node_of(vmid):
+                await self._cut_off(vmid, log_line)
+
+    async def _cut_off(self, vmid: int, log_line: LogLine) -> list[str]:
+        """Lock a stopped guest's former QEMU out of the storages that can do so. Returns its clients."""
+        clients: list[str] = []
+        for storage, volumes in self._shared_volumes(self._registry.config(vmid)).items():
+            if (kind := self._starter.storages.get(storage)).capabilities.files:
+                continue
+            own = [volume for volume in volumes if not await self._other_guests(vmid, volume)]
+            if own and (locked_out := await kind.cut_off_users(own)):
+                log_line(f"storage '{storage}' blocklisted VM {vmid}'s former QEMU: {' '.join(locked_out)}")
+                clients += locked_out
+        return clients
 
     @contextlib.asynccontextmanager
     async def explaining(self) -> AsyncIterator[None]:
@@ -171,13 +188,8 @@ class StaleLocks:
     async def _locks(self, config: GuestConfig) -> dict[VolumeId, image_locks.Lock]:
         """Returns the locks of the guest's attached, writable volumes on file servers."""
         storages = self._starter.storages
-        shared = {entry.id for entry in storages.config().entries if entry.shared}
-        by_storage: defaultdict[str, set[VolumeId]] = defaultdict(set)
-        for disk in (*config.disks.values(), *config.applied().disks.values()):
-            if disk.volume is not None and disk.volume.storage in shared and not is_read_only(disk):
-                by_storage[disk.volume.storage].add(disk.volume)
         locks: dict[VolumeId, image_locks.Lock] = {}
-        for storage, volumes in by_storage.items():
+        for storage, volumes in self._shared_volumes(config).items():
             if not storages.get(storage).capabilities.files:
                 continue
             images = {volume: await self._image(volume) for volume in sorted(volumes, key=str)}
@@ -187,6 +199,11 @@ class StaleLocks:
                 raise GuestError(f"storage '{storage}' can't show its locks: {error.strerror}") from error
             locks |= {volume: lock for volume, lock in zip(images, found, strict=True) if lock is not None}
         return locks
+
+    def _shared_volumes(self, config: GuestConfig) -> dict[str, list[VolumeId]]:
+        shared = {entry.id for entry in self._starter.storages.config().entries if entry.shared}
+        by_storage = writable_volumes((*config.disks.values(), *config.applied().disks.values()))
+        return {storage: volumes for storage, volumes in by_storage.items() if storage in shared}
 
     async def _image(self, volume: VolumeId) -> image_locks.Image:
         kind = self._starter.storages.of(volume)

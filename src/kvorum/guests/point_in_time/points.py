@@ -281,17 +281,16 @@ class PointsInTime(Participant):
                 await running.forget(guest.monitor, keys, tracker, base_bitmap), base_bitmap
             )
         tpm = disks["tpmstate0"].volume if "tpmstate0" in disks else None
-        tpm_state = (
+        tpm_state = None
+        if tpm is not None:
             await active.cleanup.enter_async_context(self._storages.volumes.open(tpm, _USER))
-            if tpm is not None
-            else None
-        )
+            tpm_state, _ = await self._storages.of(tpm).open_file(tpm, guest.vmid)
         active.cleanup.push_async_callback(self._end, guest)
         async with Quiesce(self._manager, guest, task_log) as quiesce:
             await running.begin(
                 guest, keys, self._scratch, active.scratch, quiesce,
                 f"{tracker}.{point.id}" if tracker else "",
-                tpm_state.path if tpm_state is not None else None,
+                tpm_state,
             )  # fmt: skip
             point.at = time.time()
         await running.export(guest, server.fileno(), list(disks), base_bitmaps)

@@ -16,7 +16,7 @@ from pathlib import Path
 import msgspec
 
 from kvorum.guests.errors import GuestError
-from kvorum.storage import Source, protocol_of
+from kvorum.storage import Source, has_file, protocol_options
 
 PROGRAM = "qemu-storage-daemon"
 _DIE_WITH_PARENT = ("setpriv", "--pdeathsig", "TERM")
@@ -36,8 +36,9 @@ _ENVIRONMENT = {
 
 def node(source: Source, *, read_only: bool = True) -> dict[str, object]:
     """Returns the ``--blockdev`` options that open an image as a block node."""
-    protocol = protocol_of(source.path)
-    file = {"driver": protocol, "filename": str(source.path), "read-only": read_only, "discard": "unmap"}
+    file: dict[str, object] = {**protocol_options(source.path), "read-only": read_only, "discard": "unmap"}
+    if not has_file(source.path):
+        file["cache"] = {"direct": True}  # nobody would learn that librbd's cache can't be written
     if not source.locking:
         file["locking"] = "off"
     return {"driver": source.format, "read-only": read_only, "discard": "unmap", "file": file}

@@ -18,6 +18,7 @@ from typing import Any
 from kvorum.guests.errors import GuestError
 from kvorum.guests.qemu.disks import node_name
 from kvorum.guests.qemu.qmp import Monitor
+from kvorum.storage.images.protocol import RbdAddress
 
 
 def names(key: str) -> tuple[str, str]:
@@ -98,7 +99,7 @@ def path_in(file: str) -> str:
     node = json.loads(file.removeprefix("json:"))
     while isinstance(child := node.get("file") or node.get("backing"), dict):  # a filter has only ``backing``
         node = child
-    return str(node.get("filename", file))
+    return str(RbdAddress.of_node(node).path if node.get("driver") == "rbd" else node.get("filename", file))
 
 
 async def _inserted(monitor: Monitor, key: str) -> Mapping[str, Any]:

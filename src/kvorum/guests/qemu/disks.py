@@ -5,15 +5,16 @@ A device gets the same name and address whether it is hot-plugged or present whe
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
+from kvorum.core.ids import VolumeId
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.devices import BUSES
 from kvorum.guests.qemu.firmware import compact
 from kvorum.guests.qemu.iothreads import iothread_option, threads
 from kvorum.guests.qemu.peripherals import has_virtio_serial
-from kvorum.storage import protocol_of
+from kvorum.storage import has_file, protocol_options
 from kvorum.storage.images.image_locks import Lock
 
 _SCSI_CONTROLLERS = {
@@ -36,7 +37,7 @@ _FAMILIES = (*BUSES, "efidisk", "tpmstate", "unused")
 
 @dataclass(frozen=True, slots=True)
 class Drive:
-    """The file or block device that holds a disk's data on this node."""
+    """The file, block device or image in Ceph that holds a disk's data."""
 
     path: str
     format: str
@@ -55,6 +56,8 @@ class Drive:
     """Whether QEMU uses its own image locks."""
     lock: Lock | None = None
     """The lock of a writable disk on a file server (``locks.py``)."""
+    server_pid: int = 0
+    """The process that serves the file, if there is one. It must live as long as the guest."""
 
 
 def arguments(config: GuestConfig, drives: Mapping[str, Drive]) -> list[str]:
@@ -99,6 +102,15 @@ def is_read_only(disk: Disk) -> bool:
     return disk.is_cdrom or disk.flag("ro")
 
 
+def writable_volumes(disks: Iterable[Disk]) -> dict[str, list[VolumeId]]:
+    """Returns the volumes to which a guest with these drives can write, by storage."""
+    by_storage: dict[str, list[VolumeId]] = {}
+    for volume in dict.fromkeys(disk.volume for disk in disks if not is_read_only(disk)):
+        if volume is not None:
+            by_storage.setdefault(volume.storage, []).append(volume)
+    return by_storage
+
+
 def bypasses_host_cache(disk: Disk, drive: Drive) -> bool:
     """Returns whether QEMU bypasses the host's cache (O_DIRECT)."""
     return _CACHE[disk.options.get("cache", "none")][1] and drive.direct_io
@@ -112,10 +124,11 @@ def blockdev(key: str, disk: Disk, drive: Drive) -> dict[str, object]:
     discard = "unmap" if disk.options.get("discard") == "on" else "ignore"
     aio = disk.options.get("aio", "native" if direct else "threads")
     protocol: dict[str, object] = {
-        "driver": protocol_of(drive.path),
+        "driver": (place := protocol_options(drive.path)).pop("driver"),
         "node-name": f"file-{key}",
-        "filename": f"/dev/fdset/{fd_set(key)}" if drive.pass_fd else drive.path,
-        "aio": aio if direct or aio != "native" else "threads",
+        **place,
+        **({"filename": f"/dev/fdset/{fd_set(key)}"} if drive.pass_fd else {}),
+        **({"aio": aio if direct or aio != "native" else "threads"} if has_file(drive.path) else {}),
         "cache": cache,
         "discard": discard,
         "read-only": read_only,
@@ -144,7 +157,7 @@ def _base(drive: Drive) -> dict[str, object]:
 
     Several clones read the same base image, so this block node uses the host's page cache.
     """
-    file = {"driver": protocol_of(drive.path), "filename": drive.path, "read-only": True}
+    file = {**protocol_options(drive.path), "read-only": True}
     return {"driver": drive.format, "file": file, "read-only": True}
 
 

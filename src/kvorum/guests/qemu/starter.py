@@ -11,8 +11,9 @@ import logging
 import os
 import socket
 import time
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from types import MappingProxyType
 from typing import TypedDict, Unpack
@@ -35,7 +36,7 @@ from kvorum.guests.qemu.commandline import (
     socket_names,
 )
 from kvorum.guests.qemu.cpu import accelerator_of, compatible_cpu_argument, cpu_argument, without_enforce
-from kvorum.guests.qemu.disks import Drive
+from kvorum.guests.qemu.disks import Drive, writable_volumes
 from kvorum.guests.qemu.firmware import check_installed, guest_visible_bytes
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.qemu.heartbeat import NoMonitor
@@ -48,7 +49,7 @@ from kvorum.guests.qemu.process import Process, last_output, set_affinity, start
 from kvorum.guests.qemu.qmp import Monitor
 from kvorum.guests.qemu.runtime import RunFiles, RunRecord, rebuild_record, with_cpu
 from kvorum.guests.qemu.throttle import limited
-from kvorum.storage import Storages, supports_guest_direct_io
+from kvorum.storage import Storages, has_file, supports_guest_direct_io
 from kvorum.storage.images.delegations import open_to_read
 from kvorum.storage.names import is_base, owner
 
@@ -168,9 +169,10 @@ class QemuStarter:
                     descriptors.close_all(drive_fds)
                 try:
                     guest = await self._finish_start(
-                        config, processes, machine, accel_override, cpu, incoming
+                        config, processes, drives, machine, accel_override, cpu, incoming
                     )
                     await locks.hand_to_qemu(guest.monitor, lock_fds)
+                    await self.record_use(config.disks.values())
                     return guest
                 except BaseException:
                     await asyncio.shield(_kill(processes))
@@ -304,6 +306,7 @@ class QemuStarter:
         self,
         config: GuestConfig,
         processes: Sequence[Process],
+        drives: Mapping[str, Drive],
         machine: str,
         accel_override: str,
         cpu: str,
@@ -331,7 +334,8 @@ class QemuStarter:
         )
         self.files.write(record)
         try:
-            await self.resources.move_to_scope(config, [child.pid for child in processes])
+            servers = [drive.server_pid for drive in drives.values() if drive.server_pid]
+            await self.resources.move_to_scope(config, [*(child.pid for child in processes), *servers])
             address = str(self.files.path(vmid, "qmp"))
             monitor = await Monitor.connect(f"VM {vmid}", address, READY_DEADLINE_S)
         except Exception as error:
@@ -411,7 +415,10 @@ class QemuStarter:
             path, format = opened.path, opened.format
         if volume is not None and format == "vmdk":
             raise GuestError(f"VM {vmid}: {key}: {_how_to_convert(vmid, key, disk, volume)}")
-        direct = await asyncio.to_thread(_direct_io, path, format)
+        if volume is None or has_file(path):
+            direct = await asyncio.to_thread(_direct_io, path, format)
+        else:
+            direct = await kind.exists(volume) or None
         if direct is None:
             error = GuestError(f"VM {vmid}: {key}: volume '{disk.file}' does not exist ('{path}')")
             if disk.is_cdrom:
@@ -422,6 +429,8 @@ class QemuStarter:
                 f"VM {vmid}: {key}: '{volume}' is the disk of a template and can't be changed; clone the "
                 "template"
             )
+        if volume is not None and not has_file(path):
+            return await self._drive_without_file(vmid, key, volume, size_bytes)
         pass_fd = volume is None or owner(volume) != vmid or not kind.capabilities.owners
         if volume is not None and not pass_fd:
             await asyncio.to_thread(self.resources.chown_volume_to_guest, vmid, volume, path)
@@ -444,6 +453,22 @@ class QemuStarter:
             return await locks.with_lock(vmid, key, disk, drive, kind, volume)
         return drive
 
+    async def _drive_without_file(self, vmid: int, key: str, volume: VolumeId, size_bytes: int) -> Drive:
+        kind, give = self.storages.of(volume), partial(self.resources.chown_to_guest, vmid)
+        if key == "tpmstate0":
+            file, pid = await kind.open_file(volume, vmid)
+            await asyncio.to_thread(self.resources.chown_volume_to_guest, vmid, volume, file)
+            return Drive(str(file), "raw", direct_io=False, locking=False, server_pid=pid)
+        path, size = await kind.path_for_guest(volume, vmid, give), 0
+        if size_bytes or key == "efidisk0":
+            size = _visible_part(key, size_bytes, await kind.size(volume))
+        return Drive(str(path), "raw", size_bytes=size)
+
+    async def record_use(self, disks: Iterable[Disk]) -> None:
+        """Let the storages note that a QEMU has opened these disks, so that a failover can lock it out."""
+        for storage, volumes in writable_volumes(disks).items():
+            await self.storages.get(storage).record_users(volumes)
+
     async def add_drive(self, guest: RunningGuest, key: str, disk: Disk, drive: Drive) -> None:
         """Have a running guest's QEMU open a drive's file. Raises ``GuestError``."""
         try:
@@ -451,6 +476,7 @@ class QemuStarter:
         except QmpRefused as error:
             message = descriptors.with_permission_hint(str(error), self.resources.identity(guest.vmid))
             raise QmpRefused(message, error.kind) from error
+        await self.record_use([disk])
 
     async def drive_of_base(self, vmid: int, key: str, base: VolumeId) -> Drive:
         """Prepare the read-only base volume of a linked clone's disk. Raises ``GuestError``."""
@@ -485,9 +511,12 @@ def _size_limit(path: Path, key: str, size_bytes: int) -> int:
     This call blocks.
     """
     with open_to_read(path) as file:
-        file_bytes = file.seek(0, os.SEEK_END)
-    visible_bytes = guest_visible_bytes(key, size_bytes or file_bytes)
-    return visible_bytes if visible_bytes < file_bytes else 0
+        return _visible_part(key, size_bytes, file.seek(0, os.SEEK_END))
+
+
+def _visible_part(key: str, size_bytes: int, volume_bytes: int) -> int:
+    visible_bytes = guest_visible_bytes(key, size_bytes or volume_bytes)
+    return visible_bytes if visible_bytes < volume_bytes else 0
 
 
 def _direct_io(path: Path, format: str) -> bool | None:

@@ -13,7 +13,6 @@ storage is available again.
 
 from __future__ import annotations
 
-import asyncio
 import time
 import uuid
 
@@ -31,6 +30,7 @@ from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.snapshots import memory, tree
 from kvorum.guests.snapshots.disks import Disks
+from kvorum.guests.snapshots.memory_file import for_loading
 from kvorum.guests.snapshots.quiesce import Quiesce
 from kvorum.guests.snapshots.state_volume import make_state, saving, start_incoming_qemu, state_settings
 from kvorum.guests.snapshots.tree import Snapshot, Step
@@ -150,8 +150,12 @@ class Snapshots:
             self._manager, self._storages, config, name, operation.record_volume, log
         ) as saved:
             started_at = time.monotonic()
-            async with Quiesce(self._manager, guest, log), saving(guest, log) as saver:
-                await saver.save_until_paused(saved.path)
+            async with (
+                saved.given_to(guest) as path,
+                Quiesce(self._manager, guest, log),
+                saving(guest, log) as saver,
+            ):
+                await saver.save_until_paused(path)
                 paused_at = time.monotonic()
                 await disks.take(tree.disks(config), name)
                 await saver.finish()
@@ -233,8 +237,7 @@ class Snapshots:
         """Start QEMU with the saved machine type and CPU, and resume the guest with the saved memory."""
         starter = self._manager.starter
         await hooks.run(self._storages, config, Phase.PRE_START, log.line)
-        async with self._storages.volumes.open(volume, f"VM {config.vmid}") as saved:
-            await asyncio.to_thread(starter.resources.chown_volume_to_guest, config.vmid, volume, saved.path)
+        async with for_loading(starter, config.vmid, volume) as saved:
             guest = await start_incoming_qemu(
                 self._manager,
                 config,
@@ -242,7 +245,8 @@ class Snapshots:
                 snapshot.settings.get("runningcpu", ""),
             )
             try:
-                await memory.load(guest.monitor, saved.path, config.memory_mib, log.line)
+                async with saved.given_to(guest) as path:
+                    await memory.load(guest.monitor, path, config.memory_mib, log.line)
                 await guest.resume()
             except BaseException:
                 await run_to_completion(guest.stop("its memory could not be loaded"))

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 from collections.abc import AsyncIterator
 
@@ -15,10 +14,11 @@ from kvorum.guests.qemu.cpu import old_cpu_argument
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.snapshots import memory, tree
 from kvorum.guests.snapshots.memory import MemorySaver
+from kvorum.guests.snapshots.memory_file import MemoryFile, for_saving
 from kvorum.guests.snapshots.quiesce import retry_qmp
 from kvorum.guests.volumes.settling import run_to_completion, warn_on_error
 from kvorum.interface import TaskLog
-from kvorum.storage import OpenVolume, StorageError, Storages
+from kvorum.storage import StorageError, Storages
 from kvorum.storage.kind import OnReserve
 
 SPARE_MIB = 256
@@ -34,7 +34,7 @@ async def make_state(
     on_reserve: OnReserve,
     log: TaskLog,
     storage: str = "",
-) -> AsyncIterator[OpenVolume]:
+) -> AsyncIterator[MemoryFile]:
     """Create and open a volume for saving the guest's memory. The volume is synced after the ``with`` block.
 
     ``storage`` defaults to the result of ``default_state_storage``.
@@ -49,9 +49,11 @@ async def make_state(
     size_bytes = (config.memory_mib + SPARE_MIB) << 20
     volume = await kind.allocate(vmid, size_bytes, "raw", f"vm-{vmid}-state-{name}.raw", on_reserve)
     log.line(f"saving the memory of VM {vmid} to '{volume}'")
-    async with storages.volumes.writing(volume, f"VM {vmid}") as state:
-        await asyncio.to_thread(manager.starter.resources.chown_volume_to_guest, vmid, volume, state.path)
-        yield state
+    async with (
+        storages.volumes.writing(volume, f"VM {vmid}") as state,
+        for_saving(manager.starter, vmid, state, size_bytes, log) as file,
+    ):
+        yield file
 
 
 @contextlib.asynccontextmanager

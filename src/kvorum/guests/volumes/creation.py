@@ -180,7 +180,8 @@ class VolumeCreator:
             size, extra_options = TPM_BYTES, {"version": disk.options.get("version", "v2.0")}
             if extra_options["version"] == "v2.0":
                 async with self._storages.volumes.open(new_volume, "the creation of a TPM") as state:
-                    warning = await endorse(state.path, self._storages.node_folder / "tpm-authority")
+                    file, _ = await kind.open_file(state.id, self._vmid)
+                    warning = await endorse(file, self._storages.node_folder / "tpm-authority")
                 if warning:
                     self._log(f"tpmstate0: {warning}")
         else:

@@ -15,6 +15,7 @@ import msgspec
 
 from kvorum.storage.errors import NotADiskImage, StorageError, UnreadableImage
 from kvorum.storage.images import qemu_img
+from kvorum.storage.images.protocol import has_file
 from kvorum.storage.model import Part
 
 INFO_TIMEOUT_S = 15.0
@@ -54,7 +55,7 @@ async def inspect(path: Path, format: str | None = None, *, timeout: float = INF
     Raises ``NotADiskImage`` if the content is invalid, ``UnreadableImage`` if a read fails, and
     ``StorageError`` if qemu-img takes longer than ``timeout`` seconds.
     """
-    if not path.is_absolute():
+    if not path.is_absolute() and has_file(path):
         raise NotADiskImage(f"'{path}' is not an absolute path; give the image's full path")
     arguments = ["info", "--output=json", "-U", *(["-f", format] if format else []), "--", str(path)]
     try:
@@ -80,6 +81,8 @@ async def check_importable(path: Path | Part, *, raw: bool = False) -> ImageInfo
     """
     if isinstance(path, Part):
         info = await _inspect_part(path)
+    elif not has_file(path):
+        return await inspect(path, "raw")  # a guest's disk
     elif not await asyncio.to_thread(_is_readable_image_file, path):
         raise NotADiskImage(f"'{path}' is not a readable file or block device; enter the path of an image")
     else:

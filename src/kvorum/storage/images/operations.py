@@ -18,7 +18,7 @@ from kvorum.storage.errors import StorageError
 from kvorum.storage.host import silence
 from kvorum.storage.images import image_locks, qemu_img, reflink
 from kvorum.storage.images.direct_io import supports_direct_io
-from kvorum.storage.images.protocol import protocol_of
+from kvorum.storage.images.protocol import has_file, protocol_options
 from kvorum.storage.model import Part
 
 CREATE_TIMEOUT_S = 120.0
@@ -109,10 +109,11 @@ async def _snapshot(flag: str, verb: str, path: Path, name: str) -> None:
 
 async def _image_options(path: Path, format: str, prefix: str = "") -> str:
     """Returns the ``--image-opts`` that open an image, even if it has a dead node's passed lock."""
-    options = {
-        "driver": format,
-        "file.driver": protocol_of(await asyncio.to_thread(path.resolve)),
-        "file.filename": str(path).replace(",", ",,"),
+    protocol = protocol_options(path)
+    if has_file(path):
+        protocol["driver"] = protocol_options(await asyncio.to_thread(path.resolve))["driver"]
+    options = {"driver": format} | {
+        f"file.{name}": text.replace(",", ",,") for name, text in protocol.items()
     }
     if await asyncio.to_thread(image_locks.has_passed_lock, path):
         options["file.locking"] = "off"
@@ -168,12 +169,14 @@ async def convert(
         arguments += ["--object", text]
     if rate_bytes_s:
         arguments += ["-r", str(rate_bytes_s)]
-    if "-O" in target and await asyncio.to_thread(
+    if not has_file(target[-1]):
+        arguments += ["-t", "none", "-W"]  # Ceph is fast only with many requests at once
+    elif "-O" in target and await asyncio.to_thread(
         supports_direct_io, Path(target[-1]), target[target.index("-O") + 1]
     ):
         arguments += ["-t", "none"]
     arguments += [*target[:-1], source_argument, target[-1]]
-    files = [source.path if isinstance(source, Part) else source]
+    files = list(filter(has_file, [source.path if isinstance(source, Part) else source]))
     files += [Path(target[-1])] if target[-1].startswith("/") else []
     try:
         await silence.run_with_watchdog(silence.wait_until_unresponsive(files), _copy(arguments, progress))
@@ -196,7 +199,7 @@ async def _copy(arguments: Sequence[str], progress: Progress) -> None:
 
 def _try_reflink(source: Path, target: Path) -> bool:
     try:
-        return reflink.try_clone(source, target)
+        return has_file(source) and has_file(target) and reflink.try_clone(source, target)
     except FileNotFoundError:
         return False  # the copy reports the missing file
     except OSError as error:
@@ -205,6 +208,8 @@ def _try_reflink(source: Path, target: Path) -> bool:
 
 def make_durable(path: Path) -> None:
     """Flush an image and its directory entry to disk (fsync). This call blocks. Raises ``StorageError``."""
+    if not has_file(path):
+        return  # Ceph confirms a write only when it is durable
     try:
         descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
         try:

@@ -116,8 +116,12 @@ class StorageSettings(Parameters):
         description="For restic: the REST server's password, or S3's secret key.",
     )
 
+    keyring: str | None = Field(
+        None, description="For Ceph: the text of the user's keyring. A command takes the name of the file."
+    )
+
     def secrets(self) -> dict[str, str]:
-        """Returns the passwords in the request, keyed by setting name (``password``, ``server-password``)."""
+        """Returns the passwords in the request, keyed by setting name (see ``passwords.SECRETS``)."""
         values = self.model_dump(exclude_none=True, by_alias=True)
         return {name: values[name] for name in SECRETS if name in values}
 

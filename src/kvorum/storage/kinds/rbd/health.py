@@ -1,0 +1,32 @@
+"""Finds the problems of a Ceph storage, for the list of problems. Does no I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from kvorum.core.problems import Object, Problem, Severity
+from kvorum.storage.model import StorageStatus
+
+WARNING_PERCENT, ERROR_PERCENT = 80, 95
+
+
+def ceph_problems(storage: str, space: StorageStatus, *, makes_keys: bool) -> Iterator[Problem]:
+    """Yields a storage's problems. ``makes_keys`` says whether its Ceph user may create keys."""
+    if space.total and (percent := 100 * space.used // space.total) >= WARNING_PERCENT:
+        yield Problem(
+            code="ceph-pool-filling",
+            severity=Severity.ERROR if percent >= ERROR_PERCENT else Severity.WARNING,
+            object=Object.storage(storage),
+            message=f"The Ceph pool of storage {storage} is {percent} % full; a full pool stalls its VMs.",
+            remedy="Delete snapshots, trim the guests' disks, or give the pool more space.",
+            values={"storage": storage, "percent": percent},
+        )
+    if not makes_keys:
+        yield Problem(
+            code="ceph-key-shared",
+            severity=Severity.NOTICE,
+            object=Object.storage(storage),
+            message=f"The QEMU of each VM on storage {storage} has a key that opens all disks in the pool.",
+            remedy="To give each disk a key of its own, give the storage a Ceph user that may create keys.",
+            values={"storage": storage},
+        )
