@@ -8,6 +8,7 @@ from collections.abc import Iterator
 import pytest
 from lab_browser import signed_in
 from lab_cluster import Cluster
+from page_steps import click_tab
 from playwright.sync_api import Locator, Page, expect
 
 pytestmark = pytest.mark.timeout(360)
@@ -30,10 +31,6 @@ def press(page: Page, name: str) -> None:
 
 def row(page: Page, name: str) -> Locator:
     return page.get_by_role("row", name=re.compile(name))
-
-
-def tab(page: Page, name: str) -> None:
-    page.get_by_role("navigation", name="Views").get_by_role("tab", name=name).click()
 
 
 def test_a_guest_is_created_started_viewed_changed_and_removed(cluster: Cluster, page: Page) -> None:
@@ -59,7 +56,7 @@ def test_a_guest_is_created_started_viewed_changed_and_removed(cluster: Cluster,
     expect(page.locator("#main .kv-state").first).to_have_text("running", timeout=CONSOLE_MS)
     assert cluster.owner(int(VMID)) == ["n2"]
 
-    tab(page, "Console")
+    click_tab(page, "Console")
     screen = page.get_by_role("region", name="Display of")
     expect(screen.get_by_role("status")).to_have_text("Connected", timeout=CONSOLE_MS)
     page.wait_for_function(
@@ -69,7 +66,7 @@ def test_a_guest_is_created_started_viewed_changed_and_removed(cluster: Cluster,
     terminal = page.get_by_role("region", name="Terminal of")
     expect(terminal.get_by_role("status")).to_have_text("Connected", timeout=CONSOLE_MS)
 
-    tab(page, "Hardware")
+    click_tab(page, "Hardware")
     page.get_by_role("button", name="Actions for Processors").click()
     page.get_by_role("menuitem", name="Edit").click()
     page.locator("#cores").fill("5000")
@@ -88,7 +85,7 @@ def test_a_guest_is_created_started_viewed_changed_and_removed(cluster: Cluster,
     config = cluster.run_ok("n2", "qm", "config", VMID)
     assert "cores: 3" in config and "scsi1: local:" in config
 
-    tab(page, "Snapshots")
+    click_tab(page, "Snapshots")
     expect(page.get_by_text("There is no snapshot yet.")).to_be_visible()
     page.get_by_role("button", name="Take snapshot").click()
     page.locator("#snapname").fill("before")

@@ -14,6 +14,7 @@ from collections.abc import Callable
 import pytest
 from lab_browser import browsing, save_screenshots
 from lab_cluster import NODES, Cluster, address, form
+from page_steps import click_tab, open_section
 from playwright.sync_api import Locator, Page, expect
 
 from kvorum.lab import Lab
@@ -43,12 +44,6 @@ def confirm(page: Page, name: str) -> None:
     """Presses a dialog's last button, and waits until the dialog has closed."""
     click(page.get_by_role("dialog"), name)
     expect(page.get_by_role("dialog")).to_have_count(0)
-
-
-def open_section(page: Page, section: str, tab: str | None = None) -> None:
-    page.locator(".kv-sections").get_by_role("link", name=section, exact=True).click()
-    if tab is not None:
-        page.get_by_role("tab", name=tab, exact=True).click()
 
 
 def open_in_tree(page: Page, name: str) -> None:
@@ -138,7 +133,7 @@ def migrate(page: Page) -> str:
 
 
 def replicate(page: Page) -> None:
-    page.get_by_role("tab", name="Replication").click()
+    click_tab(page, "Replication")
     panel = page.get_by_role("region", name="Replication")
     click(panel, "Add")
     confirm(page, "Add")

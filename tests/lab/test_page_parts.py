@@ -13,6 +13,7 @@ from collections.abc import Iterator
 import pytest
 from lab_browser import save_screenshots, signed_in
 from lab_cluster import SHARED, Cluster
+from page_steps import go_to
 from playwright.sync_api import Locator, Page, expect
 
 pytestmark = pytest.mark.timeout(360)
@@ -44,7 +45,7 @@ def settings(cluster: Cluster, vmid: int, node: str = "n2") -> dict[str, str]:
 
 
 def visit(page: Page, route: str) -> None:
-    page.goto(re.sub(r"#.*", "", page.url) + f"#/guest/{route}")
+    go_to(page, f"#/guest/{route}")
 
 
 def press(page: Page, name: str) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from page_steps import go_to
 from playwright.sync_api import Page
 
 _LINKS = """() => [...document.querySelectorAll('.kv-sections a, .kv-tabs a')].map(link => link.hash)"""
@@ -28,7 +29,7 @@ def settle(page: Page) -> None:
 
 def show(page: Page, view: str) -> None:
     """Opens a view, such as ``#/guest/100``, and waits until it is drawn."""
-    page.evaluate("view => { location.hash = view }", view)
+    go_to(page, view)
     settle(page)
 
 

@@ -288,7 +288,7 @@ class World:
             if len(task.log) != self.hold_at:
                 task.log.append(task.steps.pop(0))
             await asyncio.sleep(0.15)
-        if task.endtime is None:
+        if task.endtime is None and any(task is current for current in self.tasks):  # not after a reset
             on_done()
         if task.endtime is None:
             task.end("OK")

@@ -5,18 +5,12 @@ from __future__ import annotations
 import re
 from typing import Any
 
+from page_steps import go_to
 from playwright.sync_api import Page
 
 
 def visit(page: Page, route: str) -> None:
-    page.evaluate(f"location.hash = '#/guest/{route}'")
-
-
-def open_section(page: Page, section: str, tab: str | None = None) -> None:
-    """Clicks a section in the navigation, and then one of its tabs."""
-    page.locator(".kv-sections").get_by_role("link", name=section, exact=True).click()
-    if tab is not None:
-        page.get_by_role("tab", name=tab, exact=True).click()
+    go_to(page, f"#/guest/{route}")
 
 
 def last_request(server: Any) -> tuple[str, str, dict[str, str]]:

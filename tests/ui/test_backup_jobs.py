@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 from fake_rights import AUDITOR
-from guest_steps import open_section
+from page_steps import open_section
 from playwright.sync_api import Locator, Page, expect
 
 pytestmark = pytest.mark.timeout(90)

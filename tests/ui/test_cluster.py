@@ -8,6 +8,7 @@ import re
 from typing import Any
 
 import pytest
+from page_steps import Interception, go_to
 from playwright.sync_api import Locator, Page, expect
 
 from kvorum.cluster.admission import HostFacts, guests_cause, join_refusals
@@ -264,7 +265,9 @@ class TestJoin:
         page.reload()
         open_tab(page)
         body = {"message": "use --renumber", "cause": ErrorCode.JOIN_IDS_TAKEN.cause()}
-        page.route("**/cluster/config/join", lambda route: route.fulfill(status=500, json=body), times=1)
+        Interception(
+            page, "**/cluster/config/join", lambda route: route.fulfill(status=500, json=body), once=True
+        )
         dialog = press(page, "Join Cluster")
         dialog.get_by_label("Join Information or token").fill(INFORMATION)
         dialog.get_by_label("Password", exact=True).fill("secret")
@@ -450,7 +453,7 @@ class TestLooks:
     )
     def test_dialogs_fit_a_phone_in_german(self, open_page: Any, logged_in: Any, name: str) -> None:
         page = logged_in(open_page(390, locale="de-DE"))
-        page.goto(f"{page.url.split('#')[0]}#/datacenter/cluster")
+        go_to(page, "#/datacenter/cluster")
         dialog = press(page, name)
         expect(dialog).to_be_visible()
         box = dialog.bounding_box()

@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 from guest_steps import details, last_request, press, row, visit
+from page_steps import go_to
 from playwright.sync_api import Locator, Page, expect
 
 pytestmark = pytest.mark.timeout(90)
@@ -96,7 +97,7 @@ def test_a_storage_restores_a_deleted_vm_but_never_over_a_running_one(
     volume = f"local:backup/vzdump-qemu-{vmid}-2026_03_13-21_00_04.vma.zst"
     server.world.storages = {"local": True}
     server.world.volumes.append({"volid": volume, "content": "backup", "vmid": vmid, "ctime": 1_773_435_604})
-    page.evaluate("location.hash = '#/storage/pve/local'")
+    go_to(page, "#/storage/pve/local")
     page.get_by_role("button", name="Restore vzdump").click()
     dialog = page.get_by_role("dialog")
     if not is_deleted:
@@ -126,7 +127,7 @@ def test_a_replication_job_is_changed(page: Page, server: Any) -> None:
 def test_a_storage_is_changed(page: Page, server: Any) -> None:
     server.world.storages = {"local": False}
     server.world.storage_entries[0] |= {"content": "iso,vztmpl", "nodes": "pve,pve2"}
-    page.evaluate("location.hash = '#/datacenter/storage'")
+    go_to(page, "#/datacenter/storage")
     expect(row(page, "local")).to_contain_text("not available on pve")
     page.get_by_role("button", name="Edit local").click()
     dialog = page.get_by_role("dialog")
@@ -140,7 +141,7 @@ def test_a_storage_is_changed(page: Page, server: Any) -> None:
 
 def test_a_file_server_is_tested_before_it_is_saved(page: Page, server: Any) -> None:
     server.world.refuse_scans = "showmount is missing: apt install nfs-common"
-    page.evaluate("location.hash = '#/datacenter/storage'")
+    go_to(page, "#/datacenter/storage")
     page.get_by_role("region", name="Storage").get_by_role("button", name="Add").click()
     page.get_by_role("menuitem", name="NFS").click()
     for field, text in (("storage", "nas"), ("server", "192.0.2.10"), ("export", "/vms")):

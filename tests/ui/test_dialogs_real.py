@@ -11,7 +11,8 @@ from typing import Any
 
 import pytest
 import served_cluster
-from guest_steps import open_section, press, visit
+from guest_steps import press, visit
+from page_steps import go_to, open_section
 from playwright.sync_api import Browser, Page, expect
 from served_cluster import ServedCluster
 from three_nodes import DEADLINE_S
@@ -124,7 +125,7 @@ def test_a_pool_is_added_filled_emptied_and_removed(root: Page, api: Api) -> Non
         root.get_by_role("button", name="Choose a pool").click()
         root.locator("#pool").select_option(pool)
         finish(root, "Save")
-        root.evaluate("location.hash = '#/datacenter/pools'")
+        go_to(root, "#/datacenter/pools")
         expect(pools.get_by_role("row", name="sales")).to_contain_text(members)
         expect(pools.get_by_role("button", name="Remove sales")).to_be_enabled(enabled=not pool)
     pools.get_by_role("button", name="Remove sales").click()
@@ -231,7 +232,7 @@ def test_another_administrators_change_is_replaced_only_by_a_second_save(
     of_rule = {"type": "node-affinity"} if "/rules/" in path else {}
     if of_rule:
         api("POST", "/cluster/ha/rules", rule="home", resources="vm:101", nodes="n2", **of_rule)
-    root.evaluate(f"location.hash = '#/datacenter/{tab}'")
+    go_to(root, f"#/datacenter/{tab}")
     with root.expect_response(re.compile("/(rules|resources|endpoints|matchers)/.")):
         root.get_by_role("button", name=button).click()
     dialog = root.get_by_role("dialog")

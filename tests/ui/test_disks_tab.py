@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import re
 from typing import TYPE_CHECKING
 
+from page_steps import go_to
 from playwright.sync_api import Page, expect
 
 if TYPE_CHECKING:
@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 
 
 def test_only_empty_disks_are_offered_and_changes_name_the_serial(page: Page, server: FakeServer) -> None:
-    page.goto(re.sub(r"#.*", "", page.url) + "#/node/pve/disks")
+    go_to(page, "#/node/pve/disks")
     dialog = page.get_by_role("dialog")
     expect(page.get_by_role("row", name="/dev/sda")).to_contain_text("failing")
     page.get_by_role("region", name="Disks").get_by_role("button", name="Create").click()

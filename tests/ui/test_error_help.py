@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 from guest_steps import press, visit
+from page_steps import go_to
 from playwright.sync_api import Page, expect
 
 pytestmark = pytest.mark.timeout(90)
@@ -25,7 +26,7 @@ def refuse(page: Page, path: str, code: str, **values: str | int) -> None:
 def test_a_refused_upload_has_its_remedy(page: Page, server: Any) -> None:
     server.world.storages = {"local": True}
     refuse(page, "/upload", "storage-disabled", storage="local")
-    page.evaluate("location.hash = '#/storage/pve/local'")
+    go_to(page, "#/storage/pve/local")
     page.get_by_role("button", name="Upload").click()
     page.locator("#file").set_input_files(files=[{"name": "big.iso", "mimeType": "", "buffer": bytes(9)}])
     press(page, "Upload")
@@ -43,7 +44,7 @@ def test_a_refused_console_leads_to_the_remedy(page: Page) -> None:
 
 def test_an_action_on_many_vms_has_the_remedy_that_all_its_errors_share(page: Page) -> None:
     refuse(page, "/config", "no-quorum")
-    page.evaluate("location.hash = '#/datacenter/guests'")
+    go_to(page, "#/datacenter/guests")
     for vmid in (100, 101):
         page.get_by_label(f"Select {vmid}").check()
     page.get_by_role("button", name="Tags…").click()
@@ -68,7 +69,7 @@ def test_a_warning_with_a_code_gets_the_pages_sentence(page: Page) -> None:
 def test_the_page_reads_on_while_the_browser_thinks_that_it_is_offline(page: Page) -> None:
     expect(page.get_by_role("region", name="Quorum")).to_be_visible()
     page.evaluate("dispatchEvent(new Event('offline'))")
-    page.evaluate("location.hash = '#/datacenter/backups'")
+    go_to(page, "#/datacenter/backups")
     expect(page.get_by_role("region", name="Backup jobs")).to_be_visible()
 
 

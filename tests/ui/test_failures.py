@@ -6,7 +6,8 @@ from typing import Any
 
 import pytest
 from fake_problems import problem
-from guest_steps import last_request, open_section, press, visit
+from guest_steps import last_request, press, visit
+from page_steps import Interception, go_to, open_section
 from playwright.sync_api import Page, Route, expect
 
 pytestmark = pytest.mark.timeout(90)
@@ -59,7 +60,7 @@ def test_a_backup_job_shows_its_last_result(page: Page, server: Any) -> None:
         {"vmid": 100, "overdue": 0, "failed": 1_773_435_604},
         {"vmid": 101, "overdue": 1},
     ]
-    page.evaluate("location.hash = '#/datacenter/backups'")
+    go_to(page, "#/datacenter/backups")
     rows = page.get_by_role("region", name="Backup jobs").locator("tbody tr")
     expect(rows).to_contain_text(["failed: 100 web", "overdue: 101 database"])
 
@@ -151,7 +152,7 @@ def test_a_failover_stays_in_the_history_of_the_cluster_and_the_vm(page: Page, s
     visit(page, "100")
     expect(entries).to_have_text([lost, "Node pve2 was lost. VM 100 was running there."])
     server.world.ha.log = [f"HA: {replica}"]
-    page.evaluate("location.hash = '#/datacenter/log'")
+    go_to(page, "#/datacenter/log")
     expect(page.get_by_role("row", name=lost)).to_be_visible()
 
 
@@ -168,7 +169,7 @@ def test_the_forecast_includes_the_stopped_vms_that_ha_manages(page: Page, serve
     page.reload()
     texts = ("is off, and moves to pve2", "can't be started elsewhere: no other node has a complete replica")
     for route, name in (("", "If a node fails"), ("node/pve", "If pve fails")):
-        page.evaluate(f"location.hash = '#/{route}'")
+        go_to(page, f"#/{route}")
         panel = page.get_by_role("region", name=name)
         for text in texts:
             expect(panel).to_contain_text(text)
@@ -180,14 +181,14 @@ def test_the_forecast_includes_the_stopped_vms_that_ha_manages(page: Page, serve
 
 def test_the_page_notices_that_its_node_has_died_without_closing_a_connection(page: Page) -> None:
     unanswered: list[Route] = []
-    page.route("**/api2/json/version", lambda route: unanswered.append(route))
+    silence = Interception(page, "**/api2/json/version", unanswered.append)
     banner = page.locator(".kv-banners")
     expect(banner).to_contain_text("The server does not answer")
     expect(banner.get_by_role("link")).to_have_text(["pve2", "pve3"])
     expect(banner.get_by_role("link").first).to_have_attribute("href", "https://10.0.0.2:8006/")
     expect(page.locator(".kv-verdict")).to_have_css("filter", "grayscale(1)")
     expect(page.get_by_role("main")).not_to_contain_text("All is well")
-    page.unroute_all(behavior="ignoreErrors")
+    silence.end()
     expect(banner).to_be_empty()
 
 

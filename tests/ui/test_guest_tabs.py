@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 from fake_guests import COLOUR, HEIGHT, WIDTH
 from guest_steps import add, choose, details, last_request, press, row, visit, wait_until
+from page_steps import go_to
 from playwright.sync_api import Page, expect
 
 PIXEL = f"""() => {{
@@ -87,7 +88,7 @@ class TestConsole:
         expect(page.get_by_role("region", name="Display of 102 mail")).to_be_visible()
 
     def test_a_nodes_shell_is_a_terminal(self, page: Page, server: Any) -> None:
-        page.evaluate("location.hash = '#/node/pve/shell'")
+        go_to(page, "#/node/pve/shell")
         expect(page.get_by_role("region", name="Terminal of pve").locator(".xterm-rows")).to_contain_text(
             "login:"
         )

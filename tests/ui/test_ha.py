@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 from fake_rights import AUDITOR
+from page_steps import click_tab, go_to
 from playwright.sync_api import Locator, Page, expect
 
 pytestmark = pytest.mark.timeout(90)
@@ -14,13 +15,13 @@ COMMAND = "systemctl enable --now pve-ha-lrm pve-ha-crm"
 
 def open_tab(page: Page) -> Locator:
     """Opens the HA tab and returns its list of guests."""
-    page.get_by_role("tab", name="HA", exact=True).click()
+    click_tab(page, "HA")
     return page.get_by_role("region", name="VMs under HA")
 
 
 def manage(page: Page, vmid: int) -> Locator:
     """Open a guest's HA dialog from the guest's "More" menu."""
-    page.evaluate(f"location.hash = '#/guest/{vmid}'")
+    go_to(page, f"#/guest/{vmid}")
     page.get_by_role("button", name="More", exact=True).click()
     page.get_by_role("menuitem", name="Manage HA").click()
     return page.get_by_role("dialog")

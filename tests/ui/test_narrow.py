@@ -6,6 +6,7 @@ import time
 from typing import Any
 
 import pytest
+from page_steps import go_to
 from playwright.sync_api import expect
 
 pytestmark = pytest.mark.timeout(90)
@@ -19,7 +20,7 @@ FIT = """() => {
 def test_the_selected_tab_is_in_sight(open_page: Any, logged_in: Any, width: int) -> None:
     page = logged_in(open_page(width, locale="de-DE"))
     for route in ("datacenter/ha", "guest/100/tasks", "guest/100/hardware", "datacenter/notifications"):
-        page.evaluate(f"location.hash = '#/{route}'")
+        go_to(page, f"#/{route}")
         tab = page.locator(f".kv-tabs a[href='#/{route}']")
         expect(tab).to_have_attribute("aria-selected", "true")
         expect(tab).to_be_in_viewport(ratio=0.95)
@@ -39,7 +40,7 @@ def test_tables_fit_the_window(open_page: Any, logged_in: Any, server: Any, widt
     page = logged_in(open_page(width, locale="de-DE"))
     page.wait_for_function(FIT)
     for route in ROUTES:
-        page.evaluate(f"location.hash = '#/{route}'")
+        go_to(page, f"#/{route}")
         chosen = f"a[href='#/{route}']:is([aria-selected=true], [aria-current=page])"
         expect(page.locator(chosen).first).to_be_attached()
         page.wait_for_function(FIT)
@@ -58,7 +59,7 @@ BROKEN = """() => [...document.querySelectorAll('#main .kv-facts dt')].flatMap(l
 def test_labels_are_not_broken_within_words(open_page: Any, logged_in: Any) -> None:
     page = logged_in(open_page(390, locale="de-DE"))
     for route in ("node/pve", "guest/100", "datacenter/cluster", "datacenter/ha"):
-        page.evaluate(f"location.hash = '#/{route}'")
+        go_to(page, f"#/{route}")
         expect(page.locator("#main .kv-facts dt").first).to_be_visible()
         assert page.evaluate(BROKEN) == []
 
@@ -67,7 +68,7 @@ def test_labels_are_not_broken_within_words(open_page: Any, logged_in: Any) -> N
 def test_the_title_of_a_dialog_is_not_cut(open_page: Any, logged_in: Any, server: Any, width: int) -> None:
     server.world.guests[100]["name"] = "a-very-long-name-" + "x" * 46
     page = logged_in(open_page(width, locale="de-DE"))
-    page.evaluate("location.hash = '#/guest/100'")
+    go_to(page, "#/guest/100")
     if width < 760:
         page.get_by_role("button", name="Mehr").click()
     page.get_by_text("Migrieren…").click()

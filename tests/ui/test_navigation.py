@@ -7,7 +7,8 @@ import time
 from typing import Any
 
 from fake_rights import VM_USER
-from guest_steps import choose, open_section, press
+from guest_steps import choose, press
+from page_steps import open_section
 from playwright.sync_api import Page, expect
 
 

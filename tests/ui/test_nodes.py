@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 from guest_steps import last_request, press, visit
+from page_steps import go_to
 from playwright.sync_api import Page, expect
 
 pytestmark = pytest.mark.timeout(120)
@@ -20,7 +21,7 @@ def test_a_reboot_says_what_it_means_for_quorum_and_vms(page: Page, server: Any)
     press(page, "Reboot")
     expect(page.locator(".kv-outages")).to_contain_text("Node pve2 is offline")
     assert last_request(server) == ("POST", "/nodes/pve2/status", {"command": "reboot"})
-    page.evaluate("location.hash = '#/node/pve3'")
+    go_to(page, "#/node/pve3")
     page.get_by_role("toolbar").get_by_role("button", name="Shutdown").click()
     expect(dialog).to_contain_text("Without pve3, the cluster loses quorum")
     expect(dialog).to_contain_text("HA's watchdog restarts pve, and its VMs stop: 100 web, 101 database.")
@@ -28,7 +29,7 @@ def test_a_reboot_says_what_it_means_for_quorum_and_vms(page: Page, server: Any)
 
 def test_a_maintenance_begins_and_ends(page: Page, server: Any) -> None:
     server.world.ha.resources = {"vm:100": {"state": "started"}}
-    page.evaluate("location.hash = '#/node/pve'")
+    go_to(page, "#/node/pve")
     toolbar, states = page.get_by_role("toolbar"), page.locator(".kv-head .kv-state")
     toolbar.get_by_role("button", name="Maintenance").click()
     expect(page.get_by_role("dialog").locator("dd")).to_have_text(["100 web", "101 database"])
@@ -46,9 +47,9 @@ def test_graphs_show_the_newest_values_and_say_when_there_are_none(page: Page, s
     visit(page, "100")
     expect(captions).to_contain_text(["busy 25 %", "used 512 MiB", "out 2 MiB/s", "written 2 MiB/s"])
     expect(panel.locator("canvas")).to_have_count(4)
-    page.evaluate("location.hash = '#/node/pve'")
+    go_to(page, "#/node/pve")
     expect(captions).to_contain_text(["I/O wait 2.5 %", "used 512 MiB", "in 2 MiB/s", "used 512 MiB"])
-    page.evaluate("location.hash = '#/storage/pve/local'")
+    go_to(page, "#/storage/pve/local")
     expect(captions).to_have_count(1)
     expect(captions).to_contain_text("used 512 MiB")
     server.world.has_samples = False

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 from fake_rights import AUDITOR
-from guest_steps import open_section
+from page_steps import go_to, open_section
 from playwright.sync_api import Page, expect
 
 pytestmark = pytest.mark.timeout(90)
@@ -44,7 +44,7 @@ def test_a_target_that_gets_nothing_does_not_look_finished(page: Page, server: A
 
 def test_german_on_a_phone(logged_in: Any, open_page: Any) -> None:
     page = logged_in(open_page(390, locale="de-DE"))
-    page.evaluate("location.hash = '#/datacenter/notifications'")
+    go_to(page, "#/datacenter/notifications")
     expect(page.get_by_role("region", name="Ziele")).to_contain_text("mail-to-root")
     expect(page.get_by_role("region", name="Regeln")).to_contain_text("keine, passt immer")
 
@@ -52,7 +52,7 @@ def test_german_on_a_phone(logged_in: Any, open_page: Any) -> None:
 def test_an_auditor_can_change_nothing(page: Page, server: Any) -> None:
     server.world.granted = AUDITOR
     page.reload()
-    page.evaluate("location.hash = '#/datacenter/notifications'")
+    go_to(page, "#/datacenter/notifications")
     expect(page.get_by_role("button", name="Add target")).to_have_attribute("aria-disabled", "true")
 
 

@@ -6,7 +6,7 @@ import re
 from typing import Any
 
 import pytest
-from guest_steps import open_section
+from page_steps import Interception, go_to, open_section
 from playwright.sync_api import Page, expect
 
 LOGIN = re.compile("Log in")
@@ -135,7 +135,7 @@ class TestTree:
 
     def test_it_scrolls_to_the_guest_that_the_windows_title_names(self, page: Page, server: Any) -> None:
         server.world.guests |= {vmid: server.world.guests[120] | {"name": "many"} for vmid in range(200, 240)}
-        page.evaluate("location.hash = '#/guest/239'")
+        go_to(page, "#/guest/239")
         expect(page.get_by_role("treeitem", selected=True)).to_be_in_viewport()
         expect(page).to_have_title("239 many · home · Kvorum")
         expect(page.locator(".kv-tabs [role=tab][aria-controls]")).to_have_count(0)
@@ -444,10 +444,10 @@ def test_the_login_page_weighs_less_than_300_kib(open_page: Any) -> None:
 
 
 def test_a_server_that_stops_answering_leaves_the_last_state_and_says_so(page: Page, server: Any) -> None:
-    page.route("**/api2/**", lambda route: route.abort())
+    outage = Interception(page, "**/api2/**", lambda route: route.abort())
     server.world.events = "cut"
     expect(page.locator(".kv-banners")).to_contain_text("The server does not answer")
     expect(page.get_by_role("treeitem")).to_have_count(9)
     server.world.events = "told"
-    page.unroute("**/api2/**")
+    outage.end()
     expect(page.locator(".kv-banners")).to_be_empty()

@@ -6,7 +6,8 @@ import time
 from typing import Any
 
 import pytest
-from guest_steps import details, last_request, open_section, press, visit
+from guest_steps import details, last_request, press, visit
+from page_steps import open_section
 from playwright.sync_api import Locator, Page, expect
 
 pytestmark = pytest.mark.timeout(90)

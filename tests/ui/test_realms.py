@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from guest_steps import choose, open_section
+from guest_steps import choose
+from page_steps import open_section
 from playwright.sync_api import Page, expect
 
 

@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 from fake_rights import AUDITOR, VM_USER
+from page_steps import go_to
 from playwright.sync_api import Page, expect
 
 pytestmark = pytest.mark.timeout(60)
@@ -29,7 +30,7 @@ def auditor(open_page: Any, logged_in: Any, server: Any) -> Page:
 
 
 def visit(page: Page, route: str) -> None:
-    page.evaluate(f"location.hash = '#/{route}'")
+    go_to(page, f"#/{route}")
 
 
 def tab_routes(page: Page) -> list[str]:

@@ -14,7 +14,8 @@ import pytest
 import served_node
 import slapd
 from chromium import DEADLINE_MS
-from guest_steps import choose, open_section, press
+from guest_steps import choose, press
+from page_steps import click_tab, open_section
 from playwright.sync_api import Browser, Locator, Page, expect
 from sample_appliance import write_ova
 from served_node import Served
@@ -384,7 +385,7 @@ def test_the_manager_of_one_group_adds_a_member_in_german_on_a_phone(
     assert page.locator(".kv-scroll").evaluate_all(
         "all => all.every(e => e.scrollWidth <= e.clientWidth + 1)"
     )
-    page.get_by_role("tab", name="API-Tokens").click()
+    click_tab(page, "API-Tokens")
     page.get_by_role("button", name="Hinzufügen").click()
     fill(page, {"Name": "eigenes"})
     press(page, "Hinzufügen")

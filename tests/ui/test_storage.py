@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 from fake_rights import AUDITOR
+from page_steps import Interception, go_to
 from playwright.sync_api import Page, Route, expect
 
 from kvorum.storage.descriptions import describe
@@ -24,7 +25,7 @@ SHA = "ab" * 32
 def content(page: Page, server: Any) -> Any:
     """The content of storage local on node pve."""
     server.world.storages = {"local": True}
-    page.evaluate("location.hash = '#/storage/pve/local'")
+    go_to(page, "#/storage/pve/local")
     panel = page.get_by_role("region", name="Content")
     expect(panel.get_by_role("row", name="debian-13.iso")).to_contain_text("ISO image")
     return panel
@@ -81,22 +82,22 @@ def test_an_upload_is_seen_everywhere_and_stopped(page: Page, content: Any) -> N
     page.locator("#file").set_input_files(files=[{"name": "big.iso", "mimeType": "", "buffer": bytes(9)}])
     press(page, "Upload")
     expect(content.get_by_role("progressbar", name="Uploading big.iso")).to_be_visible()
-    page.evaluate("location.hash = '#/node/pve'")
+    go_to(page, "#/node/pve")
     expect(page.locator("#main h1")).to_contain_text("pve")
-    page.evaluate("location.hash = '#/storage/pve/local'")
+    go_to(page, "#/storage/pve/local")
     content.get_by_role("button", name="Stop uploading big.iso").click()
     expect(content.get_by_text("big.iso")).to_have_count(0)
 
 
 def test_a_refused_upload_shows_why_and_can_be_retried(page: Page, content: Any) -> None:
     body = {"data": None, "message": "storage 'local' is full"}
-    page.route(re.compile("/upload$"), lambda route: route.fulfill(status=500, json=body))
+    refusal = Interception(page, re.compile("/upload$"), lambda route: route.fulfill(status=500, json=body))
     content.get_by_role("button", name="Upload").click()
     page.locator("#file").set_input_files(files=[{"name": "big.iso", "mimeType": "", "buffer": bytes(9)}])
     press(page, "Upload")
     alert = content.get_by_role("alert")
     expect(alert).to_contain_text("storage 'local' is full")
-    page.unroute(re.compile("/upload$"))
+    refusal.end()
     alert.get_by_role("button", name="Upload again").click()
     expect(content.get_by_role("row", name="big.iso")).to_contain_text("ISO image")
     expect(alert).to_have_count(0)
@@ -160,7 +161,7 @@ def test_a_read_only_user_is_offered_no_actions(open_page: Any, logged_in: Any, 
     server.world.granted = AUDITOR
     server.world.storages = {"local": True}
     page = logged_in(open_page())
-    page.evaluate("location.hash = '#/storage/pve/local'")
+    go_to(page, "#/storage/pve/local")
     panel = page.get_by_role("region", name="Content")
     expect(panel.get_by_role("row", name="debian-13.iso")).to_be_visible()
     for button in panel.locator("button:not(.kv-sort)").all():
@@ -168,7 +169,7 @@ def test_a_read_only_user_is_offered_no_actions(open_page: Any, logged_in: Any, 
 
 
 def test_an_export_that_the_server_offers_becomes_a_storage(page: Page, server: Any) -> None:
-    page.evaluate("location.hash = '#/datacenter/storage'")
+    go_to(page, "#/datacenter/storage")
     panel = page.get_by_role("region", name="Storage")
     expect(panel.get_by_role("row", name="local")).to_contain_text("/var/lib/vz")
     panel.get_by_role("button", name="Add").click()
@@ -190,7 +191,7 @@ def test_an_export_that_the_server_offers_becomes_a_storage(page: Page, server: 
     ("where", "sent"), [("pve2", {"nodes": "pve2"}), ("", {"shared": "1"})], ids=["one node", "all nodes"]
 )
 def test_a_directory_becomes_a_storage(page: Page, server: Any, where: str, sent: dict[str, str]) -> None:
-    page.evaluate("location.hash = '#/datacenter/storage'")
+    go_to(page, "#/datacenter/storage")
     page.get_by_role("region", name="Storage").get_by_role("button", name="Add").click()
     page.get_by_role("menuitem", name="Directory").click()
     page.locator("#storage").fill("usb")
@@ -207,7 +208,7 @@ def test_a_directory_becomes_a_storage(page: Page, server: Any, where: str, sent
 
 
 def test_a_share_is_added_with_its_user(page: Page, server: Any) -> None:
-    page.evaluate("location.hash = '#/datacenter/storage'")
+    go_to(page, "#/datacenter/storage")
     page.get_by_role("region", name="Storage").get_by_role("button", name="Add").click()
     page.get_by_role("menuitem", name="SMB/CIFS").click()
     for key, value in {"storage": "win", "server": "nas", "username": "anna", "password": "cat"}.items():
@@ -221,7 +222,7 @@ def test_a_share_is_added_with_its_user(page: Page, server: Any) -> None:
 
 
 def test_a_repository_is_added_with_a_repeated_password(page: Page, server: Any) -> None:
-    page.evaluate("location.hash = '#/datacenter/storage'")
+    go_to(page, "#/datacenter/storage")
     page.get_by_role("region", name="Storage").get_by_role("button", name="Add").click()
     page.get_by_role("menuitem", name="restic").click()
     given = {"storage": "vault", "repository": "s3:nas/a", "username": "key", "server-password": "secret"}
@@ -246,7 +247,7 @@ def test_zfs_and_btrfs_become_storages_with_the_defaults(page: Page, server: Any
         page.get_by_role("region", name="Storage").get_by_role("button", name="Add").click()
         page.get_by_role("menuitem", name=kind).click()
 
-    page.evaluate("location.hash = '#/datacenter/storage'")
+    go_to(page, "#/datacenter/storage")
     open_dialog("ZFS")
     expect(page.get_by_role("dialog")).to_contain_text("Found on: pve, pve2")
     press(page, "Add")
@@ -261,7 +262,7 @@ def test_zfs_and_btrfs_become_storages_with_the_defaults(page: Page, server: Any
 
 
 def open_add_dialog(page: Page, kind: str) -> None:
-    page.evaluate("location.hash = '#/datacenter/storage'")
+    go_to(page, "#/datacenter/storage")
     page.get_by_role("region", name="Storage").get_by_role("button", name="Add").click()
     page.get_by_role("menuitem", name=kind, exact=True).click()
 
@@ -334,7 +335,7 @@ def test_each_german_text_translates_a_text_that_a_kind_declares() -> None:
 
 def test_a_storages_retention_is_set_shown_to_jobs_and_removed(page: Page, server: Any) -> None:
     def keep_daily(count: str) -> None:
-        page.evaluate("location.hash = '#/datacenter/storage'")
+        go_to(page, "#/datacenter/storage")
         page.get_by_role("button", name="Edit local").click()
         page.get_by_label("Daily").fill(count)
         press(page, "Save")
@@ -344,7 +345,7 @@ def test_a_storages_retention_is_set_shown_to_jobs_and_removed(page: Page, serve
     entry["content"] = "backup"
     keep_daily("7")
     assert entry["prune-backups"] == "keep-daily=7"
-    page.evaluate("location.hash = '#/datacenter/backups'")
+    go_to(page, "#/datacenter/backups")
     page.get_by_role("region", name="Backup jobs").get_by_role("button", name="Add").click()
     expect(page.get_by_role("dialog")).to_contain_text("local keeps: Daily 7")
     press(page, "Cancel")
@@ -354,7 +355,7 @@ def test_a_storages_retention_is_set_shown_to_jobs_and_removed(page: Page, serve
 
 def test_an_image_opens_the_wizard_with_itself_chosen(page: Page, server: Any) -> None:
     server.world.storages = {"local": True}
-    page.evaluate("location.hash = '#/storage/pve/local'")
+    go_to(page, "#/storage/pve/local")
     for file, step, field in (("iso/debian-13.iso", 1, "#image"), ("import/old.vmdk", 2, "#scsi0-import")):
         page.get_by_role("button", name=f"Create VM from {file.partition('/')[2]}").click()
         page.locator(".kv-steps button").nth(step).click()

@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 from guest_steps import details, last_request, press
+from page_steps import go_to
 from playwright.sync_api import Locator, Page, expect
 
 pytestmark = pytest.mark.timeout(120)
@@ -13,7 +14,7 @@ pytestmark = pytest.mark.timeout(120)
 
 @pytest.fixture
 def table(page: Page) -> Locator:
-    page.evaluate("location.hash = '#/datacenter/guests'")
+    go_to(page, "#/datacenter/guests")
     return page.get_by_role("region", name="VMs")
 
 
@@ -130,7 +131,7 @@ def test_the_tree_groups_by_tag_and_by_pool(page: Page, server: Any) -> None:
 def test_the_table_of_vms_shows_addresses_and_protection(page: Page, server: Any) -> None:
     server.world.replication.append({"id": "100-0", "target": "pve2"})
     server.world.ha.resources["vm:100"] = {"state": "started"}
-    page.evaluate("location.hash = '#/datacenter/guests'")
+    go_to(page, "#/datacenter/guests")
     page.get_by_role("searchbox", name="Filter").fill("192.0.2.100")
     expect(page.locator(".kv-guests tbody th a")).to_have_text(["running web"])
     expect(page.locator(".kv-safeguards > span")).to_have_text(["Replication", "HA"])

@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 from fake_world import Task
+from page_steps import go_to
 from playwright.sync_api import Page, expect
 
 pytestmark = pytest.mark.timeout(90)
@@ -24,7 +25,7 @@ def test_a_guests_tasks_are_found_on_all_nodes_and_filtered(page: Page, server: 
         task.status = "no quorum" if task.type == "qmstop" else "OK"
     server.world.tasks[:0] = old
     page.reload()
-    page.evaluate("location.hash = '#/guest/100/tasks'")
+    go_to(page, "#/guest/100/tasks")
     panel = page.get_by_role("main").get_by_role("region", name="Tasks")
     expect(panel.get_by_role("button", name="Reboot VM 100").first).to_be_visible()
     expect(panel.get_by_role("button", name="Stop VM 100")).to_have_count(0)
@@ -48,7 +49,7 @@ def test_tasks_of_a_silent_node_are_reported_as_missing(
         page.route("**/nodes/pve2/tasks?*", lambda route: route.fulfill(status=595, json={"data": None}))
     server.world.tasks.clear()
     page.reload()
-    page.evaluate(f"location.hash = '#/guest/100/{tab}'")
+    go_to(page, f"#/guest/100/{tab}")
     main = page.get_by_role("main")
     expect(main).to_contain_text("these nodes do not answer: pve2")
     expect(main).not_to_contain_text("No task of this VM has run yet")
@@ -58,7 +59,7 @@ def test_reduced_motion_stops_endless_animations(page: Page, server: Any) -> Non
     now = int(time.time())
     task = Task(f"UPID:pve:1:1:{now:08X}:qmclone:100:root@pam:", "pve", "qmclone", "100", now, [])
     server.world.tasks.append(task)
-    page.evaluate("location.hash = '#/guest/100/tasks'")
+    go_to(page, "#/guest/100/tasks")
     expect(page.get_by_role("main").get_by_role("button", name="Clone VM 100")).to_be_visible()
     expect(page.get_by_role("main").locator("svg.pf-v6-c-spinner").first).to_be_visible()
     endless = "it => it.effect.getTiming().iterations === Infinity"

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 from guest_steps import choose, details, press, visit, wait_until
+from page_steps import Interception
 from playwright.sync_api import Page, Route, expect
 
 pytestmark = pytest.mark.timeout(60)
@@ -35,7 +36,7 @@ def test_a_concurrent_save_is_refused_and_keeps_the_input(page: Page, server: An
         details(server).settings["name"] = "theirs"
         route.continue_()
 
-    page.route(re.compile("/config$"), meanwhile, times=1)
+    Interception(page, re.compile("/config$"), meanwhile, once=True)
     press(page, "OK")
     dialog = page.get_by_role("dialog")
     expect(dialog).to_contain_text("nothing was saved")

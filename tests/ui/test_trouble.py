@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 from fake_world import PAGE
+from page_steps import go_to
 from playwright.sync_api import Page, Route, expect
 
 pytestmark = pytest.mark.timeout(90)
@@ -32,7 +33,7 @@ def login_code_only(open_page: Any, logged_in: Any, browser_errors: Any) -> Any:
 
 
 def visit(page: Page, view: str) -> None:
-    page.evaluate(f"location.hash = '#/{view}'")
+    go_to(page, f"#/{view}")
 
 
 @pytest.mark.parametrize("view", VIEWS)
@@ -42,7 +43,7 @@ def test_a_view_that_cannot_be_loaded_leaves_the_rest_of_the_page(login_code_onl
     expect(alert).to_contain_text("could not be loaded")
     expect(login_code_only.get_by_role("treeitem").first).to_be_visible()
     expect(login_code_only.locator("#main h1")).to_be_visible()
-    login_code_only.unroute_all()
+    login_code_only.route(SCRIPT, lambda route: route.continue_())  # the newest route wins
     alert.get_by_role("button", name="Reload").click()
     expect(login_code_only.get_by_role("main").get_by_role("alert")).to_have_count(0)
     expect(login_code_only.locator(".kv-tabs [aria-selected=true]")).to_be_visible()
@@ -126,7 +127,6 @@ def test_a_dialog_reports_a_server_that_does_not_answer(page: Page, status: int,
     page.locator("#name").fill("shop")
     page.get_by_role("dialog").get_by_role("button", name="OK").click()
     expect(page.get_by_role("dialog").get_by_role("alert")).to_contain_text(message)
-    page.unroute_all()
 
 
 def test_an_expired_session_is_reported_in_the_users_language(

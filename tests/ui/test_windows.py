@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 from depth import soak_only
 from fake_world import PASSWORD, Task
+from page_steps import go_to
 from playwright.sync_api import BrowserContext, Page, expect
 
 pytestmark = pytest.mark.timeout(240)
@@ -60,7 +61,7 @@ def show_log(page: Page, server: Any, vmid: int) -> tuple[Task, Any]:
     upid = f"UPID:pve:00001234:{vmid:08X}:{now:08X}:qmclone:{vmid}:root@pam:"
     task = Task(upid, "pve", "qmclone", str(vmid), now, [], ["begun"])
     server.world.tasks.append(task)
-    page.evaluate(f"location.hash = '#/guest/{vmid}/tasks'")
+    go_to(page, f"#/guest/{vmid}/tasks")
     page.get_by_role("main").get_by_role("button", name=f"Clone VM {vmid}").click()
     log = page.get_by_role("log")
     expect(log).to_contain_text("begun")
