@@ -9,9 +9,11 @@ import re
 import resource
 import shutil
 import struct
+import time
 from collections.abc import AsyncIterator, Callable
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 from typing import IO, Any
 
 import guests_world
@@ -88,6 +90,18 @@ async def test_every_node_of_the_cluster_can_read_the_header_of_a_backup(
     offset, blobs_bytes, size = struct.unpack_from(">III", saved.backups[0].read_bytes(), 48)
     assert (offset + blobs_bytes == size) is old_node, "0.2 demands that the blobs fill the header"
     saved.read(await saved.restored(saved.backups[0]), "scsi0", 1)
+
+
+@needs_qemu
+async def test_a_backup_in_the_same_second_does_not_replace_the_previous_one(
+    saved: Saved, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    moments = iter((1_700_000_000.1, 1_700_000_000.99, 1_700_000_001.0))
+    clock = SimpleNamespace(time=lambda: next(moments), strftime=time.strftime, localtime=time.gmtime)
+    monkeypatch.setattr("kvorum.backup.vzdump.targets.time", clock)
+    await saved.back_up()
+    await saved.back_up()
+    assert sorted(path.name.partition(".")[0][-8:] for path in saved.backups) == ["22_13_20", "22_13_21"]
 
 
 @needs_qemu

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import time
 from abc import ABC, abstractmethod
+from collections import deque
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -24,6 +25,9 @@ from kvorum.storage.kinds.restic.catalog import Record, data_tags
 from kvorum.storage.kinds.restic.storage import FORMAT, ResticStorage
 
 IDENTITY_DEADLINE_S = 60.0
+
+_recent = deque[str](maxlen=100)
+"""The latest backups' names, without their endings. A name tells only the second."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -126,7 +130,19 @@ async def target_of(storages: Storages, vmid: int, options: BackupOptions, versi
 
     The backup gets a format that all nodes in ``versions`` can restore.
     """
-    stem = f"vzdump-qemu-{vmid}-{time.strftime('%Y_%m_%d-%H_%M_%S')}"
+    while True:
+        now = time.time()  # the clock of strftime lags behind this one
+        stem = f"vzdump-qemu-{vmid}-{time.strftime('%Y_%m_%d-%H_%M_%S', time.localtime(now))}"
+        target = await _named(stem, storages, vmid, options, versions)
+        if (place := target.name.rpartition(stem)[0] + stem) not in _recent:
+            _recent.append(place)
+            return target
+        await asyncio.sleep(1 - now % 1)  # or this backup would replace the previous one
+
+
+async def _named(
+    stem: str, storages: Storages, vmid: int, options: BackupOptions, versions: NodeVersions
+) -> Target:
     name = f"{stem}.vma.{options.compress}" if options.compress else f"{stem}.vma"
     if not options.storage:
         path, stored = Path(options.dumpdir, name), None
