@@ -24,6 +24,8 @@ from kvorum.storage.errors import StorageError
 T = TypeVar("T")
 _NAME = re.compile(r"(?<![\w.-])(?=([A-Za-z][\w.-]*:[\w.-][\w./-]*))|(?<![\w./-])(/[\w./-]+)")
 _MAX_NAMED = 3
+FOREIGN_SNAPSHOT = "foreign-snapshot"
+"""The type of the claim on a disk with another program's snapshots, which would be lost with the disk."""
 
 
 class Strength(Enum):

@@ -25,6 +25,7 @@ from pathlib import Path
 from typing import Any, ClassVar, Protocol, Self, TypeAlias, TypeVar
 
 from kvorum.core.ids import VolumeId
+from kvorum.storage.claims import Claim
 from kvorum.storage.entry import KindDeclaration, StorageEntry
 from kvorum.storage.errors import StorageError
 from kvorum.storage.images.operations import Progress
@@ -360,6 +361,10 @@ class StorageKind(KindDeclaration, ABC):
     async def snapshots(self, volume: VolumeId) -> frozenset[str]:
         """Returns the names of a volume's snapshots. This works even while the volume is in use."""
         raise self._no_snapshots(volume)
+
+    async def own_claims(self, volume: VolumeId) -> Sequence[Claim]:
+        """Returns the reasons to keep a disk that only the storage knows, apart from its linked clones."""
+        return ()
 
     def _no_snapshots(self, volume: VolumeId) -> StorageError:
         formats = ", ".join(sorted(self.capabilities.snapshots)) or "none"

@@ -20,7 +20,7 @@ from pathlib import Path
 
 from kvorum.core.ids import VolumeId
 from kvorum.storage import names
-from kvorum.storage.claims import Claim, Claimant, Strength, VolumeNeeded
+from kvorum.storage.claims import FOREIGN_SNAPSHOT, Claim, Claimant, Strength, VolumeNeeded
 from kvorum.storage.errors import StorageError
 from kvorum.storage.images.operations import make_durable
 from kvorum.storage.kind import StorageKind
@@ -83,7 +83,7 @@ class Volumes:
     @property
     def claim_types(self) -> tuple[str, ...]:
         """All types of claims on this node."""
-        return (*(claimant.label for claimant in self._claimants), OPERATION, OPEN, CLONE)
+        return (*(claimant.label for claimant in self._claimants), OPERATION, OPEN, CLONE, FOREIGN_SNAPSHOT)
 
     @contextlib.contextmanager
     def claiming(self, user: str, volumes: Callable[[], Iterable[str]]) -> Iterator[str]:
@@ -174,6 +174,8 @@ class Volumes:
             )
             for clone in await self._storage(volume.storage).clones(volume)
         ]  # fmt: skip
+        if not claims and not insist:
+            claims += await self._storage(volume.storage).own_claims(volume)
         if claims:
             raise VolumeNeeded(volume, claims)
 

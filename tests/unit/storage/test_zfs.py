@@ -10,7 +10,7 @@ import pytest
 from kvorum.core.ids import VolumeId
 from kvorum.storage import NoSpace, StorageError
 from kvorum.storage.kinds.registry import entry_of
-from kvorum.storage.kinds.zfspool import datasets, zfs, zvols
+from kvorum.storage.kinds.zfspool import datasets, foreign, zfs, zvols
 from kvorum.storage.kinds.zfspool import storage as zfspool
 from kvorum.storage.kinds.zfspool.storage import ZfsPoolStorage
 
@@ -42,6 +42,8 @@ def answer_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
          "to initialize ZFS library", StorageError, "ZFS does not run"),
         ("The ZFS modules are not loaded.\nTry running modprobe", StorageError, "ZFS does not run"),
         ("cannot destroy 'x': filesystem has dependent clones\nuse '-R'", StorageError, "clones$"),
+        ("cannot rollback to 'x@a': more recent snapshots or bookmarks exist\nuse '-r' to force deletion of "
+         "the following snapshots and bookmarks:\nx#b", StorageError, "with 'zfs destroy' first: x#b$"),
         ("", StorageError, "ended with status 1"),
     ],
 )  # fmt: skip
@@ -120,6 +122,53 @@ async def test_a_volume_is_used_after_its_device_has_appeared(
     removal = "no vm-100-disk-0"
     assert waited == [removal, "vm-101-disk-0", removal, "base-100-disk-0", last, removal, "vm-100-disk-0"]
     assert "clone -o volmode=dev tank/vms/vm-100-disk-0@one" in (answer_file / "calls").read_text()
+
+
+async def test_only_the_zvols_of_vms_are_listed_and_no_file_system_is_removed(
+    answer_file: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The kernel's ZFS also lists the pool's own snapshots, with "-" for what they don't have."""
+    rows = {
+        "": ("filesystem", "-"),
+        "@autosnap_2026-03-01_00:00:01_daily": ("snapshot", "-"),
+        "/base-100-disk-0": ("volume", "-"),
+        "/vm-101-disk-0": ("volume", "tank/vms/base-100-disk-0@__base__"),
+        "/base-102-disk-0": ("volume", "tank/vms/base-100-disk-0@__base__"),
+        "/vm-101-state-before": ("volume", "-"),
+        "/vm-101-cloudinit": ("volume", "-"),
+        "/vm-101-files": ("filesystem", "-"),
+        "/basevol-200-disk-0": ("filesystem", "-"),
+        "/subvol-201-disk-0": ("filesystem", "tank/vms/basevol-200-disk-0@__base__"),
+        "/swap": ("volume", "-"),
+    }
+    text = "".join(
+        f"tank/vms{name}\t{key}\t{value}\n"
+        for name, (type, origin) in rows.items()
+        for key, value in {
+            "type": type, "origin": origin, "used": 1, "creation": 1,
+            "volsize": 512 if type == "volume" else "-",
+        }.items()
+    )  # fmt: skip
+    (answer_file / "answer").write_text(f"sys.stdout.write({text!r})")
+    monkeypatch.setattr(zfspool, "CONTROL_DEVICE", answer_file)
+    kind = ZfsPoolStorage(entry_of("zfspool", "s1", OPTIONS))
+    assert [volume.volid.removeprefix("s1:") for volume in kind.list_blocking()] == [
+        "base-100-disk-0", "base-100-disk-0/base-102-disk-0", "base-100-disk-0/vm-101-disk-0",
+        "vm-101-cloudinit", "vm-101-state-before",
+    ]  # fmt: skip
+    for name, refusal in (("vm-101-files", "is a ZFS file system"), ("subvol-201-disk-0", "is not a volume")):
+        with pytest.raises(StorageError, match=refusal):
+            await kind.free(VolumeId("s1", name))
+    assert "destroy" not in (answer_file / "calls").read_text()
+
+
+def test_the_snapshots_of_other_programs_are_recognized() -> None:
+    others = [
+        "__replicate_100-0_1700000000__", "__migration__", "autosnap_2026-03-01_00:00:01_daily",
+        "zfs-auto-snap_hourly-2026-03-01-0017", "zrepl_20260301_001700_000", "2026-03-01",
+    ]  # fmt: skip
+    own = ["before-upgrade", "autodaily260301001700", "autosnap_test", "replica-1700000000"]
+    assert list(filter(foreign.is_foreign, [*own, *others])) == others
 
 
 def test_a_link_to_the_device_of_another_volume_is_not_used(

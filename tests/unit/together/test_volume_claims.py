@@ -10,6 +10,7 @@ import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from dataclasses import dataclass, replace
 from pathlib import Path
+from unittest import mock
 
 import msgspec
 import pytest
@@ -29,7 +30,8 @@ from kvorum.replication import failover
 from kvorum.replication.last_state import LastState
 from kvorum.replication.replica import Replica
 from kvorum.replication.target import Receiver
-from kvorum.storage import IncompleteVolumes, Storages
+from kvorum.storage import IncompleteVolumes, StorageKind, Storages
+from kvorum.storage.claims import FOREIGN_SNAPSHOT, Claim
 from kvorum.storage.renames import Rename, Renames
 from kvorum.store import Delete
 from kvorum.store.memory import MemoryStore
@@ -283,6 +285,18 @@ async def cloned(case: Case) -> AsyncIterator[None]:
 
 
 @contextlib.asynccontextmanager
+async def snapshotted_by_a_tool(case: Case) -> AsyncIterator[None]:
+    """Only ZFS makes this claim, so the directory is made to answer like it."""
+
+    async def own_claims(kind: StorageKind, volume: VolumeId) -> list[Claim]:
+        claim = Claim(name=str(volume), type=FOREIGN_SNAPSHOT, holder="daily", reason="it has sanoid's daily")
+        return [claim] if volume == case.volume else []
+
+    with mock.patch.object(StorageKind, "own_claims", own_claims):
+        yield
+
+
+@contextlib.asynccontextmanager
 async def failed_over(case: Case) -> AsyncIterator[None]:
     record = failover.Failover(
         vmid=OTHER + 2, job=f"{OTHER + 2}-0", source="n1", target="n2", at=0, lost_s=0, settled=True,
@@ -324,6 +338,7 @@ CLAIMS: dict[str, dict[str, MakeClaim]] = {
     },
     "open": {"a backup has it open": lambda case: case.storages.volumes.open(case.volume, "a backup")},
     "linked-clone": {"the linked clone 'local:": cloned},
+    "foreign-snapshot": {"it has sanoid's daily": snapshotted_by_a_tool},
 }
 """Maps each type of claim to ways of making one, by a part of the refusal."""
 FIRM = {"open", "linked-clone", "rename"}

@@ -35,7 +35,7 @@ from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.interface import TaskLog
 from kvorum.storage import Storages, names
-from kvorum.storage.claims import Claim, RecordClaimant, VolumeNeeded
+from kvorum.storage.claims import FOREIGN_SNAPSHOT, Claim, RecordClaimant, VolumeNeeded
 from kvorum.storage.names import is_own
 
 log = logging.getLogger(__name__)
@@ -346,7 +346,9 @@ class Unfinished:
                     task_log.line(f"{prefix}: removed '{name}'")
         except (KvorumError, TimeoutError) as error:
             if isinstance(error, VolumeNeeded) and error.is_kept:
-                if all(claim.type != ConfigurationClaims.label for claim in error.claims):
+                if error.claims[0].type == FOREIGN_SNAPSHOT:  # nobody else will remove it
+                    task_log.warn(f"{prefix}: {error}, and then the disk with 'pvesm free {name}'")
+                elif all(claim.type != ConfigurationClaims.label for claim in error.claims):
                     task_log.line(f"{prefix}: keeping '{name}', because {error.reasons}")
                 return True
             reason = error.reasons if isinstance(error, VolumeNeeded) else str(error)

@@ -92,9 +92,13 @@ class Datasets:
             zfs.run("snapshot", f"{base}@{BASE}")
 
     def destroy(self, dataset: str) -> bool:
-        """Destroy a disk or a snapshot, and return whether it existed."""
+        """Destroy a snapshot, or a disk with all its snapshots. Returns whether it existed."""
+        datasets = zfs.properties(("origin", "type"), self.pool, with_children=True)
+        is_disk = "@" not in dataset
+        if is_disk and datasets.get(dataset, {}).get("type") == "filesystem":
+            self._check_holds_only_a_disk(dataset)
         # First destroy the dataset's temporary clones that an earlier run of the daemon left behind.
-        for name, properties in zfs.properties(("origin",), self.pool, with_children=True).items():
+        for name, properties in datasets.items():
             basename = name.rpartition("/")[2]
             if (
                 basename.startswith(READ_CLONE_PREFIX)
@@ -103,10 +107,18 @@ class Datasets:
             ):
                 zfs.run("destroy", name, retry_if_busy=True)
         try:
-            zfs.run("destroy", "-r", dataset, retry_if_busy=True)
+            zfs.run("destroy", *(["-r"] if is_disk else []), dataset, retry_if_busy=True)
         except zfs.NoDataset:
             return False
         return True
+
+    def _check_holds_only_a_disk(self, file_system: str) -> None:
+        """Raise ``StorageError`` for a user's file system that is only named like a disk."""
+        if not self.mounted or zfs.children(file_system):
+            raise StorageError(
+                f"'{file_system}' is a ZFS file system and not a VM's disk, so it is not removed; if you "
+                "don't need it, remove it with 'zfs destroy'"
+            )
 
     def _unmount(self, dataset: str) -> None:
         """Unmount a disk. Fails while a program has it open."""

@@ -19,6 +19,8 @@ from pathlib import Path
 from kvorum.core import durable
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.ids import VolumeId
+from kvorum.storage import names
+from kvorum.storage.claims import FOREIGN_SNAPSHOT, Claim
 from kvorum.storage.disks import (
     DiskStorage,
     base_reassign_error,
@@ -31,7 +33,7 @@ from kvorum.storage.entry import StorageEntry, flag
 from kvorum.storage.errors import NoVolume, StorageError
 from kvorum.storage.host import in_use
 from kvorum.storage.kind import OnReserve, ignore_reservation
-from kvorum.storage.kinds.zfspool import zfs, zvols
+from kvorum.storage.kinds.zfspool import foreign, zfs, zvols
 from kvorum.storage.kinds.zfspool.datasets import (
     BASE,
     READ_CLONE_PREFIX,
@@ -210,10 +212,17 @@ class ZfsPoolStorage(DiskStorage):
         snapshots = await asyncio.to_thread(self._snapshots, volume)
         if name not in snapshots:
             raise StorageError(f"'{volume}' has no snapshot '{name}'")
-        if newer := snapshots[snapshots.index(name) + 1 :]:
+        newer = snapshots[snapshots.index(name) + 1 :]
+        steps = []
+        if own := [each for each in newer if not foreign.is_foreign(each)]:
+            steps.append(f"delete these first: {', '.join(own)}")
+        if others := [each for each in newer if foreign.is_foreign(each)]:
+            remedy = self._how_to_destroy(volume, others)
+            steps.append(f"another program has made {foreign.listed(others)}, so {remedy}")
+        if steps:
             raise StorageError(
                 f"ZFS can only roll back to the most recent snapshot, and '{volume}' has newer snapshots "
-                f"than '{name}'; delete these first: {', '.join(newer)}"
+                f"than '{name}'; {'; '.join(steps)}"
             )
 
     async def rollback(self, volume: VolumeId, name: str) -> None:
@@ -228,6 +237,27 @@ class ZfsPoolStorage(DiskStorage):
 
     async def snapshots(self, volume: VolumeId) -> frozenset[str]:
         return frozenset(await asyncio.to_thread(self._snapshots, volume))
+
+    async def own_claims(self, volume: VolumeId) -> Sequence[Claim]:
+        # The names of these volumes are used again, and their old content is of no use.
+        if names.is_cloudinit_volume(volume) or self._parse_name(volume)["rest"].startswith("state-"):
+            return ()
+        try:
+            others = sorted(filter(foreign.is_foreign, await self.snapshots(volume)))
+        except NoVolume:
+            return ()
+        if not others:
+            return ()
+        claim = Claim(
+            name=str(volume), type=FOREIGN_SNAPSHOT, holder=others[0],
+            reason=f"it has snapshots that another program has made ({foreign.listed(others)})",
+            remedy=self._how_to_destroy(volume, others),
+        )  # fmt: skip
+        return (claim,)
+
+    def _how_to_destroy(self, volume: VolumeId, snapshots: Sequence[str]) -> str:
+        name = snapshots[0] if len(snapshots) == 1 else "NAME"
+        return f"remove each one that you don't need with 'zfs destroy {self._dataset(volume)}@{name}'"
 
     def parent(self, volume: VolumeId) -> VolumeId | None:
         parent = self._parse_name(volume)["parent"]

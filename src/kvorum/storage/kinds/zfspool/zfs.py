@@ -136,6 +136,9 @@ def _parse_error(arguments: Sequence[str], stderr: str, status: int) -> StorageE
         return DatasetExists(stderr.splitlines()[0])
     if "out of space" in stderr or "size is greater than available" in stderr:
         return NoSpace(stderr.splitlines()[0])
+    if "bookmarks exist" in stderr:
+        cause, _, *newer = [*stderr.splitlines(), ""]
+        return StorageError(f"{cause}; remove these with 'zfs destroy' first: {' '.join(newer).strip()}")
     if (
         "daemon is running" in stderr
         or "modules are not loaded" in stderr
