@@ -12,7 +12,6 @@ from typing import Any
 import pytest
 import served_cluster
 from guest_steps import press, visit
-from page_steps import go_to
 from playwright import sync_api
 from playwright.sync_api import Browser, Page
 from served_cluster import ServedCluster
@@ -57,7 +56,7 @@ def test_errors_are_german_and_have_buttons_and_warnings_stay_in_sight(
     cluster.run(nodes.create(100, name="web", scsi0="local:0.01,format=qcow2"))
     cluster.run(nodes.create(101, name="mail", scsi0="shared:0.01", lock="backup"))
     cluster.run(nodes.call("PUT", "/storage/shared", {"disable": 1}))
-    go_to(german, "#/guest/101")
+    german.goto(f"{cluster.url}#/guest/101")
 
     # A refused request
     start = main.get_by_role("button", name="Starten", exact=True)
