@@ -296,6 +296,24 @@ def test_an_iscsi_target_must_pass_its_test_and_may_have_no_content(page: Page, 
     assert server.world.storage_entries[-1]["content"] == "none"
 
 
+def test_a_ceph_pool_is_added_with_a_pasted_keyring(page: Page, server: Any) -> None:
+    keyring = "[client.admin]\n\tkey = AQAAAAAAAAAAABAAAQIDBAUGBwgJCgsMDQ4PEA==\n"
+    given = {"storage": "ceph", "monhost": "192.0.2.20 192.0.2.21"}
+    open_add_dialog(page, "Ceph RBD")
+    for key, value in given.items():
+        page.locator(f"#{key}").fill(value)
+    expect(page.locator("#username")).to_have_attribute("placeholder", "admin")
+    page.locator("textarea#keyring").fill(keyring)
+    press(page, "Add")
+    expect(page.get_by_role("row", name="ceph").locator(".kv-mono")).to_have_text("rbd")  # the default pool
+    assert server.world.storage_entries[-1] == {
+        "type": "rbd",
+        "content": "images",
+        "keyring": keyring,
+        **given,
+    }
+
+
 def test_a_new_kind_gets_its_dialogs_from_its_declaration(
     open_page: Any, logged_in: Any, server: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 
+from kvorum.core import plain_text
 from kvorum.storage import StorageError
 from kvorum.storage.images.protocol import RbdAddress, has_file, is_same_volume, protocol_options
 from kvorum.storage.kinds.rbd import settings
@@ -59,6 +61,21 @@ def test_the_narrowest_section_wins_and_no_option_names_a_file_of_the_host() -> 
     options = settings.options_in(conf, "vms")
     assert options == {"mon_host": "a b", "rbd_cache": "false"}
     assert settings.options_in(settings.render(options), "vms") == options
+
+
+@pytest.mark.parametrize(
+    "save",
+    [
+        lambda text: plain_text.decode(text.replace("\n", "\r\n").encode("utf-16")),
+        lambda text: text.replace("\n", "\u200b\r"),
+        lambda text: text.replace(" = ", " = \\\n\t"),
+    ],
+    ids=["UTF-16", "from a web page", "continued lines"],
+)
+def test_a_file_is_read_however_it_was_saved(save: Callable[[str], str]) -> None:
+    assert settings.options_in(save("[global]\nmon_host = a b\n"), "vms") == {"mon_host": "a b"}
+    assert settings.key_in(save(f"[client.vms]\n\tkey = {KEY}\n[client.b]\n\tkey = b\n"), "vms") == KEY
+    assert settings.key_in(save(f"{KEY}\n"), "vms") == KEY
 
 
 @pytest.mark.parametrize("namespace", ["", "team"])

@@ -85,4 +85,15 @@ export const deStorageKinds: Readonly<Record<string, string>> = {
   "The host name or IP address of the iSCSI server, with an optional port.":
     "Hostname oder IP-Adresse des iSCSI-Servers, wahlweise mit Port.",
   "The name of the iSCSI target.": "Der Name des iSCSI-Targets.",
+  Monitors: "Monitore",
+  "The addresses of Ceph's monitors, separated by spaces.":
+    "Die Adressen der Ceph-Monitore, durch Leerzeichen getrennt.",
+  "The Ceph pool.": "Der Pool in Ceph.",
+  "The user without 'client.'.": "Der Benutzer ohne „client.“.",
+  "The user's keyring, as 'ceph auth get' prints it. A command takes the file's name.":
+    "Der Keyring des Benutzers, wie „ceph auth get“ ihn ausgibt.",
+  "A namespace that exists in the pool.": "Ein Namespace, den es im Pool bereits gibt.",
+  "Data pool": "Datenpool",
+  "The pool for new disks' data, such as an erasure-coded one.":
+    "Der Pool für die Daten neuer Festplatten, etwa einer mit Erasure Coding.",
 };

@@ -57,7 +57,7 @@ export function SettingField({ setting, value, onChange, error, found = [], hint
     return <SelectField {...common} options={[...unset, ...plain(choices)]} />;
   }
   if (isSecret(setting)) return <Field {...common} secret="new-password" />;
-  const placeholder = setting.example && t.storageEntries.example(setting.example);
+  const placeholder = setting.example ? t.storageEntries.example(setting.example) : setting.default;
   return (
     <Field {...common} holds={setting.type === "integer" ? "whole" : "text"} placeholder={placeholder} />
   );

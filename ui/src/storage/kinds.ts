@@ -52,7 +52,8 @@ export function scanParameters(kind: StorageKind, { scan }: Setting, values: Val
 export function placeOf(entry: StorageEntry, kind: StorageKind | undefined): string {
   const values = entry as Readonly<Record<string, string | number | undefined>>;
   if (!kind) return entry.server ?? entry.pool ?? entry.path ?? "";
-  return kind.place.replaceAll(/\{([^}]+)\}/g, (_, key: string) => String(values[key] ?? ""));
+  const valueOf = (key: string) => values[key] ?? kind.settings.find((each) => each.key === key)?.default;
+  return kind.place.replaceAll(/\{([^}]+)\}/g, (_, key: string) => String(valueOf(key) ?? ""));
 }
 
 /** Returns the format of a new disk: qcow2 if only that has snapshots, and else "" for the storage's own. */

@@ -9,6 +9,7 @@ import ipaddress
 import re
 from collections.abc import Iterator, Mapping
 
+from kvorum.core import plain_text
 from kvorum.storage.errors import StorageError
 from kvorum.storage.model import InvalidSetting
 
@@ -52,7 +53,7 @@ def cluster_name(monhost: str) -> str:
 def key_in(keyring: str, user: str) -> str:
     """Returns a user's key from the text of a keyring, or from the bare key. Raises ``StorageError``."""
     keys = {section: value for section, name, value in _lines(keyring) if name == "key"}
-    bare = keyring.removeprefix("\ufeff").split()
+    bare = plain_text.stripped(keyring).split()
     key = keys.get(f"client.{user}") or keys.get("") or (bare[0] if len(bare) == 1 else "")
     if not key:
         others = f", only for {', '.join(keys)}" if keys else ""
@@ -96,8 +97,9 @@ def render(options: Mapping[str, str]) -> str:
 def _lines(text: str) -> Iterator[tuple[str, str, str]]:
     """Yields the section, the name and the value of each option in a ceph.conf or a keyring."""
     section = ""
-    for raw in text.removeprefix("\ufeff").splitlines():
-        line = re.split(r"(?:^|\s)[#;]", raw)[0].strip()
+    joined = re.sub(r"\\\r?\n", "", plain_text.with_newlines(text))  # a backslash continues a line
+    for raw in plain_text.lines(joined):
+        line = plain_text.stripped(re.split(r"(?:^|\s)[#;]", plain_text.stripped(raw))[0])
         if header := re.fullmatch(r"\[\s*([^\]\s]+)\s*\]", line):
             section = header[1]
         elif option := re.fullmatch(r"(\w[\w -]*?)\s*[=:]\s*\"?([^\"\\]*)\"?", line):
