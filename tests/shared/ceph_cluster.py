@@ -43,6 +43,8 @@ mgr_module_path = /mnt/mgr
 mgr_initial_modules =
 mgr_stats_period = 1
 mgr_tick_period = 1
+mon_tick_interval = 1
+osd_mon_report_interval = 1
 mon_data_avail_crit = 0
 auth_allow_insecure_global_id_reclaim = false
 osd_pool_default_size = 1
@@ -122,7 +124,7 @@ class Ceph:
         self.python(
             f"io = cluster.open_ioctx({pool!r})\n"
             "for each in list(io.list_objects()):\n"
-            "    if each.key != 'rbd_info':\n"
+            "    if each.key not in ('rbd_info', 'rbd_trash'):\n"
             "        try: each.remove()\n"
             "        except rados.ObjectNotFound: pass\n"
             "for each in command('auth ls')['auth_dump']:\n"

@@ -261,6 +261,10 @@ class StorageKind(KindDeclaration, ABC):
         """Returns a volume's location for display. Unlike ``path``, this also works for restic backups."""
         return str(self.path(volume))
 
+    def identity(self, volume: VolumeId) -> str:
+        """Returns a text that is the same for all storages that lead to this volume. Does no I/O."""
+        return self.location(volume)
+
     @abstractmethod
     def format(self, volume: VolumeId) -> str:
         """Returns the image format of a volume, which is derived from the volume's name."""

@@ -199,12 +199,12 @@ class _Places:
         self._known: dict[VolumeId, str] = {}
 
     def of(self, volume: VolumeId) -> str:
-        """Returns a volume's location, or its id if this node can't use its storage."""
+        """Returns a volume's identity, or its id if this node can't use its storage."""
         if volume not in self._known:
             self._known[volume] = str(volume)
             with contextlib.suppress(StorageError):
                 if (kind := self._kind(volume)) is not None:
-                    self._known[volume] = kind.location(volume)
+                    self._known[volume] = kind.identity(volume)
         return self._known[volume]
 
     def named(self, name: str) -> Iterator[tuple[str, str]]:

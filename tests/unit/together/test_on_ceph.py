@@ -241,6 +241,42 @@ async def test_the_manual_s_user_makes_keys_and_uses_a_data_pool(cluster: ThreeN
     assert ceph.guests_keys() == []
 
 
+async def test_a_second_entry_for_the_pool_does_not_free_a_guest_s_disk(
+    cluster: ThreeNodes, ceph: Ceph, pool: str
+):
+    caps = ["mon", "profile rbd", "osd", "profile rbd"]
+    [user] = ceph.command("auth get-or-create", entity="client.second", caps=caps)
+    place = {"monhost": f"{ceph.address}:6789 {ceph.address}:1", "pool": pool}
+    await add(cluster, "alias", **place, username="second", keyring=user["key"])
+    await cluster.create(100, scsi0=DISK)
+    await cluster.run("POST", "/kvorum/nodes/n1/rescan")
+    assert not cluster.config(100).unused
+    with pytest.raises(KvorumError, match="VM 100"):
+        await cluster.run("DELETE", "/nodes/n1/storage/alias/content/vm-100-disk-0")
+
+
+async def test_the_monitors_of_a_storage_come_only_from_where_its_folder_is_named(cluster: ThreeNodes):
+    await cluster.store.write("priv/ceph/other.conf", "[global]\nmon_host = 127.0.0.1:1\n")
+    with pytest.raises(KvorumError, match="set 'monhost'"):
+        await add(cluster, "other", keyring="unread")
+
+
+async def test_a_full_pool_can_be_emptied(cluster: ThreeNodes, ceph: Ceph):
+    pool = ceph.new_pool()
+    await add(cluster, "full", monhost=ceph.address, pool=pool, keyring=ceph.keyring)
+    await cluster.create(100, scsi0=DISK.replace("ceph", "full"))
+    await cluster.run("POST", f"{cluster.vm(100)}/snapshot", {"snapname": "one"})
+    await asyncio.to_thread(
+        ceph.python,
+        f"command('osd pool set-quota', pool={pool!r}, field='max_objects', val='1')\nimport time\n"
+        f"while not any('full' in each['flags_names'] for each in command('osd dump')['pools']):\n"
+        "    time.sleep(0.2)",
+    )
+    await cluster.run("DELETE", f"{cluster.vm(100)}/snapshot/one")
+    await cluster.run("DELETE", cluster.vm(100))
+    assert await images(cluster, "full") == []
+
+
 async def test_wrong_settings_are_refused_with_their_reason(
     cluster: ThreeNodes, ceph: Ceph, pool: str, monkeypatch
 ):

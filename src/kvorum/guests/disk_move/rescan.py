@@ -78,7 +78,7 @@ async def all_volumes(
         try:
             kind = storages.open(entry)
             volumes = await storages.content(entry.id, vmid, ("images",))
-            images += [(volume, Path(kind.location(VolumeId.parse(volume.volid)))) for volume in volumes]
+            images += [(volume, Path(kind.identity(VolumeId.parse(volume.volid)))) for volume in volumes]
         except StorageError as error:
             on_skip(f"skipping storage '{entry.id}': {error}")
     suffix = "" if vmid is None else f"/{vmid}.conf"

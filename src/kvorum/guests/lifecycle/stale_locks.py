@@ -74,13 +74,13 @@ class StaleLocks:
             if (record := self._store.read(path)) is None or not self._is_stopped_here(vmid):
                 return
             node = f"node '{name}'" if (name := record.text.strip()) else "node"
-            clients = await self._cut_off(vmid, log_line)
+            has_asked = await self._cut_off(vmid, log_line)
             locks = await self._locks(self._registry.config(vmid))
             for volume in (volume for volume, lock in locks.items() if lock.is_held):
                 if not await self._other_guests(vmid, volume) and not await self._live_holder(vmid, volume):
                     await self._pass(volume)
                     log_line(f"'{volume}' was still locked by the fenced {node}; passed that lock")
-            if locks or clients:  # otherwise the record excuses nothing, so the start need not wait for this
+            if locks or has_asked:  # otherwise the record excuses nothing, so the start need not wait
                 await self._store.transact([Delete(path)], who="root@pam")
 
     async def pass_confirmed(self, vmid: int, log_line: LogLine) -> None:
@@ -100,17 +100,20 @@ class StaleLocks:
             if not self._runs_here(vmid) and not self._strays.node_of(vmid):
                 await self._cut_off(vmid, log_line)
 
-    async def _cut_off(self, vmid: int, log_line: LogLine) -> list[str]:
-        """Lock a stopped guest's former QEMU out of the storages that can do so. Returns its clients."""
-        clients: list[str] = []
+    async def _cut_off(self, vmid: int, log_line: LogLine) -> bool:
+        """Lock a stopped guest's former QEMU out of its shared storages. Returns whether one was asked.
+
+        Asking again could lock the guest's next QEMU out.
+        """
+        has_asked = False
         for storage, volumes in self._shared_volumes(self._registry.config(vmid)).items():
             if (kind := self._starter.storages.get(storage)).capabilities.files:
                 continue
             own = [volume for volume in volumes if not await self._other_guests(vmid, volume)]
             if own and (locked_out := await kind.cut_off_users(own)):
                 log_line(f"storage '{storage}' blocklisted VM {vmid}'s former QEMU: {' '.join(locked_out)}")
-                clients += locked_out
-        return clients
+            has_asked = True
+        return has_asked
 
     @contextlib.asynccontextmanager
     async def explaining(self) -> AsyncIterator[None]:

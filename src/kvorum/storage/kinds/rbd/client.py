@@ -23,6 +23,8 @@ DEADLINE_S = 90.0
 """How long an operation may take, unless its time grows with the image's size."""
 TIMEOUTS = {"rados_osd_op_timeout": str(REQUEST_DEADLINE_S), "rados_mon_op_timeout": str(REQUEST_DEADLINE_S)}
 """The options that end a request to a silent cluster. A guest has none of them, and waits."""
+known_clusters: dict[str, str] = {}
+"""The id of the cluster that has answered at each ``monhost``. One cluster has many addresses."""
 
 
 class ImageExists(StorageError):
@@ -37,6 +39,8 @@ class Client:
     user: str
     pool: str
     namespace: str
+    monhost: str
+    """The storage's setting."""
     options: Mapping[str, str] = field(repr=False)
     """The options of ceph.conf, with the key."""
 
@@ -89,6 +93,7 @@ class Client:
     def _result(self, output: bytes, arguments: tuple[object, ...]) -> Any:
         answer = json.loads(output)
         if "result" in answer:
+            known_clusters[self.monhost] = answer["cluster"]
             return answer["result"]
         image = arguments[0] if arguments and isinstance(arguments[0], str) else ""
         raise self._error(answer["step"], abs(answer["error"]), answer["text"], image)

@@ -47,7 +47,8 @@ def monitors(text: str) -> list[str]:
 
 def cluster_name(monhost: str) -> str:
     """Returns a name that is the same for all storages with these monitors."""
-    return hashlib.sha256(" ".join(sorted(monitors(monhost))).encode()).hexdigest()[:12]
+    hosts = {re.sub(r"^v[12]:|:(?:3300|6789)(?:/0)?$", "", address) for address in monitors(monhost)}
+    return hashlib.sha256(" ".join(sorted(hosts)).encode()).hexdigest()[:12]
 
 
 def key_in(keyring: str, user: str) -> str:

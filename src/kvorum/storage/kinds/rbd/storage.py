@@ -143,10 +143,12 @@ class RbdStorage(DiskStorage):
     def client(self) -> Client:
         """The way to the pool, with the current key. Raises ``StorageError``."""
         monhost, text_of = self.entry.options.get("monhost", ""), self._resources.text_of
+        own = settings.options_in(text_of(OWN_CONF.format(name=self.id)), self._user)
+        own.pop("mon_host", None)  # the name of this cluster's folder would not show it
         options = {
             "client_mount_timeout": str(client.CONNECT_DEADLINE_S),
             **settings.options_in("" if monhost else text_of(CLUSTER_CONF), self._user),
-            **settings.options_in(text_of(OWN_CONF.format(name=self.id)), self._user),
+            **own,
             **({"mon_host": ",".join(settings.monitors(monhost))} if monhost else {}),
             "keyring": "", "admin_socket": "", "log_file": "",
         }  # fmt: skip
@@ -156,10 +158,14 @@ class RbdStorage(DiskStorage):
             options["key"] = settings.key_in(keyring, self._user)
         elif options.get("auth_client_required") != "none":
             raise StorageError(f"storage '{self.id}' needs the key of client.{self._user}; set 'keyring'")
-        return Client(self.id, self._user, self._pool, self._namespace, options)
+        return Client(self.id, self._user, self._pool, self._namespace, monhost, options)
 
     def path(self, volume: VolumeId) -> Path:
         return self._address(volume).path
+
+    def identity(self, volume: VolumeId) -> str:
+        cluster = client.known_clusters.get(self.entry.options.get("monhost", ""), self._folder.name)
+        return f"rbd:{cluster}/{self._place}/{self._image(volume)}"
 
     def format(self, volume: VolumeId) -> str:
         return "raw"

@@ -26,6 +26,8 @@ IDLE_S = 60.0
 BLOCKED_S = 7 * 86400.0
 _WATCH_TIMEOUT_S = 40.0
 """Ceph counts a killed client as an image's user for 30 s."""
+_TRASH = "rbd_trash"
+"""The object through which librbd removes images. A full pool can't get it any more."""
 _THREADS = 16
 _EPOCH = datetime(1970, 1, 1)
 
@@ -41,7 +43,9 @@ class Pool:
         import rbd
 
         self._cluster, self._name, self._namespace, self._rbd = cluster, pool, namespace, rbd
+        self.cluster_id: str = cluster.get_fsid()
         self._io = cluster.open_ioctx(pool)
+        self._io.set_osdmap_full_try()  # in a full pool, deletions work, and other writes fail at once
         if namespace and not rbd.RBD().namespace_exists(self._io, namespace):
             raise Refused(errno.ENOENT, f"pool '{pool}' has no namespace '{namespace}'; create it")
         self._io.set_namespace(namespace)
@@ -49,8 +53,11 @@ class Pool:
     def status(self) -> dict[str, object]:
         """Returns the statistics of all pools, by name."""
         # The monitors answer even if the pool's disks don't.
-        with contextlib.suppress(self._rbd.ImageNotFound):
-            self._image("kvorum-probe").close()
+        try:
+            self._io.stat(_TRASH)
+        except sys.modules["rados"].ObjectNotFound:
+            with contextlib.suppress(sys.modules["rados"].Error):  # the pool is full, or may only be read
+                self._io.append(_TRASH, b"")
         pools = json.loads(self._command("df", detail="detail"))["pools"]
         return {each["name"]: each["stats"] for each in pools}
 
@@ -103,7 +110,12 @@ class Pool:
             self._revoke(id)
             with contextlib.suppress(sys.modules["rados"].ObjectNotFound):
                 self._io.remove_object(_clients_object(id))
-        self._rbd.RBD().remove(self._io, name)
+        try:
+            self._rbd.RBD().remove(self._io, name)
+        except self._rbd.ImageNotFound:
+            if name in self.names():  # the pool has no room for ``_TRASH``
+                raise Refused(errno.ENOSPC, "the pool is full") from None
+            raise
 
     def rename(self, old: str, new: str) -> None:
         """Rename an image. An interrupted call can be repeated."""
@@ -314,7 +326,7 @@ class Session:
             self._pool = self._pool or self._connect(request)
             self._step = "operation"
             operation: Callable[..., object] = getattr(self._pool, request["operation"])
-            return {"result": operation(*request["arguments"])}
+            return {"result": operation(*request["arguments"]), "cluster": self._pool.cluster_id}
         except Refused as error:
             return {"error": error.args[0], "step": "refused", "text": error.args[1]}
         except Exception as error:
