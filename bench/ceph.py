@@ -20,7 +20,7 @@ sys.path.insert(0, str(Path(__file__).parents[1] / "tests" / "lab"))
 sys.path.insert(0, str(Path(__file__).parents[1] / "tests" / "shared"))
 
 import counting_guest
-from ceph_lab import STORAGE, connected_ceph, roots_with_ceph
+from ceph_lab import STORAGE, connected_ceph, roots_with_ceph, start_ha
 from lab_cluster import NODES, SHARED, Cluster, form
 
 from kvorum.lab import Lab
@@ -80,7 +80,7 @@ def main() -> None:
         lab = Lab(Path(folder))
         try:
             lab.up(Plan(len(NODES)), roots_with_ceph(), page_port=None)
-            cluster = form(lab)
+            start_ha(cluster := form(lab))
             counting_guest.write_image(lab.places.shared / "counting.raw", 1)
             with connected_ceph(cluster):
                 times: dict[str, list[float]] = {SHARED: [], STORAGE: []}

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from ceph_cluster import Ceph, running_ceph
-from lab_cluster import Cluster
+from lab_cluster import NODES, Cluster
 
 from kvorum.lab import plan, rootfs
 from kvorum.lab.commands import find_deb
@@ -24,6 +24,12 @@ def roots_with_ceph() -> dict[str, Path]:
     """Returns the root file system of nodes that have Ceph's libraries."""
     deb = find_deb(os.environ.get("KVORUM_LAB_DEB", "auto"))
     return {"node": rootfs.cached_root("rbdnode", (*plan.PACKAGES, *PACKAGES.split()), deb)}
+
+
+def start_ha(cluster: Cluster) -> None:
+    """Start HA's services, which are off in the lab."""
+    for node in NODES:
+        cluster.run_ok(node, "systemctl", "enable", "-q", "--now", "pve-ha-lrm", "pve-ha-crm")
 
 
 @contextlib.contextmanager

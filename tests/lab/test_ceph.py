@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 
 import pytest
 from ceph_cluster import Ceph
-from ceph_lab import STORAGE, connected_ceph, roots_with_ceph
+from ceph_lab import STORAGE, connected_ceph, roots_with_ceph, start_ha
 from depth import soak_only
 from lab_cluster import NODES, Cluster, form
 from test_guest_hardware import UEFI, scope_programs
@@ -80,6 +80,7 @@ def test_a_guest_with_uefi_and_tpm_moves_sleeps_and_is_restored(nodes: Cluster, 
 
 
 def test_ha_blocklists_the_qemu_of_a_dead_node(nodes: Cluster, ceph: Ceph) -> None:
+    start_ha(nodes)
     create(nodes, "n3", 102)
     nodes.run_ok("n3", "ha-manager", "add", "vm:102")
     nodes.until("n3", "qm status 102 | grep -q running", 120)
