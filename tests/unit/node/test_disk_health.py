@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from kvorum.core.errors import ParameterError
-from kvorum.node.disks import inventory, smart, zpool
+from kvorum.node.disks import health, inventory, smart, zpool
 from kvorum.node.disks.health import Health
 from kvorum.node.disks.tools import Hangs, Missing, Tools
 
@@ -69,6 +69,36 @@ async def test_a_failed_disk_a_silent_disk_and_a_missing_smartctl_are_reported(t
     assert await codes(tmp_path, captured("ata") | {"smart_status": {"passed": False}}) == ["disk-failing"]
     assert await codes(tmp_path, Hangs("hangs")) == ["disk-silent"]
     assert await codes(tmp_path, Missing("missing")) == ["disk-health-unknown"]
+
+
+@pytest.mark.parametrize(
+    ("message", "is_asleep"),
+    [
+        ("Device is in STANDBY mode, exit(2)", True),
+        ("Device is in STANDBY (OS) mode, exit(2)", True),
+        ("Device is in STANDBY BY TIMER mode, exit(2)", True),
+        ("Device is in SLEEP mode, exit(2)", False),
+        ("Read Device Identity failed: Input/output error", False),
+        ("Smartctl open device: /dev/sda failed: No such device", False),
+    ],
+)
+async def test_only_a_sleeping_disk_keeps_its_last_report(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, message: str, is_asleep: bool
+) -> None:
+    monkeypatch.setattr(health, "SMART_EVERY_S", 0.0)
+    tools, mute = Smartctl(), {"smartctl": {"messages": [{"string": message}], "exit_status": 2}}
+    watcher = Health(tools, tmp_path / "sectors")
+
+    async def after(answer: Any) -> tuple[str, list[str]]:
+        tools.answer = answer
+        problems = await watcher.disk_problems("n1")
+        return (await watcher.read(DISK, wake=False)).health, [problem.code for problem in problems]
+
+    assert await after(mute) == ("UNKNOWN", [])  # it may have no SMART at all
+    assert await after(captured("ata")) == ("PASSED", [])
+    for _ in range(2):
+        assert await after(mute) == (("PASSED", []) if is_asleep else ("UNKNOWN", ["disk-silent"]))
+    assert await after(captured("ata")) == ("PASSED", [])
 
 
 async def test_a_program_that_hangs_is_given_up() -> None:

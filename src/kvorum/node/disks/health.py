@@ -28,6 +28,8 @@ class Health:
     def __init__(self, tools: Tools, file: Path) -> None:
         self._tools, self._file = tools, file
         self._reports: dict[str, tuple[float, Report]] = {}
+        self._verdicts: dict[str, Report] = {}
+        """Each disk's last report that had a health. Disks without SMART have none."""
 
     async def read(self, disk: Row, *, wake: bool) -> Report:
         """Ask a disk. Unless ``wake``, a recent report will do, and a sleeping disk keeps its last one."""
@@ -40,9 +42,13 @@ class Health:
             report = smart.parse(await self._tools.run(*command, str(disk["devpath"]), check=False))
         except Hangs:
             report = _SILENT
-        keeps_last = report.health == "UNKNOWN" != last.health and report is not _SILENT
-        self._reports[key] = time.monotonic(), last if keeps_last else report
-        return report if wake else self._reports[key][1]
+        kept = report
+        if report.health != "UNKNOWN":
+            self._verdicts[key] = report
+        elif key in self._verdicts:
+            kept = self._verdicts[key] if report.is_asleep else _SILENT
+        self._reports[key] = time.monotonic(), kept
+        return report if wake else kept
 
     async def read_all(self, rows: list[Row]) -> list[tuple[Row, Report]]:
         """Returns the reports of the local disks among ``rows``. Raises ``Missing``."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from dataclasses import dataclass
 from typing import Any, TypedDict
 
@@ -15,6 +16,8 @@ _LIFE_LEFT = frozenset({
 })  # fmt: skip
 """The ATA attributes whose normalized value falls from 100 to 0. Vendors use different ids for them."""
 _NVME = "nvme_smart_health_information_log"
+_ASLEEP = re.compile(r"Device is in (?!SLEEP).+ mode, exit")
+"""smartctl says SLEEP whenever the query of the power mode fails, as it does on a dead disk."""
 
 
 class Attribute(TypedDict):
@@ -44,6 +47,8 @@ class Report:
     """The values that announce a failure, as ``NAME=VALUE`` in smartctl's words."""
     attributes: tuple[Attribute, ...] = ()
     text: str = ""
+    is_asleep: bool = False
+    """Whether smartctl left the disk alone, so as not to wake it."""
 
 
 def parse(output: str) -> Report:
@@ -74,6 +79,7 @@ def _report(data: dict[str, Any]) -> Report:
         signs=tuple(signs),
         attributes=tuple(map(_attribute, table)),
         text="\n".join(lines),
+        is_asleep=any(map(_ASLEEP.search, lines)),
     )
 
 
