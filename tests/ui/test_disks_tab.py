@@ -11,6 +11,14 @@ if TYPE_CHECKING:
     from conftest import FakeServer
 
 
+def test_the_user_must_choose_the_disk_that_is_formatted(page: Page, server: FakeServer) -> None:
+    go_to(page, "#/node/pve/disks")
+    dialog = page.get_by_role("dialog")
+    page.get_by_role("region", name="Disks").get_by_role("button", name="Create").click()
+    page.get_by_role("menuitem", name="Directory").click()
+    expect(dialog.get_by_label("Device", exact=True)).to_have_value("")
+
+
 def test_only_empty_disks_are_offered_and_changes_name_the_serial(page: Page, server: FakeServer) -> None:
     go_to(page, "#/node/pve/disks")
     dialog = page.get_by_role("dialog")

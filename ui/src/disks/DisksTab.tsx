@@ -164,7 +164,7 @@ function MakeDialog({ node, layout, disks, onClose }: MakeProps) {
     <FormDialog
       title={t.layouts[layout]}
       submit={t.create}
-      initial={{ device: options[0]?.value ?? "", filesystem: "ext4", raidlevel: "single", add_storage: "1" }}
+      initial={{ device: "", filesystem: "ext4", raidlevel: "single", add_storage: "1" }}
       fields={() => [
         { name: "name", label: t.name, isRequired: true },
         isPool

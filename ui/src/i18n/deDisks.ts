@@ -13,7 +13,7 @@ export const deDisks: Shape<typeof enDisks> = {
   health: "Zustand",
   wear: "Verschleiß",
   empty: "leer",
-  uses: { mounted: "eingehängt", partitions: "Partitionen" },
+  uses: { mounted: "eingehängt", partitions: "Partitionen", extended: "erweiterte Partition" },
   states: { PASSED: "gut", FAILED: "fällt aus", UNKNOWN: "unbekannt", damaged: "beschädigt" },
   smart: "SMART-Werte",
   attributes: { name: "Attribut", value: "Wert", threshold: "Grenzwert", raw: "Rohwert", fail: "Fehler" },

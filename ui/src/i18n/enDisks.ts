@@ -10,7 +10,7 @@ export const enDisks = {
   health: "Health",
   wear: "Wear",
   empty: "empty",
-  uses: { mounted: "mounted", partitions: "partitions" },
+  uses: { mounted: "mounted", partitions: "partitions", extended: "extended partition" },
   states: { PASSED: "good", FAILED: "failing", UNKNOWN: "unknown", damaged: "damaged" },
   smart: "SMART values",
   attributes: { name: "Attribute", value: "Value", threshold: "Threshold", raw: "Raw", fail: "Failing" },

@@ -6,13 +6,16 @@ import asyncio
 import errno
 import os
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from kvorum.node.disks import inventory, zpool
 from kvorum.node.disks.inventory import Row
 from kvorum.node.disks.tools import READ_S, DiskError, Tools
+from kvorum.storage.config import FILE, StorageConfig
 from kvorum.storage.host.probe import Probe
+from kvorum.storage.kinds.lvm import report
+from kvorum.storage.kinds.lvm.commands import REPORT
 from kvorum.store import Store
 
 _DEVICE = re.compile(r"/dev/[^\s,'\"]+")
@@ -65,6 +68,11 @@ async def require_idle(tools: Tools, store: Store, device: str, serial: str | No
         raise DiskError(f"VM {row['vmid']} has '{device}' in its configuration; remove it there first")
     if "/session" in real_path(inventory.members(str(disk["devpath"]))[-1]):
         raise DiskError(f"'{device}' is an iSCSI LUN, which other nodes may use; change it in a shell")
+    if row.get("used") in inventory.SYSTEM_PARTITIONS.values():
+        raise DiskError(
+            f"'{device}' is a system partition ({row['used']}), which the rest of its disk may need; choose "
+            f"another one, or wipe the whole disk '{disk['devpath']}'"
+        )
     path = str(row["devpath"])
     opened = await Probe(f"disk '{device}'", lambda: _open_exclusively(path)).ask(READ_S)
     if opened.error:
@@ -72,7 +80,40 @@ async def require_idle(tools: Tools, store: Store, device: str, serial: str | No
     # zfs-fuse does not open its disks exclusively.
     if row.get("used") == "ZFS" and await _is_in_pool(tools, path):
         raise DiskError(f"'{device}' belongs to an imported ZFS pool; export or destroy the pool first")
+    parts = [str(name) for name, other in rows.items() if other.get("parent") == path]
+    await _require_no_storage(tools, store, path, parts)
     return row
+
+
+async def _require_no_storage(tools: Tools, store: Store, path: str, parts: Sequence[str]) -> None:
+    """Refuse a disk of a storage's volume group. The kernel holds it only while a volume is active here."""
+    file = store.read(FILE)
+    storages = {
+        entry.options["vgname"]: entry
+        for entry in (StorageConfig.parse(file.text).entries if file else ())
+        if entry.options.get("vgname") and (entry.shared or not entry.nodes or store.node in entry.nodes)
+    }
+    if not storages or "LVM2_member" not in await _signatures(tools, path, *parts):
+        return
+    # Without --devices, LVM shows only one of several paths to a LUN, and only those in its devices file.
+    only = ("--devices", ",".join((path, *parts)))
+    volumes = report.rows(await tools.run("lvm", "pvs", *REPORT, *only, "--options", "vg_name"), "pv")
+    for group in (volume["vg_name"] for volume in volumes):
+        if group in storages:
+            raise DiskError(
+                f"'{path}' belongs to volume group '{group}', which storage '{storages[group].id}' uses; "
+                "remove the storage first"
+            )
+    if not volumes and any(entry.shared for entry in storages.values()):
+        raise DiskError(
+            f"'{path}' has a physical volume that LVM ignores, so it may belong to a shared storage; "
+            "check that, and wipe it in a shell"
+        )
+
+
+async def _signatures(tools: Tools, *paths: str) -> set[str]:
+    """Reads the devices themselves, because udev does not notice what another machine has written."""
+    return set((await tools.run("wipefs", "--noheadings", "--output", "TYPE", *paths)).split())
 
 
 async def _is_in_pool(tools: Tools, path: str) -> bool:
@@ -87,8 +128,7 @@ async def require_empty(tools: Tools, store: Store, device: str, serial: str | N
     """Returns the path of an idle disk without partitions or signatures. An empty GPT counts as empty."""
     row = await require_idle(tools, store, device, serial)
     path = str(row["devpath"])
-    # The disk itself is read, because udev does not notice what another machine has written.
-    found = set((await tools.run("wipefs", "--noheadings", "--output", "TYPE", path)).split())
+    found = await _signatures(tools, path)
     if "gpt" in found and not (await tools.run("partx", "--noheadings", "--show", path)).strip():
         found -= {"gpt", "PMBR"}
     if content := row.get("used") or ", ".join(sorted(found)):

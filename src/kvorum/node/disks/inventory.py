@@ -13,6 +13,20 @@ SYSFS, UDEV, MOUNTS = Path("/sys"), Path("/run/udev/data"), Path("/proc/self/mou
 SECTOR_BYTES = 512
 """The unit of every ``size`` in sysfs, whatever the disk's sector size."""
 _USES = {"LVM2_member": "LVM", "zfs_member": "ZFS", "linux_raid_member": "RAID", "mpath_member": "multipath"}
+SYSTEM_PARTITIONS = {
+    "21686148-6449-6e6f-744e-656564454649": "BIOS boot",
+    "bc13c2ff-59e6-4262-a352-b275fd6f7172": "extended boot",
+    "e3c9e316-0b5c-4db8-817d-f92df00215ae": "Microsoft reserved",
+    "6a945a3b-1dd2-11b2-99a6-080020736631": "ZFS reserved",
+    **dict.fromkeys(("c12a7328-f81f-11d2-ba4b-00a0c93ec93b", "0xef"), "EFI"),
+    **dict.fromkeys(("9e1a2d38-c612-4316-aa26-8b49521e5a8b", "0x41"), "PReP boot"),
+    **dict.fromkeys(
+        ("5808c8aa-7e8f-42e0-85d2-e1e90434cfb3", "af9b60a0-1431-4f62-bc68-3311714a69ad", "0x42"),
+        "Windows LDM",
+    ),
+    **dict.fromkeys(("0x5", "0xf", "0x85"), "extended"),
+}
+"""The types of partitions that are needed although nothing mounts or holds them. Most have no signature."""
 _IGNORED_PREFIXES = ("loop", "ram", "zram", "dm-", "md", "nbd", "sr", "fd", "zd", "rbd", "drbd", "bcache")
 
 
@@ -64,6 +78,8 @@ def _common_fields(folder: Path, udev: Path, mounted: set[str]) -> Row:
     }
     if device_number in mounted:
         row["used"] = "mounted"
+    elif role := SYSTEM_PARTITIONS.get(properties.get("ID_PART_ENTRY_TYPE", "")):
+        row["used"] = role
     elif used := properties.get("ID_FS_TYPE") or ("device mapper" if holders else ""):
         row["used"] = _USES.get(used, used)
     return row
