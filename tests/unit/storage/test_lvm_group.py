@@ -174,13 +174,28 @@ async def test_a_change_that_hangs_keeps_the_lease_and_costs_one_thread(
     assert await there.change(lambda: "changed", store) == "changed" and calls == [1]
 
 
-async def test_a_node_that_loses_the_lease_kills_its_command(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize("status", [0, 1])
+async def test_a_node_that_loses_the_lease_kills_its_command_and_resumes_the_old_tables(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, status: int
 ) -> None:
     (tmp_path / "lvm").write_text("#!/bin/sh\nexec sleep 600\n")
-    (tmp_path / "lvm").chmod(0o755)
+    devices = {
+        "san-vm--1--disk--0": "LIsw",
+        "san-vm--1--disk--0_rimage_0": "L-sw",
+        "san-vm--2--disk--0": "LI-w",
+        "san-vm--3--disk--0": "L--w",
+        "san-vm--4--disk--0": "-Isw",
+        "san-home": "LIsw",
+        "san--vm-vm--1--disk--0": "LIsw",
+    }
+    listing = " ".join(f"{name}:{state}" for name, state in devices.items())
+    (tmp_path / "dmsetup").write_text(
+        f'#!/bin/sh\n[ $1 = info ] && exec printf "%s\\n" {listing}\necho "$@" >>"$0.log"\nexit {status}\n'
+    )
+    for program in ("lvm", "dmsetup"):
+        (tmp_path / program).chmod(0o755)
     monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
-    monkeypatch.setattr(group, "LEASE_S", 0.4)
+    monkeypatch.setattr(group, "LEASE_S", 1.0)
     store, san = MemoryStore(), Group("san")
     hold, answers = store.hold, [True]
 
@@ -191,10 +206,59 @@ async def test_a_node_that_loses_the_lease_kills_its_command(
         return await hold(name, owner, seconds)
 
     monkeypatch.setattr(store, "hold", only_once)
-    with pytest.raises(StorageError, match="has lost the cluster's lock"):
-        await san.change(lambda: san.run("lvcreate"), store)
+    with pytest.raises(StorageError, match="has lost the cluster's lock") as failure:
+        await san.change(lambda: san.run("lvextend"), store)
+    assert ("lvchange --refresh" in str(failure.value)) == bool(status)
+    assert (tmp_path / "dmsetup.log").read_text().splitlines() == [
+        "resume --noudevsync san-vm--1--disk--0_rimage_0",
+        "clear san-vm--1--disk--0",
+        *([] if status else ["resume --noudevsync san-vm--1--disk--0"]),
+        "clear san-vm--2--disk--0",
+    ]
     with pytest.raises(StorageError, match="can't be changed: the other nodes are away"):
         await san.change(lambda: san.run("lvcreate"), store)
+
+
+async def test_growing_again_loads_the_size_that_a_killed_command_has_committed(
+    lvm: FakeLvm, tmp_path: Path
+) -> None:
+    storages = Storages(MemoryStore(), Paths.under(tmp_path), ())
+    kind = storages.open(entry_of("lvm", "s1", {"vgname": "pve", "shared": "1"}))
+    disk = await kind.allocate(100, 1)
+    await kind.activate_volume(disk)
+    size = await kind.size(disk)
+    lvm.commands.clear()
+    await kind.before_growing(disk, size)
+    assert lvm.commands == ["vgs", "lvchange"]
+
+
+@pytest.mark.parametrize("shared", ["0", "1"])
+async def test_a_disk_that_any_program_has_open_is_not_erased(
+    lvm: FakeLvm, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, shared: str
+) -> None:
+    storages = Storages(MemoryStore(), Paths.under(tmp_path), ())
+    kind = storages.open(entry_of("lvm", "s1", {"vgname": "pve", "saferemove": "1", "shared": shared}))
+    disk = await kind.allocate(100, 1)
+    await kind.activate_volume(disk)
+    with (
+        kind.path(disk).open("r+b", buffering=0) as user,
+        lvm.files("pve")[disk.name].open("rb", 0) as extents,
+    ):
+        user.write(b"data")
+        with pytest.raises(StorageError, match="in use"):
+            await kind.free(disk)
+        assert extents.read(4) == b"data"
+        execute = commands.execute
+
+        def after_a_short_probe(arguments: list[str], abort: threading.Event | None) -> tuple[int, str, str]:
+            answer = execute(arguments, abort)
+            user.close()
+            return answer
+
+        monkeypatch.setattr(commands, "execute", after_a_short_probe)
+        assert await kind.free(disk)
+        extents.seek(0)
+        assert extents.read(4) == bytes(4)
 
 
 def test_a_snapshot_belongs_to_the_disk_with_the_longest_fitting_name() -> None:

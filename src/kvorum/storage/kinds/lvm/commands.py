@@ -15,10 +15,15 @@ _SETTINGS = 'report/time_format="%s" log/report_command_log=0'
 REPORT = ("--reportformat", "json", "--units", "b", "--nosuffix", "--config", _SETTINGS)
 """The options for a JSON report. Without the second setting, LVM would put its errors into the report."""
 _POLL_S = 0.5
+_LOST = "this node has lost the cluster's lock of the volume group; try again with quorum"
 
 
 class LvmError(StorageError):
     """A command failed. The message is LVM's reason."""
+
+
+class Killed(StorageError):
+    """A command was aborted while it ran. It may have left devices suspended."""
 
 
 def run(arguments: Sequence[str], abort: threading.Event | None = None) -> str:
@@ -28,12 +33,12 @@ def run(arguments: Sequence[str], abort: threading.Event | None = None) -> str:
     waiting instead. Only ``abort`` kills the command.
     """
     if abort is not None and abort.is_set():
-        raise _aborted()
+        raise StorageError(_LOST)
     status, output, errors = execute(arguments, abort)
     if status == 0:
         return output
     if abort is not None and abort.is_set():
-        raise _aborted()
+        raise Killed(_LOST)
     lines = [line.strip().rstrip(".") for line in errors.splitlines() if line.strip()]
     reasons = [line for line in lines if not line.startswith(("WARNING", "Run `", "Cannot process"))] or lines
     reason = "; ".join(reasons[-2:]) or f"'{arguments[0]}' ended with {status}"
@@ -66,7 +71,3 @@ def execute(arguments: Sequence[str], abort: threading.Event | None) -> tuple[in
                     process.kill()
             else:
                 return process.returncode, output, errors
-
-
-def _aborted() -> StorageError:
-    return StorageError("this node has lost the cluster's lock of the volume group; try again with quorum")

@@ -22,7 +22,7 @@ from typing import TypeVar
 from kvorum.core.errors import Conflict, KvorumError
 from kvorum.storage.errors import StorageError
 from kvorum.storage.kind import Leases
-from kvorum.storage.kinds.lvm import commands
+from kvorum.storage.kinds.lvm import commands, suspended
 from kvorum.storage.kinds.lvm.report import Report
 from kvorum.storage.kinds.lvm.reporter import Reporter
 
@@ -82,7 +82,15 @@ class Group:
     def run(self, *arguments: str) -> str:
         """Run one of LVM's commands. Use this inside ``call``."""
         self._known = None
-        return commands.run(arguments, self._abort)
+        try:
+            return commands.run(arguments, self._abort)
+        except commands.Killed as killed:
+            if failures := suspended.resume(self.name):
+                raise StorageError(
+                    f"{killed}. A disk may be left suspended ({failures[0]}); find it with 'dmsetup info', "
+                    f"and run: lvchange --refresh {self.of('DISK')}"
+                ) from killed
+            raise
 
     async def call(self, function: Callable[[], T]) -> T:
         """Run a blocking function in a thread when it is its turn. It must not change the group's metadata.

@@ -144,6 +144,15 @@ class LvmStorage(LogicalStorage):
             if disk is None or _erasing_node(disk):
                 return 0
             self._check_removable(volume, disk)
+            if disk.is_open:
+                # LVM waits for udev's short probes, and refuses if the volume stays open or is mounted.
+                try:
+                    self.group.run("lvchange", "--activate", "n", self.group.of(disk.name))
+                except commands.LvmError as error:
+                    raise StorageError(
+                        f"'{volume}' is in use, so it was not erased; unmount or close it first ({error})"
+                    ) from error
+                disk = self._require(self.report(), volume)
             self._activate(disk)
             return disk.size
 
@@ -156,13 +165,15 @@ class LvmStorage(LogicalStorage):
 
         def reserve() -> int:
             report = self.report()
-            size = self._require(report, volume).size
-            if size_bytes < size:
+            disk = self._require(report, volume)
+            if size_bytes < (size := disk.size):
                 raise StorageError(f"'{volume}' has {size} bytes and can't be shrunk")
             if spare in report.volumes:
                 self._remove(spare)
             if more := -(-(size_bytes - size) // report.extent) * report.extent:
                 self._create_volume(spare, more)
+            elif self.entry.shared and disk.is_active:  # a killed lvextend leaves the device at its old size
+                self.group.run("lvchange", "--refresh", self.group.of(name))
             return more
 
         def extend() -> None:
