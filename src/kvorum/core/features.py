@@ -59,6 +59,7 @@ ORDERLY_SHUTDOWN = Feature("orderly-shutdown", "An orderly shutdown of several n
 TOLERANT_FILES = Feature("tolerant-files", "A comment after a value", "0.3")
 NEGATIVE_NODE_RULES = Feature("negative-node-rules", "A rule that keeps guests off nodes", "0.3")
 REALM_FACTOR = Feature("realm-factor", "A second factor for all users of a realm", "0.3")
+SHARED_BLOCK_STORAGE = Feature("shared-block-storage", "A shared storage of this type", "0.3")
 FEATURES: tuple[Feature, ...] = (
     SIGNED_PARAMETERS,
     HIGH_AVAILABILITY,
@@ -80,6 +81,7 @@ FEATURES: tuple[Feature, ...] = (
     TOLERANT_FILES,
     NEGATIVE_NODE_RULES,
     REALM_FACTOR,
+    SHARED_BLOCK_STORAGE,
 )
 """The features that were added after 0.1.0. Only append to this list: older nodes rely on these names."""
 

@@ -55,6 +55,7 @@ from kvorum.storage.methods.models import (
 from kvorum.storage.passwords import SECRETS, drop_passwords, password_of, put_password
 from kvorum.storage.storages import Storages, StorageState
 from kvorum.store import Operation
+from kvorum.store.node_versions import need_feature
 
 _ALLOCATE = Privilege("/storage", "Datastore.Allocate")
 _REDIRECTING = frozenset({"addr", "ip", "path", "port", "target", "unc"})
@@ -257,6 +258,7 @@ async def create(ctx: Context, p: CreateParameters) -> Stored:
     secret_operations = _secret_operations(entry, p.secrets())
     if entry.kind.encrypted and not p.password:
         raise _missing_password_error(entry)
+    await _check_sharing(ctx, entry)
     await storages.set_up(entry)
     await storages.try_secrets(entry, p.secrets(), is_new=True)
 
@@ -320,6 +322,8 @@ async def update(ctx: Context, p: UpdateParameters) -> Stored:
         return config.update(p.storage, changes, tuple(key for key in delete if key not in SECRETS))
 
     entry = change(old).get(p.storage)
+    if not before.shared:
+        await _check_sharing(ctx, entry)
     if entry.kind.encrypted and ("password" in delete or p.password == ""):
         raise _missing_password_error(entry)
     new_secrets = _secret_operations(entry, p.secrets())
@@ -393,6 +397,12 @@ async def status(ctx: Context, p: NodeStoragePath) -> Row:
     """Get a storage's state on a node, and its total, used and free bytes."""
     storages = ctx.service(Storages)
     return _state(await storages.state(storages.config().get(p.storage)))
+
+
+async def _check_sharing(ctx: Context, entry: StorageEntry) -> None:
+    """Refuse a shared storage while a node lacks its kind. Any node can become the HA manager."""
+    if entry.shared and entry.kind.sharing_needs is not None:
+        await need_feature(ctx.store, entry.kind.sharing_needs)
 
 
 def _judge_failure(entry: StorageEntry, node: str, failure: str, *, must_work: bool) -> CodedWarning:

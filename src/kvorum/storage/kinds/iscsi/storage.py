@@ -15,6 +15,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from kvorum.core.error_codes import ErrorCode
+from kvorum.core.features import SHARED_BLOCK_STORAGE
 from kvorum.core.ids import VolumeId
 from kvorum.storage import names
 from kvorum.storage.entry import StorageEntry
@@ -36,6 +37,7 @@ class IscsiStorage(StorageKind):
 
     type = "iscsi"
     title = "iSCSI"
+    sharing_needs = SHARED_BLOCK_STORAGE
     place = "{target} ({portal})"
     settings = (
         Setting(

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import contextlib
 
+from kvorum.core.features import SHARED_BLOCK_STORAGE
 from kvorum.core.ids import VolumeId
 from kvorum.storage import names
 from kvorum.storage.disks import DiskStorage
@@ -33,6 +34,7 @@ class LvmStorage(LogicalStorage):
 
     type = "lvm"
     title = "LVM"
+    sharing_needs = SHARED_BLOCK_STORAGE
     settings = (
         VGNAME,
         Setting(

@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import Any, Self
 
 from kvorum.core.error_codes import ErrorCode
+from kvorum.core.features import SHARED_BLOCK_STORAGE
 from kvorum.core.ids import VolumeId
 from kvorum.storage import names
 from kvorum.storage.disks import (
@@ -66,6 +67,7 @@ class RbdStorage(DiskStorage):
     default_content = "images"
     command_deadline_s = client.DEADLINE_S
     title = "Ceph RBD"
+    sharing_needs = SHARED_BLOCK_STORAGE
     place = "{pool}"
     secrets = (
         Secret(
