@@ -74,11 +74,11 @@ class LvmStorage(LogicalStorage):
             return
         kind = await self._connect(lun)
         await kind.size(lun)  # names a missing LUN
+        with contextlib.suppress(NoGroup):
+            await self.group.read()
+            return
 
         def create() -> None:
-            with contextlib.suppress(NoGroup):
-                self.group.report()
-                return
             if not erasing.is_blank(device := kind.path(lun)):
                 raise StorageError(
                     f"LUN '{lun}' holds data, but no volume group '{self.group.name}'; check the name with "
