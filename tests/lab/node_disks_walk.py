@@ -8,6 +8,7 @@ import sys
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest import mock
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.paths import Paths
@@ -15,7 +16,7 @@ from kvorum.core.recovery import DaemonLog
 from kvorum.interface import Context, Identity, Services, Work
 from kvorum.node.disks.changes import Changes
 from kvorum.node.disks.health import Health
-from kvorum.node.disks.tools import Tools
+from kvorum.node.disks.tools import DiskError, Tools
 from kvorum.node.methods import disk_changes as make
 from kvorum.node.methods import disk_removals as remove
 from kvorum.node.methods import disks as read
@@ -27,7 +28,7 @@ eval "$(grep -s '^Wh' "/etc/systemd/system/$2")"
 case "$1 $Where" in
 "start /mnt/pve/broken") exit 1 ;;
 start*) mkdir -p $Where; mount $What $Where ;;
-stop*) umount $Where ;;
+stop*) ! mountpoint -q $Where || umount $Where ;;
 esac
 """
 """Stands in for systemd, which the machine does not run."""
@@ -126,15 +127,63 @@ async def zfs(disk: str) -> None:
     assert await services.get(Health).pool_problems("n1") == []
     sh(f"zpool offline tank /dev/{mirror['children'][0]['name']}")
     assert [p.values["state"] for p in await services.get(Health).pool_problems("n1")] == ["DEGRADED"]
-    sh("zpool destroy tank")
+    await refused("storage 'tank' uses", remove.remove_pool, name="tank")
+    await store.write("storage.cfg", "dir: local\n\tpath /tmp/vz\n")
+    for make_data, text in (
+        ("zfs snapshot tank@one", "still has 'tank@one'"),
+        ("zfs destroy tank@one; touch /tank/.file", "still has files"),
+        ("zfs unmount tank", "is not mounted"),
+    ):
+        sh(make_data)
+        await refused(text, remove.remove_pool, name="tank")
+    sh("zfs mount tank; rm /tank/.file")
+    await call(remove.remove_pool, name="tank")
+    await refused("does not exist", remove.remove_pool, name="tank")
+    await call(make.wipe_disk, disk=disk)
+
+
+async def cut(commands: int, method: Any, **values: object) -> None:
+    """Call a method whose daemon dies after this many commands, and so undoes nothing."""
+    changes = services.get(Changes)
+    run = changes.run
+
+    async def counted(*arguments: Any, **options: Any) -> None:
+        nonlocal commands
+        if (commands := commands - 1) >= 0:
+            await run(*arguments, **options)
+        if commands <= 0:
+            raise DiskError("the daemon is dead")
+
+    with mock.patch.object(changes, "run", counted):
+        await refused("the daemon is dead", method, **values)
+
+
+async def crashes(disk: str) -> None:
+    """After each crash, the manual's remedy works: remove what is listed, wipe the disk, and try again."""
+    directory = make.make_directory, {"device": disk, "filesystem": "xfs"}
+    thin = make.make_thin_pool, {"device": disk}  # begins like ``make_group``
+    pool = make.make_pool, {"devices": disk, "raidlevel": "single"}
+    for (method, values), steps in ((directory, (2, 3, 4)), (thin, (2, 3)), (pool, (2,))):
+        for commands in steps:
+            await cut(commands, method, name="cut", **values)
+            if await call(read.directory_list):
+                await cut(2, remove.remove_directory, name="cut")
+                await call(remove.remove_directory, name="cut")
+            if await call(read.thin_pool_list):
+                await call(remove.remove_thin_pool, name="cut", volume_group="cut")
+            if (await call(read.group_list))["children"]:
+                await call(remove.remove_group, name="cut")
+            if await call(read.pool_list):
+                await call(remove.remove_pool, name="cut")
+            await cut(1, make.wipe_disk, disk=disk)
+            await call(make.wipe_disk, disk=disk)
+            assert "NVME1" in await unused()
 
 
 async def main() -> None:
     for step in sys.argv[1:]:
         disk = (await unused())["NVME1"]["devpath"]
-        await {"directory": directory, "partitions": partitions, "lvm": lvm, "thick": thick, "zfs": zfs}[
-            step
-        ](disk)
+        await globals()[step](disk)
         print(step, flush=True)
 
 

@@ -11,7 +11,7 @@ from lab_cluster import roots_of
 from kvorum.lab.plan import Plan
 from kvorum.lab.vm import Vm, image_of
 
-STEPS = ["directory", "partitions", "lvm", "thick", "zfs"]
+STEPS = ["directory", "partitions", "lvm", "thick", "zfs", "crashes"]
 
 
 @pytest.mark.timeout(1800)

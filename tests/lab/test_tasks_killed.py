@@ -560,6 +560,16 @@ NOT_KILLED = {
     "POST /kvorum/nodes/{node}/replication/{id}/rollback": "the VM stays locked until it is repeated",
     "POST /kvorum/nodes/{node}/restore-test": "a daemon dies in tests/unit/backup/test_restore_test.py",
     "POST /kvorum/cluster/adopt": "a single write to the store; test_adopt.py",
+    **{
+        f"POST /nodes/{{node}}/disks/{kind}": "cut at each step and repaired in node_disks_walk.py"
+        for kind in ("directory", "lvm", "lvmthin", "zfs")
+    },
+    "POST /nodes/{node}/disks/initgpt": "one program writes to an empty disk, and outlives the daemon",
+    "PUT /nodes/{node}/disks/wipedisk": "it can be repeated; cut in node_disks_walk.py",
+    "DELETE /nodes/{node}/disks/directory/{name}": "it can be repeated; cut in node_disks_walk.py",
+    "DELETE /nodes/{node}/disks/lvm/{name}": "one program removes the empty group; a wipe can be repeated",
+    "DELETE /nodes/{node}/disks/lvmthin/{name}": "one program removes the empty pool",
+    "DELETE /nodes/{node}/disks/zfs/{name}": "one program destroys the empty pool",
 }
 """The API methods whose tasks this module does not kill, each with the reason."""
 LEFT_TO_SOAK = {

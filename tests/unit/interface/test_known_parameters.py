@@ -27,7 +27,7 @@ REFUSED = {
     "DELETE /nodes/{node}/disks/directory/{name}": {"cleanup-config", "cleanup-disks"},
     "DELETE /nodes/{node}/disks/lvm/{name}": {"cleanup-config"},
     "DELETE /nodes/{node}/disks/lvmthin/{name}": {"cleanup-config", "cleanup-disks"},
-    "POST /nodes/{node}/disks/zfs": {"raidlevel"},
+    "DELETE /nodes/{node}/disks/zfs/{name}": {"cleanup-config", "cleanup-disks"},
 }
 
 

@@ -106,6 +106,18 @@ async def test_a_program_that_hangs_is_given_up() -> None:
         await Tools().run(sys.executable, "-c", "import signal; signal.pause()", deadline_s=0.1)
 
 
+def test_draid_gets_its_groups_and_enough_disks() -> None:
+    assert zpool.layout("draid", "abc") == ["draid", "a", "b", "c"]
+    assert zpool.layout("draid2", "abcdef", "spares=1,data=3")[0] == "draid2:3d:1s"
+    for level, config in (
+        ("draid2", "data=4,spares=1"),
+        ("draid", "data=0,spares=0"),
+        ("raidz", "data=2,spares=0"),
+    ):
+        with pytest.raises(ParameterError):
+            zpool.layout(level, "abcdef", config)
+
+
 def test_raid10_pairs_its_disks() -> None:
     assert zpool.layout("raid10", "abcd") == ["mirror", "a", "b", "mirror", "c", "d"]
     with pytest.raises(ParameterError):

@@ -1322,6 +1322,7 @@ export interface Answers {
   };
   "PUT /nodes/{}/disks/wipedisk": { data: string };
   "POST /nodes/{}/disks/zfs": { data: string };
+  "DELETE /nodes/{}/disks/zfs/{}": { data: string };
   "PUT /nodes/{}/dns": { data: null };
   "GET /nodes/{}/firewall": { data: Array<{ name: string; subdir: string }> };
   "GET /nodes/{}/hardware/usb": {

@@ -517,6 +517,7 @@ export const de: Dictionary = {
       lvmthincreate: "Thin-Pool {id} erstellen",
       lvmthinremove: "Thin-Pool {id} entfernen",
       zfscreate: "ZFS-Pool {id} erstellen",
+      zfsremove: "ZFS-Pool {id} entfernen",
       srvstart: "Dienst {id} starten",
       srvstop: "Dienst {id} stoppen",
       srvrestart: "Dienst {id} neu starten",

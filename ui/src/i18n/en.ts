@@ -500,6 +500,7 @@ export const en = {
       lvmthincreate: "Create thin pool",
       lvmthinremove: "Remove thin pool",
       zfscreate: "Create ZFS pool",
+      zfsremove: "Remove ZFS pool",
       srvstart: "Start service",
       srvstop: "Stop service",
       srvrestart: "Restart service",

@@ -61,7 +61,8 @@ class Changes:
     @asynccontextmanager
     async def _making(self, what: str, devices: Sequence[str], log: Log) -> AsyncIterator[list[list[str]]]:
         """Yields a list for the commands that undo the steps. After a failure, the disks are empty again."""
-        text = f"{what} on {', '.join(devices)} was not completed; wipe the disks and try again"
+        remedy = "remove it if it exists, wipe the disks and try again"
+        text = f"{what} on {', '.join(devices)} was not completed; {remedy}"
         undo: list[list[str]] = []
         with self._intents.operation() as intent:
             await durable.in_thread(intent.write, Change(text))
@@ -138,10 +139,18 @@ class Changes:
             await self._settle(device)
 
     async def make_pool(
-        self, name: str, level: str, devices: Sequence[str], ashift: int, compression: str, log: Log
+        self,
+        name: str,
+        level: str,
+        draid: str,
+        devices: Sequence[str],
+        ashift: int,
+        compression: str,
+        log: Log,
     ) -> None:
         """Make a ZFS pool. It names its disks by id, so that it finds them after their order has changed."""
-        vdevs = zpool.layout(level, [await asyncio.to_thread(_stable_name, device) for device in devices])
+        names = [await asyncio.to_thread(_stable_name, device) for device in devices]
+        vdevs = zpool.layout(level, names, draid)
         async with self._making(f"the ZFS pool '{name}'", devices, log):
             options = ("-o", f"ashift={ashift}", "-O", f"compression={compression}")
             await self.run(log, "zpool", "create", *options, name, *vdevs)

@@ -61,14 +61,18 @@ class NewPool(NewStorage):
     serials: str | None = Field(
         None, description="Refuse the change unless the disks have these serial numbers or WWNs, in order."
     )
-    raidlevel: Literal["single", "mirror", "raid10", "raidz", "raidz2", "raidz3"] = Field(
-        description="How the pool spreads its data over the disks."
-    )
+    raidlevel: Literal[
+        "single", "mirror", "raid10", "raidz", "raidz2", "raidz3", "draid", "draid2", "draid3"
+    ] = Field(description="How the pool spreads its data over the disks.")
     ashift: int = Field(12, ge=9, le=16, description="The sector size, as a power of two.")
     compression: Literal["on", "off", "gzip", "lz4", "lzjb", "zle", "zstd"] = Field(
         "on", description="The compression of the pool's data."
     )
-    draid_config: Literal[""] = Field("", alias="draid-config", description="dRAID is not supported.")
+    draid_config: str = Field(
+        "",
+        alias="draid-config",
+        description="For dRAID: the data disks of each group, and the spares, as data=N,spares=N.",
+    )
 
 
 @method(
@@ -161,7 +165,7 @@ async def make_thin_pool(ctx: Context, p: OnOneDisk) -> Work:
 )
 async def make_pool(ctx: Context, p: NewPool) -> Work:
     """Make a ZFS pool from empty disks."""
-    zpool.layout(p.raidlevel, p.devices)
+    zpool.layout(p.raidlevel, p.devices, p.draid_config)
     serials = p.serials.split(",") if p.serials else [""] * len(p.devices)
     if len(serials) != len(p.devices):
         raise ParameterError({"serials": f"expected {len(p.devices)} values, but got {len(serials)}"})
@@ -170,7 +174,7 @@ async def make_pool(ctx: Context, p: NewPool) -> Work:
         return p.name in await zpool.states(ctx.service(Changes).tools)
 
     async def make(changes: Changes, devices: list[str], log: TaskLog) -> None:
-        await changes.make_pool(p.name, p.raidlevel, devices, p.ashift, p.compression, log)
+        await changes.make_pool(p.name, p.raidlevel, p.draid_config, devices, p.ashift, p.compression, log)
 
     disks, storage = list(zip(p.devices, serials, strict=True)), {"pool": p.name, "content": "images"}
     return await _work(ctx, p, "zfscreate", disks, ("zfspool", storage), is_taken, make)

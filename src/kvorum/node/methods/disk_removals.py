@@ -9,7 +9,7 @@ from pydantic import Field, field_validator
 
 from kvorum.core import durable
 from kvorum.interface import Boolean, Context, StorageName, TaskLog, Where, Work, method
-from kvorum.node.disks import guard, mount_units
+from kvorum.node.disks import guard, mount_units, zpool
 from kvorum.node.disks.changes import Changes
 from kvorum.node.disks.tools import DiskError
 from kvorum.node.methods.models import CLUSTER_MODIFY, NodePath
@@ -132,6 +132,29 @@ async def remove_thin_pool(ctx: Context, p: ThinRemoval) -> Work:
         await changes.run(log, "lvm", "lvremove", "--yes", f"{p.volume_group}/{p.name}")
 
     return await _work(ctx, p, "lvmthinremove", {"vgname": p.volume_group, "thinpool": p.name}, check, remove)
+
+
+@method(
+    "DELETE",
+    "/nodes/{node}/disks/zfs/{name}",
+    permission=CLUSTER_MODIFY,
+    where=Where.NODE,
+    protected=True,
+    task=True,
+)
+async def remove_pool(ctx: Context, p: RemovalWithoutWipe) -> Work:
+    """Destroy a ZFS pool that has no datasets, snapshots or files."""
+    changes = ctx.service(Changes)
+
+    async def check() -> None:
+        if p.name not in await zpool.states(changes.tools):
+            raise DiskError(f"ZFS pool '{p.name}' does not exist on node '{p.node}'")
+        await zpool.require_empty(changes.tools, p.name)
+
+    async def remove(log: TaskLog) -> None:
+        await changes.run(log, "zpool", "destroy", p.name)
+
+    return await _work(ctx, p, "zfsremove", {"pool": p.name}, check, remove)
 
 
 async def _work(
