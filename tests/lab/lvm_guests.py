@@ -42,15 +42,22 @@ async def read(cluster, vmid):
             return file.read(1 << 20)[64 << 10]
 
 
+async def content(cluster, storage, **filters):
+    return [
+        row["volid"] for row in await cluster.call("GET", f"/nodes/n1/storage/{storage}/content", filters)
+    ]
+
+
 async def operations(cluster: ThreeNodes):
     await cluster.create(100, scsi0=f"thin:{SIZE}", ide2="thin:cloudinit", start=1)
     vm = cluster.vm(100)
     await cluster.write(100, 7)
-    await cluster.run("POST", f"{vm}/snapshot", {"snapname": "one", "vmstate": 1})
+    await cluster.run("POST", f"{vm}/snapshot", {"snapname": "one"})
     await cluster.write(100, 8)
     await cluster.run("POST", f"{vm}/snapshot/one/rollback")
     assert await read(cluster, 100) == 7
     await cluster.run("DELETE", f"{vm}/snapshot/one")
+    await cluster.run("POST", f"{vm}/status/start")
     await cluster.run("PUT", f"{vm}/resize", {"disk": "scsi0", "size": "5M"})
     await cluster.run("POST", "/nodes/n1/vzdump", {"vmid": 100, "storage": "local"})
     [backup] = await cluster.call("GET", "/nodes/n1/storage/local/content", {"content": "backup"})
@@ -59,6 +66,57 @@ async def operations(cluster: ThreeNodes):
     await cluster.run("POST", f"{cluster.vm(101)}/template")
     await cluster.run("POST", f"{cluster.vm(101)}/clone", {"newid": 102})
     assert await read(cluster, 102) == 7
+
+
+async def memory(cluster: ThreeNodes):
+    await cluster.create(100, scsi0=f"thin:{SIZE}", start=1)
+    vm = cluster.vm(100)
+    await cluster.write(100, 7)
+    await cluster.run("POST", f"{vm}/snapshot", {"snapname": "one", "vmstate": 1})
+    await cluster.write(100, 8)
+    await cluster.run("POST", f"{vm}/snapshot/one/rollback")
+    assert (await cluster.call("GET", f"{vm}/status/current"))["qmpstatus"] == "running"
+    assert await read(cluster, 100) == 7
+    await cluster.run("DELETE", f"{vm}/snapshot/one")
+    for storage in ("thin", "thick"):
+        await cluster.run("POST", f"{vm}/status/suspend", {"todisk": 1, "statestorage": storage})
+        await cluster.run("POST", f"{vm}/status/start")
+        assert (await cluster.call("GET", f"{vm}/status/current"))["qmpstatus"] == "running"
+        assert not [row for row in await content(cluster, storage) if "state" in row]
+
+
+async def firmware(cluster: ThreeNodes):
+    """LVM rounds up the disks of UEFI and of the TPM, which have fixed sizes."""
+    disks = {"efidisk0": "thin:1,efitype=4m", "tpmstate0": "thin:1,version=v2.0"}
+    await cluster.create(100, bios="ovmf", memory=64, freeze=1, start=1, **disks)
+    vm = cluster.vm(100)
+    await cluster.run("POST", "/nodes/n1/vzdump", {"vmid": 100, "storage": "local"})
+    await cluster.run("POST", f"{vm}/move_disk", {"disk": "efidisk0", "storage": "thick", "delete": 1})
+    await cluster.run("POST", f"{vm}/status/stop")
+    [backup] = await content(cluster, "local", content="backup")
+    await cluster.run("POST", "/nodes/n1/qemu", {"vmid": 101, "archive": backup, "storage": "thick"})
+    for vmid in (100, 101):
+        await cluster.run("POST", f"{cluster.vm(vmid)}/status/start")
+
+
+async def adoption(cluster: ThreeNodes):
+    """The volumes and the configuration are those of a linked clone with a snapshot, after a reboot."""
+    sh(f"""g={NAME}-n1
+        fill() {{ qemu-io -f raw -c "write -P $2 64k 64k" /dev/$g/$1; }}
+        lvcreate -V 4M -n base-900-disk-0 --thinpool $g/data; fill base-900-disk-0 5
+        lvchange -an -pr -ky $g/base-900-disk-0
+        lvcreate -s -prw -kn -n vm-100-disk-0 $g/base-900-disk-0
+        lvcreate -s -pr -n snap_vm-100-disk-0_clean $g/vm-100-disk-0; fill vm-100-disk-0 6
+        vgchange -an $g""")
+    settings = "memory: 32\nscsi0: thin:vm-100-disk-0,size=4M\nscsihw: virtio-scsi-pci\nvga: none\n"
+    text = f"{settings}parent: clean\n\n[clean]\n{settings}snaptime: 1700000000\n"
+    await cluster.store.write("nodes/n1/qemu-server/100.conf", text)
+    await cluster.run("POST", f"{cluster.vm(100)}/status/start")
+    assert await read(cluster, 100) == 6
+    await cluster.run("POST", f"{cluster.vm(100)}/snapshot/clean/rollback")
+    assert await read(cluster, 100) == 5
+    await cluster.run("DELETE", cluster.vm(100))
+    assert await content(cluster, "thin") == ["thin:base-900-disk-0"]
 
 
 async def moves(cluster: ThreeNodes):

@@ -82,6 +82,17 @@ udev = sh(f"udevadm info {kind.path(volume)}")
 assert "ID_FS_TYPE=LVM2_member_on_lun" in udev and "LVM_VG_NAME_COMPLETE" not in udev, udev
 assert not Path(f"/dev/mapper/guest{TID}-root").exists()
 """
+MULTIPATH = """
+Path("/etc/multipath.conf").write_text("defaults {\\n find_multipaths yes\\n no_path_retry queue\\n}\\n")
+sh("multipathd show daemon || multipathd </dev/null >/dev/null 2>&1")
+sh("until multipathd show daemon; do sleep 0.1; done")
+initiator.MULTIPATH_S = 60.0
+initiator.discover("127.0.0.2", remember=True)  # tgt announces only the portal that is asked
+add_lun()
+kind = storage()
+volume = only_volume(kind)
+assert kind.path(volume).resolve().name.startswith("dm-")
+"""
 soak = pytest.mark.skipif("KVORUM_SOAK" not in os.environ, reason="takes minutes: with KVORUM_SOAK=1")
 
 
@@ -172,16 +183,6 @@ assert asyncio.run(kind.size(volume)) == 32 * MIB
 
 @soak
 def test_the_multipath_device_is_used_also_while_a_path_is_down(machine: Vm) -> None:
-    joined = """
-Path("/etc/multipath.conf").write_text("defaults {\\n find_multipaths yes\\n no_path_retry queue\\n}\\n")
-sh("multipathd </dev/null >/dev/null 2>&1; until multipathd show daemon; do sleep 0.1; done")
-initiator.MULTIPATH_S = 60.0
-initiator.discover("127.0.0.2", remember=True)  # tgt announces only the portal that is asked
-add_lun()
-kind = storage()
-volume = only_volume(kind)
-assert kind.path(volume).resolve().name.startswith("dm-")
-"""
     one_path = """
 sh(f"iscsiadm -m node -T {TARGET} -p 127.0.0.1 --logout")
 assert asyncio.run(kind.size(volume)) == 48 * MIB and kind.path(volume).resolve().name.startswith("dm-")
@@ -190,4 +191,43 @@ initiator.MORE_PORTALS_EVERY_S = 0.0
 asyncio.run(kind.activate())
 assert initiator.wait_until(lambda: len(devices.sessions(TARGET)) == 2, 60)
 """
-    run(machine, 4, GUEST_GROUP, joined, IS_HIDDEN, GROWTH, one_path)
+    run(machine, 4, GUEST_GROUP, MULTIPATH, IS_HIDDEN, GROWTH, one_path)
+
+
+@soak
+def test_a_shared_volume_group_uses_the_multipath_device_and_outlasts_an_outage(machine: Vm) -> None:
+    script = """
+from kvorum.core.paths import Paths
+from kvorum.storage import Storages
+from kvorum.storage.kinds.lvm import group
+from kvorum.store.memory import MemoryStore
+
+async def main(lun):
+    store = MemoryStore()
+    await store.write("storage.cfg", f"iscsi: san\\n\\tportal 127.0.0.1\\n\\ttarget {TARGET}\\n")
+    storages = Storages(store, Paths.system(), ())
+    vms = storages.open(entry_of("lvm", "vms", {"vgname": "vms", "base": str(lun), "shared": "1"}))
+    await vms.set_up()
+    assert "/dev/mapper/" in sh("pvs --noheadings --options pv_name --select vg_name=vms")
+    disk = await vms.allocate(100, 4 * MIB)
+    Path("/tmp/data").write_bytes(data := os.urandom(MIB))
+    async with storages.volumes.opened.using(vms, disk, "a test") as opened:
+        sh(f"iscsiadm -m node -T {TARGET} -p 127.0.0.1 --logout")
+        await vms.grow(disk, 8 * MIB)
+        sh("tc qdisc add dev lo root netem loss 100%")
+        try:
+            writer = subprocess.Popen(["dd", "if=/tmp/data", f"of={opened.path}", "bs=1M", "oflag=direct"])
+            group.DEADLINE_S = 15.0
+            (error,) = await asyncio.gather(vms.allocate(101, MIB), return_exceptions=True)
+            assert "volume group 'vms' did not answer" in str(error), error
+            assert writer.poll() is None
+        finally:
+            group.DEADLINE_S = 300.0
+            sh("tc qdisc delete dev lo root")
+        assert await asyncio.to_thread(writer.wait) == 0
+    assert data in Path(FILE).read_bytes()
+    assert await vms.size(disk) == 8 * MIB and await vms.free(disk)
+
+asyncio.run(main(volume))
+"""
+    run(machine, 5, MULTIPATH, script)
