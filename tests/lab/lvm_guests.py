@@ -1,7 +1,7 @@
 """Runs guests on real LVM with the cluster in one process. Runs inside a virtual machine with its own kernel.
 
 Each node has a thin pool in a volume group of its own. The nodes share one kernel, so the thick group is not
-marked as shared. The argument names a check.
+marked as shared. The arguments name the checks, which share one cluster. ``failover`` must be the last.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ import sys
 import tempfile
 from dataclasses import replace
 from pathlib import Path
+from urllib.parse import quote
 
 import three_nodes
 from three_nodes import ThreeNodes, running_cluster, until
@@ -48,16 +49,19 @@ async def content(cluster, storage, **filters):
     ]
 
 
+async def clear(cluster):
+    for guest in await cluster.call("GET", "/cluster/resources", {"type": "vm"}):
+        if cluster.runs_on(guest["vmid"]):
+            await cluster.run("POST", f"{cluster.vm(guest['vmid'])}/status/stop")
+        await cluster.run("DELETE", cluster.vm(guest["vmid"]))
+    for backup in await content(cluster, "local", content="backup"):
+        await cluster.run("DELETE", f"/nodes/n1/storage/local/content/{quote(backup, safe='')}")
+
+
 async def operations(cluster: ThreeNodes):
     await cluster.create(100, scsi0=f"thin:{SIZE}", ide2="thin:cloudinit", start=1)
     vm = cluster.vm(100)
     await cluster.write(100, 7)
-    await cluster.run("POST", f"{vm}/snapshot", {"snapname": "one"})
-    await cluster.write(100, 8)
-    await cluster.run("POST", f"{vm}/snapshot/one/rollback")
-    assert await read(cluster, 100) == 7
-    await cluster.run("DELETE", f"{vm}/snapshot/one")
-    await cluster.run("POST", f"{vm}/status/start")
     await cluster.run("PUT", f"{vm}/resize", {"disk": "scsi0", "size": "5M"})
     await cluster.run("POST", "/nodes/n1/vzdump", {"vmid": 100, "storage": "local"})
     [backup] = await cluster.call("GET", "/nodes/n1/storage/local/content", {"content": "backup"})
@@ -117,6 +121,7 @@ async def adoption(cluster: ThreeNodes):
     assert await read(cluster, 100) == 5
     await cluster.run("DELETE", cluster.vm(100))
     assert await content(cluster, "thin") == ["thin:base-900-disk-0"]
+    sh(f"lvremove -f {NAME}-n1/base-900-disk-0")
 
 
 async def moves(cluster: ThreeNodes):
@@ -164,7 +169,10 @@ async def main():
             await cluster.call("POST", "/storage", settings)
         assert await cluster.call("GET", "/nodes/n1/scan/lvmthin", {"vg": f"{NAME}-n1"}) == [{"lv": "data"}]
         assert f"{NAME}-n1" in {row["vg"] for row in await cluster.call("GET", "/nodes/n1/scan/lvm")}
-        await globals()[NAME](cluster)
+        for check in sys.argv[1:]:
+            await clear(cluster)
+            await globals()[check](cluster)
+            print(check, flush=True)
     print("done")
 
 

@@ -54,10 +54,10 @@ def test_real_lvm_behaves_like_the_fake(real_kernel: Vm) -> None:
 
 
 @_SLOW
-@pytest.mark.parametrize("check", ["operations", "memory", "firmware", "adoption", "moves", "failover"])
-def test_guests_on_logical_volumes(large_kernel: Vm, check: str) -> None:
+@pytest.mark.parametrize("checks", ["adoption firmware operations", "memory moves failover"])
+def test_guests_on_logical_volumes(large_kernel: Vm, checks: str) -> None:
     prepare(large_kernel)
     copy_test_helpers(large_kernel)
     script = WALK.with_name("lvm_guests.py").read_text()
-    command = ("env", "PYTHONPATH=/opt/tests", PYTHON, "-", check)
+    command = ("env", "PYTHONPATH=/opt/tests", PYTHON, "-", *checks.split())
     assert "done" in large_kernel.run(*command, input=script, timeout_s=1500).stdout
