@@ -169,9 +169,9 @@ async def crashes(disk: str) -> None:
             if await call(read.directory_list):
                 await cut(2, remove.remove_directory, name="cut")
                 await call(remove.remove_directory, name="cut")
-            if await call(read.thin_pool_list):
+            if "cut" in [row["lv"] for row in await call(read.thin_pool_list)]:
                 await call(remove.remove_thin_pool, name="cut", volume_group="cut")
-            if (await call(read.group_list))["children"]:
+            if "cut" in [row["name"] for row in (await call(read.group_list))["children"]]:
                 await call(remove.remove_group, name="cut")
             if await call(read.pool_list):
                 await call(remove.remove_pool, name="cut")

@@ -288,3 +288,18 @@ def test_a_pool_in_danger_is_a_problem(
 ) -> None:
     pool = Logical("data", attributes, 1, "", data, metadata)
     assert [problem.code for problem in health.pool_problems("n1", "s1", "pve/data", pool)] == codes
+
+
+async def test_a_pool_with_nearly_full_metadata_gets_nothing_new_but_can_be_emptied(
+    lvm: FakeLvm, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    storages = Storages(MemoryStore(), Paths.under(tmp_path), ())
+    kind = storages.open(entry_of("lvmthin", "s1", {"vgname": "pve", "thinpool": "data"}))
+    disk, parse = await kind.allocate(100, 1), report.parse
+    await kind.snapshot(disk, "one")
+    nearly_full = ('"metadata_percent": "1.00"', '"metadata_percent": "90.00"')
+    monkeypatch.setattr(report, "parse", lambda output: parse(output.replace(*nearly_full)))
+    for operation in (kind.allocate(101, 1), kind.snapshot(disk, "two"), kind.clone(disk, "one", 101)):
+        with pytest.raises(StorageError, match="the metadata of thin pool 'pve/data' is 90 % full"):
+            await operation
+    assert await kind.delete_snapshot(disk, "one") and await kind.free(disk)
