@@ -26,8 +26,8 @@ sys.path.insert(0, str(Path(__file__).parents[1] / "tests" / "shared"))
 from guests_world import World, qemu_facts
 from replication_world import KEYS, MIB, Replication
 
+from kvorum.guests import storage_daemon
 from kvorum.guests.migration import secret
-from kvorum.guests.point_in_time import storage_daemon
 from kvorum.replication.serving import serve
 from kvorum.storage import Source
 

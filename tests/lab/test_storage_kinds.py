@@ -255,3 +255,29 @@ def test_a_backup_has_the_disks_of_all_kinds_as_they_were_at_its_start(
     )
     assert sums() == before
     kinds.run_ok("n1", "rm", "-r", folder)
+
+
+def test_a_running_guest_takes_its_snapshots_memory_and_tpm_through_all_kinds(
+    kinds: Cluster, guest: GuestFactory
+) -> None:
+    disks = ("--scsi0", "local:0.01,format=qcow2", "--tpmstate0", "local:1,version=v2.0")
+    number = str(vmid := guest("n1", *disks))
+
+    def use_disk(node: str, command: str) -> None:
+        assert "fail" not in kinds.run_ok(node, "qm", "monitor", number, f'qemu-io -d scsi0 "{command}"')
+
+    kinds.run_ok("n1", "qm", "start", number)
+    for byte, options in ((1, ()), (2, ("--vmstate", "1"))):
+        use_disk("n1", f"write -P {byte} {byte}M 1M")
+        kinds.run_ok("n1", "qm", "snapshot", number, f"at{byte}", *options)
+    for source, target, storage in (("n1", "n2", "bt"), ("n2", "n3", "zp"), ("n3", "n1", "local")):
+        use_disk(source, "write -P 3 2M 1M")
+        options = ("--online", "1", "--with-local-disks", "1", "--targetstorage", storage)
+        print(kinds.run_ok(source, "qm", "migrate", number, target, *options))
+        assert disk_traces(kinds, source, vmid) == []
+        use_disk(target, "read -P 3 2M 1M")
+        assert "is running again" in kinds.run_ok(target, "qm", "rollback", number, "at2")
+        use_disk(target, "read -P 2 2M 1M")
+    kinds.run_ok("n1", "qm", "rollback", number, "at1", "--start", "1")
+    use_disk("n1", "read -P 1 1M 1M")
+    use_disk("n1", "read -P 0 2M 1M")

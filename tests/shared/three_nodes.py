@@ -41,7 +41,7 @@ from stream_server import unix_server
 import kvorum
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.errors import DeadlineExceeded, KvorumError, NoQuorum, Unreachable
-from kvorum.core.features import own_advertised, render_version_file, version_file_path
+from kvorum.core.features import Feature, own_advertised, render_version_file, version_file_path
 from kvorum.core.ids import VolumeId
 from kvorum.core.paths import Paths
 from kvorum.corosync import ConfiguredNode, new_cluster
@@ -377,6 +377,11 @@ class ThreeNodes:
         for settings in (thin, {"type": "lvm", "storage": "san", "vgname": "san", "shared": 1}):
             await self.call("POST", "/storage", settings)
         return lvm
+
+    def pin_snapshots(self) -> None:
+        """Let snapshots keep their guests from migrating, as they do beside a node of version 0.2."""
+        for module in ("guests.migration.fit", "ha.daemons.fit"):
+            self.patch.setattr(f"kvorum.{module}.MOVED_SNAPSHOTS", Feature("unknown", "", ""))
 
     def image(self, node: str, volume: VolumeId) -> Path:
         """Returns the file that holds a volume, without asking Kvorum."""

@@ -1,10 +1,11 @@
-"""Computes the bandwidth limit for copying disks or memory.
+"""Computes the bandwidth limit for copying disks or memory, and keeps to it.
 
 The result depends on the limit in the request, the limits of the storages, and the cluster's limit.
 """
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Iterable, Mapping
 
 from kvorum.core.errors import ParameterError
@@ -18,6 +19,21 @@ from kvorum.storage import StorageConfig, Storages, UsedStorage
 from kvorum.storage import rate_kib_s as rate_of
 from kvorum.store import Store
 from kvorum.store.options import cluster_option
+
+
+class RateLimiter:
+    """A rate limit in bytes per second that several threads share. 0 means no limit."""
+
+    def __init__(self, bytes_s: float) -> None:
+        self._bytes_s = bytes_s
+        self._free_at = time.monotonic()
+
+    def wait(self, size: int) -> None:
+        """Block until ``size`` more bytes may be sent."""
+        if self._bytes_s:
+            now = time.monotonic()
+            self._free_at = max(self._free_at, now) + size / self._bytes_s
+            time.sleep(max(0.0, self._free_at - now))
 
 
 def rate_kib_s(ctx: Context, operation: str, requested: int | None, storages: Iterable[str]) -> int:
@@ -60,7 +76,9 @@ def copied_storages(
     because the migration reports that error itself.
     """
     copied: set[str] = set()
-    for source in {ref.volume.storage for ref in volume_references(config) if not ref.snapshot}:
+    for source in {
+        ref.volume.storage for ref in volume_references(config) if not ref.snapshot or ref.is_owned
+    }:
         shared = storages.get(source).shared
         target = target_storage(targets or {}, source, shared=shared)
         if not shared or target != source:

@@ -7,13 +7,13 @@ the thread waits for the other server. This overlap keeps the copy fast even whe
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Collection, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 
 from kvorum.guests.point_in_time import Extent, NbdClient, PointDisk
+from kvorum.guests.rate import RateLimiter
 
 PIECE_BYTES = 1 << 20
 THREADS = 2
@@ -22,21 +22,6 @@ MAX_THREADS = 8
 """The maximum number of threads for all disks of a guest."""
 WRITES = 8
 """The maximum number of write requests that each thread has in flight."""
-
-
-class RateLimiter:
-    """A rate limit in bytes per second that several threads share. 0 means no limit."""
-
-    def __init__(self, bytes_s: float) -> None:
-        self._bytes_s = bytes_s
-        self._free_at = time.monotonic()
-
-    def wait(self, size: int) -> None:
-        """Block until ``size`` more bytes may be sent."""
-        if self._bytes_s:
-            now = time.monotonic()
-            self._free_at = max(self._free_at, now) + size / self._bytes_s
-            time.sleep(max(0.0, self._free_at - now))
 
 
 async def copy(

@@ -9,8 +9,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from kvorum.core import durable
+from kvorum.guests import storage_daemon
 from kvorum.guests.migration import secret
-from kvorum.guests.point_in_time import storage_daemon
 from kvorum.guests.qemu.host_resources import PlainHostResources
 from kvorum.replication.serving import Endpoint
 

@@ -20,14 +20,15 @@ from kvorum.core import durable
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError
 from kvorum.core.recovery import DaemonLog, Finisher, Pending, Urgency
-from kvorum.guests import GuestConfig, GuestManager
+from kvorum.guests import GuestConfig, GuestManager, storage_daemon
 from kvorum.guests.config.devices import render_size
 from kvorum.guests.gate import Kind, Operation, Origin, locked
-from kvorum.guests.point_in_time import Extent, PointDisk, storage_daemon
+from kvorum.guests.point_in_time import Extent, PointDisk
+from kvorum.guests.rate import RateLimiter
 from kvorum.guests.snapshots import tree
 from kvorum.interface import TaskLog
 from kvorum.replication import failover
-from kvorum.replication.copying import RateLimiter, copy
+from kvorum.replication.copying import copy
 from kvorum.replication.jobs import Job, jobs
 from kvorum.replication.remote import connect_nbd
 from kvorum.replication.replicas import ReplicationError

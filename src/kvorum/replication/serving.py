@@ -10,9 +10,9 @@ from pathlib import Path
 import msgspec
 
 from kvorum.core import durable
+from kvorum.guests import storage_daemon
 from kvorum.guests.errors import QmpError
 from kvorum.guests.migration import secret
-from kvorum.guests.point_in_time import storage_daemon
 from kvorum.guests.qemu.host_resources import PlainHostResources
 from kvorum.guests.qemu.qmp import Monitor
 from kvorum.replication.replicas import OpenVolumes

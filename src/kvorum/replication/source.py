@@ -25,8 +25,9 @@ from kvorum.guests.point_in_time import (
     PointInTime,
     PointsInTime,
 )
+from kvorum.guests.rate import RateLimiter
 from kvorum.interface import Peers, TaskLog
-from kvorum.replication.copying import RateLimiter, copy
+from kvorum.replication.copying import copy
 from kvorum.replication.failover import LOCK, identity, uuid_of
 from kvorum.replication.jobs import Job
 from kvorum.replication.remote import Connections

@@ -19,10 +19,10 @@ import msgspec
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
-from kvorum.guests import GuestConfig, config_path
+from kvorum.guests import GuestConfig, config_path, storage_daemon
 from kvorum.guests.migration import network
 from kvorum.guests.migration.transport import cluster_transport
-from kvorum.guests.point_in_time import NbdClient, storage_daemon
+from kvorum.guests.point_in_time import NbdClient
 from kvorum.replication.disk_names import DiskNames
 from kvorum.replication.jobs import jobs
 from kvorum.replication.replica import Point, Replica

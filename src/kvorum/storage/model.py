@@ -39,6 +39,8 @@ class Capabilities:
 
     Rollbacks are always done by the storage, while no QEMU has the volume open.
     """
+    any_rollback: bool = True
+    """Whether a volume can be rolled back to any snapshot, and not only to the latest."""
     copied_snapshots: frozenset[str] = frozenset()
     """The image formats for which the storage takes a snapshot by copying the volume's file.
 

@@ -14,8 +14,8 @@ from saved_guest import needs_qemu
 
 from kvorum.backup.worker import archives, writeback
 from kvorum.backup.worker.jobs import Disk, Extract, RawDisk
+from kvorum.guests import storage_daemon
 from kvorum.guests.nbd import NbdError
-from kvorum.guests.point_in_time import storage_daemon
 from kvorum.storage import Source
 
 MIB = 1 << 20

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
+from kvorum.guests import storage_daemon
 from kvorum.guests.config import Disk
-from kvorum.guests.point_in_time import storage_daemon
 from kvorum.guests.qemu.disks import Drive, blockdev
 from kvorum.storage import Source
 

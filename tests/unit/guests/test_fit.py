@@ -59,7 +59,7 @@ TABLE = {
     "newer level": ("cpu: x86-64-v3\n", "~processor", "~processor", "!processor"),
     "emulated level": ("cpu: x86-64-v3\nkvm: 0\n", "", "", ""),
     "named model": ("cpu: EPYC\n", "?processor", "?processor", "?processor"),
-    "local snapshot": (f"{LOCAL}[a]\n{LOCAL}", "!snapshot", "!snapshot", "-snapshot"),
+    "local snapshot": (f"{LOCAL}[a]\n{LOCAL}", "", "", "-snapshot"),
     "shared snapshot": (f"{SHARED}[a]\n{SHARED}", "", "", ""),
     "hibernated": (f"{LOCAL}vmstate: local:100/vm-100-state-a.raw\n", "", "", "-saved-memory"),
     "only memory local": (f"{SHARED}vmstate: local:100/vm-100-state-a.raw\n", "", "", "!saved-memory"),

@@ -13,7 +13,8 @@ import pytest
 SCRIPT = """
 import asyncio, os, signal, sys
 from pathlib import Path
-from kvorum.guests.point_in_time import NbdClient, storage_daemon
+from kvorum.guests.point_in_time import NbdClient
+from kvorum.guests import storage_daemon
 from kvorum.storage import Source
 
 async def main(folder: Path) -> None:

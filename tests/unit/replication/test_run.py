@@ -22,8 +22,8 @@ from replication_world import KEYS, MIB, Replication
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.guests.change import Changes
+from kvorum.guests.rate import RateLimiter
 from kvorum.replication import remote, target
-from kvorum.replication.copying import RateLimiter
 from kvorum.replication.source import differing
 from kvorum.replication.target import DIGEST_BYTES, Request
 from kvorum.storage.kinds.zfspool import storage as zfspool

@@ -10,7 +10,7 @@ import psutil
 import pytest
 
 from kvorum.guests.errors import QmpLost
-from kvorum.guests.point_in_time.storage_daemon import PROGRAM
+from kvorum.guests.storage_daemon import PROGRAM
 from kvorum.replication.serving import Served, serve_for_writing
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(not shutil.which(PROGRAM), reason=f"needs {PROGRAM}")]

@@ -110,6 +110,7 @@ async def test_a_guest_with_a_snapshot_is_named_and_stays_while_its_node_is_empt
     three_nodes: ThreeNodes,
 ) -> None:
     cluster = three_nodes
+    cluster.pin_snapshots()
     await cluster.create(100, scsi0="local:0.01,format=qcow2")
     await cluster.create(101, scsi0=SHARED)
     await protect_by_replica(cluster)

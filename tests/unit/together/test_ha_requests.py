@@ -43,6 +43,7 @@ async def test_a_failed_migration_fails_the_request_and_ha_learns_why(
     three_nodes: ThreeNodes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(moves, "_check_fit", lambda *_: None)  # as if the obstacle came after the order
+    three_nodes.pin_snapshots()
     await three_nodes.create(100, scsi0="local:0.01,format=qcow2")
     await three_nodes.replicate(100, "n2")
     await three_nodes.manage(100)

@@ -3,7 +3,6 @@
 import { useState } from "react";
 import { Alert, FormGroup, Radio } from "@patternfly/react-core";
 import { migrate } from "../api/actions";
-import { useSnapshots } from "../api/guest";
 import { useHaRules } from "../api/ha";
 import { useGuestConfig, useMigrationCheck } from "../api/live";
 import { useGuestJobs } from "../api/replication";
@@ -15,11 +14,10 @@ import { Dialog } from "../shell/Dialog";
 import { useAttempt } from "../shell/form";
 import { Act } from "../shell/parts";
 import { goTo, type Tab } from "../shell/route";
-import { CURRENT } from "../snapshots/model";
 import { useTaskFocus } from "../tasks/focus";
 import { labelOf, type Cluster, type Guest } from "../tree/model";
 import { LocalCds } from "./LocalCds";
-import { hasOnlyLocalDisks, localCds, localDisks, targetsFor, type Target } from "./migration";
+import { localCds, localDisks, targetsFor, type Target } from "./migration";
 
 interface Props {
   guest: Guest;
@@ -34,7 +32,6 @@ export function MigrateDialog({ guest, cluster, to, onClose }: Props) {
   const { follow } = useTaskFocus();
   const { data: check, isPending } = useMigrationCheck(guest.node, guest.vmid);
   const config = useGuestConfig(guest.node, guest.vmid).data;
-  const snapshots = (useSnapshots(guest.node, guest.vmid).data ?? []).filter(({ name }) => name !== CURRENT);
   const replicas = (useGuestJobs(guest) ?? []).filter((job) => job.last_sync).map((job) => job.target);
   const [initialNodes] = useState(cluster.nodes);
   const [pickedName, setPickedName] = useState(to);
@@ -48,10 +45,7 @@ export function MigrateDialog({ guest, cluster, to, onClose }: Props) {
   const online = guest.state === "running" || guest.state === "paused";
   const disks = localDisks(check);
   const resources = check?.local_resources ?? [];
-  const isBlocked =
-    localCds(check, config).length > 0 ||
-    (snapshots.length > 0 && hasOnlyLocalDisks(check, config)) ||
-    (online && resources.length > 0);
+  const isBlocked = localCds(check, config).length > 0 || (online && resources.length > 0);
 
   const submit = () =>
     attempt(async () => {
@@ -68,10 +62,10 @@ export function MigrateDialog({ guest, cluster, to, onClose }: Props) {
     ]
       .filter(Boolean)
       .join(", ");
-  // The alerts above the list already explain these obstacles, and have the remedies.
-  const explained = [localCds(check, config).length > 0 && "cd", snapshots.length > 0 && "snapshot"];
+  // The alert above the list already explains local CDs, and has the remedy.
+  const explained = localCds(check, config).length > 0 ? "cd" : undefined;
   const obstaclesAt = (node: string) =>
-    (check?.not_allowed_nodes[node]?.obstacles ?? []).filter(({ code }) => !explained.includes(code));
+    (check?.not_allowed_nodes[node]?.obstacles ?? []).filter(({ code }) => code !== explained);
   const openTab = (tab: Tab<"guest">) => {
     onClose();
     goTo({ view: "guest", vmid: guest.vmid, tab });
@@ -86,14 +80,6 @@ export function MigrateDialog({ guest, cluster, to, onClose }: Props) {
       onClose={onClose}
     >
       <LocalCds guest={guest} check={check} />
-      {snapshots.length > 0 && disks.length > 0 && (
-        <Alert
-          isInline
-          variant="warning"
-          title={t.migrate.snapshots(snapshots.map(({ name }) => name).join(", "))}
-          actionLinks={<Act name={t.migrate.toSnapshots} onClick={() => openTab("snapshots")} />}
-        />
-      )}
       {resources.length > 0 && (
         <Alert
           isInline

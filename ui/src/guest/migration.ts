@@ -86,16 +86,6 @@ export function localCds(
   return drivesOf(config).filter(([, volume]) => images.some(({ volid }) => volid === volume));
 }
 
-/** Returns whether all of a guest's disks are local. Then each of its snapshots prevents a migration. */
-export function hasOnlyLocalDisks(
-  check: MigrationCheck | null | undefined,
-  config: GuestConfig = {},
-): boolean {
-  const local = localDisks(check);
-  const disks = drivesOf(config).filter(([key]) => !String(config[key]).includes("media=cdrom"));
-  return disks.length > 0 && disks.every(([, volume]) => local.includes(volume));
-}
-
 /** Returns the settings that eject the CDs of some drives. */
 export function withoutCds(
   config: GuestConfig,

@@ -402,9 +402,6 @@ export const de: Dictionary = {
     localCd: (volume, node) =>
       `Die CD ${volume} liegt auf einem lokalen Storage und bindet die VM an ${node}.`,
     eject: "CD auswerfen",
-    snapshots: (names) =>
-      `Snapshots lokaler Festplatten lassen sich nicht migrieren: ${names}. Löschen Sie sie, oder verschieben Sie die Festplatten auf einen gemeinsamen Storage.`,
-    toSnapshots: "Zu den Snapshots",
     toHardware: "Zur Hardware",
     localDisks: (names) => `Lokale Festplatten werden kopiert, und das dauert: ${names}.`,
     localResources: (names) => `Die VM verwendet Geräte, die nur ihr Knoten hat: ${names}.`,

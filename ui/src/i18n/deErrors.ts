@@ -96,7 +96,7 @@ export const deErrors: ErrorText = {
     "local-cd":
       "VM {vmid} kann nicht migrieren, weil dem Ziel die CD {volume} fehlt. Werfen Sie sie aus, und versuchen Sie es erneut.",
     "local-snapshots":
-      "VM {vmid} kann nicht migrieren, weil eine Migration keine Snapshots kopieren kann. Löschen Sie sie zuerst.",
+      "VM {vmid} kann nicht migrieren, weil ein Knoten zu alt für Snapshots ist. Aktualisieren Sie alle Knoten, oder löschen Sie die Snapshots.",
     "local-device":
       "VM {vmid} kann nicht migrieren, weil sie ein Gerät ihres Knotens verwendet ({key}). Entfernen Sie das Gerät, oder fahren Sie die VM herunter.",
     "migration-failed":

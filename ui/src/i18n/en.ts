@@ -391,9 +391,6 @@ export const en = {
     localCd: (volume: string, node: string) =>
       `The CD ${volume} ties the VM to ${node}, because it is on a local storage.`,
     eject: "Eject the CD",
-    snapshots: (names: string) =>
-      `Snapshots of local disks can't be migrated: ${names}. Delete them, or move the disks to a shared storage.`,
-    toSnapshots: "Open the snapshots",
     toHardware: "Open the hardware",
     localDisks: (names: string) => `Local disks are copied, which takes time: ${names}.`,
     localResources: (names: string) => `The VM uses devices that only its node has: ${names}.`,

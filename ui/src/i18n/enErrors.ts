@@ -82,7 +82,7 @@ export const enErrors = {
     "local-cd":
       "VM {vmid} can't migrate, because the target lacks the CD {volume}. Eject it, then try again.",
     "local-snapshots":
-      "VM {vmid} can't migrate, because a migration can't copy snapshots. Delete them first.",
+      "VM {vmid} can't migrate, because a node is too old to take snapshots. Upgrade all nodes, or delete the snapshots.",
     "local-device":
       "VM {vmid} can't migrate, because it uses a device of its node ({key}). Remove the device, or shut the VM down.",
     "migration-failed": "VM {vmid} was not migrated, and stays on {node}. The task's log has the reason.",

@@ -17,7 +17,8 @@ const en = {
     volume: "{node} does not find the disk {value} ({key}). Check that the storage is mounted there.",
     snippet: "{node} lacks the file {value} ({key}). Copy it there, or keep it on a shared storage.",
     device: "{key} is a device of the VM's node. Remove the device, or shut the VM down.",
-    snapshot: "A migration can't copy the snapshots of {value}. Delete them first.",
+    snapshot: "Kvorum on {node} is too old to take the snapshots of {value}. Upgrade it, or delete them.",
+    "linked-clone": "The linked clone {value} ({key}) becomes a full copy, which takes more space.",
     "foreign-volume": `Disk of another VM – ${SERVERS}`,
     storage: `Storage – ${SERVERS}`,
     accelerator: `KVM – ${SERVERS}`,
@@ -46,7 +47,9 @@ const de: typeof en = {
     snippet:
       "Auf {node} fehlt die Datei {value} ({key}). Kopieren Sie sie dorthin oder auf ein gemeinsames Storage.",
     device: "{key} ist ein Gerät des jetzigen Knotens. Entfernen Sie es, oder fahren Sie die VM herunter.",
-    snapshot: "Eine Migration kann die Snapshots von {value} nicht kopieren. Löschen Sie sie vorher.",
+    snapshot:
+      "Kvorum auf {node} ist zu alt für die Snapshots von {value}. Aktualisieren Sie es, oder löschen Sie sie.",
+    "linked-clone": "Der verknüpfte Klon {value} ({key}) wird zu einer vollen Kopie und braucht mehr Platz.",
     "foreign-volume": `Die Festplatte {value} ({key}) gehört nicht zu dieser VM. Details: ${SERVERS}`,
     storage: `Das Storage {value} ist auf {node} nicht nutzbar. Details: ${SERVERS}`,
     accelerator: `{node} kann KVM nicht nutzen. Details: ${SERVERS}`,

@@ -27,7 +27,7 @@ from kvorum.backup.worker.jobs import Disk as ArchivedDisk
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.ids import VolumeId
-from kvorum.guests import GuestConfig, GuestError, GuestManager
+from kvorum.guests import GuestConfig, GuestError, GuestManager, storage_daemon
 from kvorum.guests.cloudinit import CloudInit
 from kvorum.guests.config import Disk
 from kvorum.guests.config.drives import free_key
@@ -37,7 +37,6 @@ from kvorum.guests.disk_ids import volumes_of
 from kvorum.guests.firewall import GUEST_FILE as FIREWALL_FILE
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.lifecycle import power
-from kvorum.guests.point_in_time import storage_daemon
 from kvorum.guests.restoring import RestoreOptions
 from kvorum.guests.volumes.creation import MAC_PREFIX
 from kvorum.guests.volumes.unfinished import CREATE_LOCK, Unfinished, VolumeOperation

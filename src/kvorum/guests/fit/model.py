@@ -58,6 +58,8 @@ class Code(StrEnum):
     VERSION = "version"
     """The node's version of Kvorum."""
     QEMU = "qemu"
+    CLONE = "linked-clone"
+    """A linked clone that a migration turns into a full copy."""
 
 
 ON_EVERY_NODE = frozenset({Code.SNAPSHOT, Code.DEVICE, Code.FOREIGN})
@@ -157,6 +159,8 @@ class Node:
     """Whether a volume exists on the node, for the volumes that the caller has looked for."""
     keeps_cpu: bool = True
     """Whether the node's version of Kvorum gives a migrating guest the CPU that it runs with."""
+    takes_snapshots: bool = True
+    """Whether the node's version of Kvorum can receive a volume with its snapshots."""
     qemu_version: str = ""
     machine_types: Collection[str] | None = None
     has_spice: bool | None = None

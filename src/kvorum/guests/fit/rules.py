@@ -22,6 +22,7 @@ from kvorum.guests.hibernate.state import awake
 from kvorum.guests.qemu import cpu, memory, spice
 from kvorum.guests.qemu.processor import Processor
 from kvorum.guests.snapshots import tree
+from kvorum.storage.names import base_of
 
 _EMPTY_DRIVE = "none,media=cdrom"
 _SHUT_DOWN = "shut the VM down before you migrate it"
@@ -72,7 +73,14 @@ class _Case:
     def copies_a_drive(self) -> bool:
         """Returns whether a migration creates a volume for one of the guest's drives on the node."""
         references = self._guest.references
-        return any(not (ref.snapshot or ref.key == "vmstate" or self._stays(ref)) for ref in references)
+        return any(self._is_needed(ref) and not self._stays(ref) for ref in references)
+
+    def _is_needed(self, ref: VolumeReference) -> bool:
+        """Returns whether the node must get the volume, or have it."""
+        if not ref.snapshot:
+            return ref.key != "vmstate"
+        is_left = tree.is_restore_point(ref.snapshot) or is_cloudinit(ref.disk) or not ref.is_owned
+        return not (is_left or self._stays(ref))
 
     def _stays(self, ref: VolumeReference) -> bool:
         volume = ref.volume
@@ -84,7 +92,7 @@ class _Case:
             storage, stays = self._target_storage(ref.volume), self._stays(ref)
             if not stays and not is_cloudinit(ref.disk):
                 self._check_copied(ref)
-            if ref.snapshot or ref.key == "vmstate":
+            if not self._is_needed(ref):
                 continue
             if finding := self._storage_obstacle(ref.volume.storage if ref.is_cd else storage):
                 self.obstacles.append(finding)
@@ -100,13 +108,15 @@ class _Case:
             message = f"snapshot '{ref.snapshot}' is a restore point from before a failover, and stays behind"
             remedy = "it becomes a restore point again if the migration uses the replica, or else is removed"
             self.lost.append(Finding(Code.SNAPSHOT, message, remedy, value=ref.snapshot))
-        elif ref.snapshot and ref.is_owned and all(f.code is not Code.SNAPSHOT for f in self.obstacles):
-            message = f"its local disks have snapshots ('{volume}'), which a migration can't copy"
-            remedy = "delete the snapshots, or move the disks to a shared storage first"
-            if self._is_shared(volume):
-                message = f"the snapshots of '{volume}' can't be copied to another storage"
-                remedy = f"delete them, or remove storage '{volume.storage}' from --targetstorage"
-            self.obstacles.append(Finding(Code.SNAPSHOT, message, remedy, ref.key, str(volume)))
+        elif ref.snapshot and ref.is_owned and not self._node.takes_snapshots:
+            message = f"its local disks have snapshots ('{volume}'), which Kvorum before 0.3 can't migrate"
+            remedy = "upgrade all nodes, or delete the snapshots"
+            if all(found.code is not Code.SNAPSHOT for found in self.obstacles):
+                self.obstacles.append(Finding(Code.SNAPSHOT, message, remedy, ref.key, str(volume)))
+        elif not ref.snapshot and base_of(volume) is not None:
+            message = f"{ref.key}: the linked clone '{volume}' becomes a full copy"
+            remedy = "it then also takes the space of its template's data"
+            self.warnings.append(Finding(Code.CLONE, message, remedy, ref.key, str(volume)))
 
     def _check_present(self, ref: VolumeReference, failures: list[Finding]) -> None:
         """Check a volume that the node must already have: a CD, or a disk on a shared storage."""

@@ -11,7 +11,7 @@ import msgspec
 from pydantic import Field
 
 from kvorum.guests.errors import GuestError
-from kvorum.guests.migration.request import Request
+from kvorum.guests.migration.request import Change, Request
 from kvorum.guests.parameters import GuestPath
 from kvorum.interface import Context, NodeOnly, Where, method
 
@@ -27,6 +27,10 @@ class RequestParameters(GuestPath):
 
 class TokenParameters(GuestPath):
     token: str = Field(description="The token that identifies the migration, as sent in its request.")
+
+
+class ChangeParameters(TokenParameters):
+    change: str = Field(description="What to do to one of the guest's volumes, as JSON.")
 
 
 def _incoming(ctx: Context) -> Incoming:
@@ -45,6 +49,24 @@ async def incoming_check(ctx: Context, p: RequestParameters) -> list[str]:
 async def incoming_prepare(ctx: Context, p: RequestParameters) -> dict[str, object]:
     """Prepare this node for a migration: create disks, and start a QEMU that waits for the guest."""
     answer: dict[str, object] = msgspec.to_builtins(await _incoming(ctx).prepare(_request(p)))
+    return answer
+
+
+@method("POST", f"{_INCOMING}/change", permission=NodeOnly(), where=Where.NODE, protected=True)
+async def incoming_change(ctx: Context, p: ChangeParameters) -> dict[str, object]:
+    """Get a volume of a migrating guest ready for the data of its next snapshot."""
+    try:
+        change = msgspec.json.decode(p.change, type=Change)
+    except msgspec.MsgspecError as error:
+        raise GuestError(f"VM {p.vmid}: the request of the other node is invalid: {error}") from error
+    answer: dict[str, object] = msgspec.to_builtins(await _incoming(ctx).change(p.vmid, p.token, change))
+    return answer
+
+
+@method("POST", f"{_INCOMING}/listen", permission=NodeOnly(), where=Where.NODE, protected=True)
+async def incoming_listen(ctx: Context, p: TokenParameters) -> dict[str, object]:
+    """Start the QEMU that waits for a migrating guest, after its snapshots have arrived."""
+    answer: dict[str, object] = msgspec.to_builtins(await _incoming(ctx).listen(p.vmid, p.token))
     return answer
 
 

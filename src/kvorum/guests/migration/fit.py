@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from functools import partial
 
 from kvorum.core.errors import KvorumError
-from kvorum.core.features import KEPT_CPU
+from kvorum.core.features import KEPT_CPU, MOVED_SNAPSHOTS, NodeVersions
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.fit import Code, Finding, Guest, Node, Offer, Run, Verdict, Way, judge, offers
 from kvorum.guests.lifecycle.manager import GuestManager
@@ -35,7 +37,7 @@ def verdict_at_source(
 ) -> Verdict:
     """Judges a migration by what its source knows for certain. The target then adds its own, fresh facts."""
     guest = _guest(manager, storages, config, None)
-    node = Node(target, storages=mapping, keeps_cpu=node_versions(manager.store).has(target, KEPT_CPU))
+    node = _with_version(Node(target, storages=mapping), node_versions(manager.store))
     return judge(guest, node, Way.LIVE if guest.run else Way.OFFLINE)
 
 
@@ -66,11 +68,16 @@ async def verdicts(
     return {
         name: judge(
             guest,
-            Node(name, published.get(name, Offer()), keeps_cpu=versions.has(name, KEPT_CPU)),
+            _with_version(Node(name, published.get(name, Offer())), versions),
             Way.LIVE if guest.run else Way.OFFLINE,
         )
         for name in nodes
     }
+
+
+def _with_version(node: Node, versions: NodeVersions) -> Node:
+    has = partial(versions.has, node.name)
+    return replace(node, keeps_cpu=has(KEPT_CPU), takes_snapshots=has(MOVED_SNAPSHOTS))
 
 
 def _guest(manager: GuestManager, storages: Storages, config: GuestConfig, needed: Processor | None) -> Guest:

@@ -18,12 +18,14 @@ from kvorum.core.errors import Conflict, KvorumError, NoQuorum, OutcomeUnknown
 from kvorum.core.waiting import until_first
 from kvorum.guests.errors import MigrationFailed
 from kvorum.guests.lifecycle.manager import GuestManager
-from kvorum.guests.migration.request import Answer, Request
+from kvorum.guests.migration.request import Answer, Change, Request
 from kvorum.guests.registry import config_path, missing_folders
 from kvorum.interface import Peers
 from kvorum.store import Expect, Operation, Rename, Store, Write
 
 PREPARE_DEADLINE_S = 60.0
+CHANGE_DEADLINE_S = 3600.0
+"""A rollback in Ceph takes as long as the disk is large."""
 ABORT_DEADLINE_S = 30.0
 COMMIT_TIMEOUT_S = 20.0
 SETTLE_PAUSE_S = 1.0
@@ -43,6 +45,15 @@ class TargetNode:
         """Have the target create the disks and start a QEMU to receive the guest (``incoming_prepare``)."""
         parameters = {"request": msgspec.json.encode(request).decode()}
         return msgspec.convert(await self._call("prepare", parameters, PREPARE_DEADLINE_S), Answer)
+
+    async def change(self, change: Change) -> Answer:
+        """Have the target get a volume ready for its next state (``incoming_change``)."""
+        parameters = {"token": self._token, "change": msgspec.json.encode(change).decode()}
+        return msgspec.convert(await self._call("change", parameters, CHANGE_DEADLINE_S), Answer)
+
+    async def listen(self) -> Answer:
+        """Have the target start its QEMU, once it has the snapshots (``incoming_listen``)."""
+        return msgspec.convert(await self._call("listen", {"token": self._token}, PREPARE_DEADLINE_S), Answer)
 
     async def resume(self, deadline_s: float) -> None:
         """Wait until the target has resumed the guest after the commit (``incoming_resume``)."""

@@ -14,12 +14,12 @@ from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import is_cloudinit, is_disk_key
 from kvorum.guests.config.references import volume_references
 from kvorum.guests.errors import GuestError
-from kvorum.guests.fit.model import ON_EVERY_NODE
+from kvorum.guests.fit.model import ON_EVERY_NODE, Code
 from kvorum.guests.lifecycle.manager import GuestManager
-from kvorum.guests.migration import secret
+from kvorum.guests.migration import history, secret
 from kvorum.guests.migration.fit import needed_processor, verdict_at_source, warnings_at_source
 from kvorum.guests.migration.options import MigrationOptions
-from kvorum.guests.migration.request import DiskRequest, Request, copied_attached, with_pending_volumes
+from kvorum.guests.migration.request import KEPT, DiskRequest, Request, copied_attached, with_pending_volumes
 from kvorum.guests.qemu import block_nodes, locks
 from kvorum.guests.qemu.firmware import guest_visible_bytes
 from kvorum.guests.qemu.guest import RunningGuest
@@ -67,6 +67,7 @@ class Outgoing:
                 f"can't migrate VM {options.vmid} while it runs: it has local disks "
                 f"({', '.join(local)}); use --with-local-disks to copy them"
             ).meaning(Failure.NEVER)
+        self._check_snapshots_fit(request)
         await self._check_target_knows_locks()
         if config.template:
             await self._check_no_linked_clones(request)
@@ -80,7 +81,30 @@ class Outgoing:
             self._manager, self._storages, config, options.target, options.storages or {}
         )
         for warning in found:  # ``log.warn`` would end a faultless migration with the status WARNINGS
-            log.line(f"note for the next start: {warning}")
+            log.line(f"note{'' if warning.code is Code.CLONE else ' for the next start'}: {warning}")
+
+    def _check_snapshots_fit(self, request: Request) -> None:
+        """Raise ``GuestError`` if a storage on the target can't hold a volume's snapshots."""
+        config = GuestConfig.parse(request.vmid, request.config)
+        memories = {str(each.memory): name for name, each in tree.snapshots(config).items()}
+        for disk in (disk for disk in request.disks if disk.history):
+            origins, target = (
+                history.states(config, disk.volid),
+                self._storages.get(disk.storage).capabilities,
+            )
+            source = self._storages.of(VolumeId.parse(disk.volid)).capabilities
+            name, drive, reason = next(iter(origins)), history.drive_key(config, disk.volid), ""
+            if disk.volid in memories and not target.owners:
+                name, reason = memories[disk.volid], "can't keep saved memory"
+            elif drive and not history.format_with_snapshots(drive, disk.format, target):
+                reason = "has no snapshots"
+            elif source.any_rollback and not target.any_rollback and (name := history.first_branch(origins)):
+                reason = "can roll back only to the latest snapshot, and this one is on another branch"
+            if reason:
+                raise GuestError(
+                    f"can't migrate VM {request.vmid} with snapshot '{name}' of '{disk.volid}': storage "
+                    f"'{disk.storage}' {reason}; delete the snapshot, or choose another storage"
+                ).meaning(Failure.NEVER)
 
     async def check_qemu_allows(self) -> None:
         """Raise ``GuestError`` if the guest runs and its QEMU would refuse to migrate it.
@@ -176,21 +200,35 @@ class Outgoing:
         return config
 
     def _disks(self, config: GuestConfig) -> list[DiskRequest]:
+        references = volume_references(config)
+        discs = [(ref.key, ref.disk) for ref in references if ref.pending and ref.is_cd]
+        drives = [*config.disks.items(), *config.unused.items(), *discs]
+        known = {disk.file for _, disk in drives}
+        kept = {
+            ref.disk.file: Disk(ref.disk.file, {})
+            for ref in references
+            if ref.snapshot and ref.is_owned and ref.disk.file not in known and not is_cloudinit(ref.disk)
+            if self._needs_copy(ref.volume, ref.disk)
+        }
+        drives += [(f"{KEPT}{number}", disk) for number, disk in enumerate(kept.values())]
         disks = []
-        discs = [(ref.key, ref.disk) for ref in volume_references(config) if ref.pending and ref.is_cd]
-        for key, disk in (*config.disks.items(), *config.unused.items(), *discs):
-            volume = disk.volume
-            if volume is None:
+        for key, disk in drives:
+            if (volume := disk.volume) is None:
                 continue
-            kind = self._storages.of(volume)
+            storage, format = self._target_storage(volume), self._storages.of(volume).format(volume)
+            is_copied = self._needs_copy(volume, disk)
+            if drive := history.drive_key(config, disk.file) if is_copied else "":
+                target = self._storages.get(storage).capabilities
+                format = history.format_with_snapshots(drive, format, target) or format
             disks.append(
                 DiskRequest(
                     key=key,
                     volid=str(volume),
-                    storage=self._target_storage(volume),
-                    format=kind.format(volume),
+                    storage=storage,
+                    format=format,
                     size=disk.size_bytes or 0,
-                    shared=not self._needs_copy(volume, disk),
+                    shared=not is_copied,
+                    history=bool(drive) or disk.file in kept,
                 )
             )
         return disks
@@ -249,7 +287,8 @@ class Outgoing:
                 if disk.key == "tpmstate0":
                     size = max(size, TPM_BYTES)  # swtpm truncates its file to the needed size
                 disk = msgspec.structs.replace(disk, size=size)
-                if disk.format == "qcow2" and size >= MEASURED_FROM_BYTES and disk.key not in request.copies:
+                is_qcow2 = disk.format == self._storages.of(volume).format(volume) == "qcow2"
+                if is_qcow2 and size >= MEASURED_FROM_BYTES and disk.key not in request.copies:
                     disk = msgspec.structs.replace(disk, thin_size=await self._thin_size(volume))
             disks.append(disk)
         return msgspec.structs.replace(request, disks=disks)

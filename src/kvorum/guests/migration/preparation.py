@@ -22,6 +22,7 @@ from kvorum.guests.fit import Node, offers
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.migration import network, processors, secret
 from kvorum.guests.migration.request import (
+    KEPT,
     Answer,
     DiskRequest,
     Request,
@@ -125,7 +126,7 @@ class Preparation:
         volume = VolumeId.parse(disk.volid)
         if is_cloudinit(Disk(disk.volid, {})):  # this drive is generated, so an old one can be replaced
             return await CloudInit(self._storages).allocate(vmid, disk.storage, on_reserve, volume)
-        kind = self._storages.get(disk.storage)
+        kind, size = self._storages.get(disk.storage), disk.first_size or disk.size
         format = disk.format if disk.format in kind.capabilities.formats else None
         if session.request.keeps_names and disk.storage == volume.storage and names.is_own(vmid, volume):
             try:
@@ -133,15 +134,19 @@ class Preparation:
             except KvorumError as error:
                 session.warnings.append(f"{disk.key} can't keep the name '{volume}': {error}")
             else:
-                return await kind.allocate(vmid, disk.size, format, names.file_name(name), on_reserve)
+                return await kind.allocate(vmid, size, format, names.file_name(name), on_reserve)
         try:
             # The copy of a base volume gets a new, unused number, and is named base-… only when complete.
-            same_name = (
-                names.file_name(volume) if format == disk.format and not names.is_base(volume) else None
-            )
-            return await kind.allocate(vmid, disk.size, format, same_name, on_reserve)
+            same_name = None
+            if disk.history and names.is_own(vmid, volume):
+                same_name = names.file_name(
+                    kind.volume_for(vmid, f"vm-{vmid}-{names.rest(volume)}", disk.format)
+                )
+            elif format == disk.format and not names.is_base(volume):
+                same_name = names.file_name(volume)
+            return await kind.allocate(vmid, size, format, same_name, on_reserve)
         except StorageError:
-            return await kind.allocate(vmid, disk.size, format, on_reserve=on_reserve)
+            return await kind.allocate(vmid, size, format, on_reserve=on_reserve)
 
     async def listen(self, session: Session) -> Answer:
         """Start the QEMU that receives the guest's memory and disks. Returns where that QEMU listens."""
@@ -179,7 +184,7 @@ class Preparation:
         finally:
             await asyncio.wait({saving})
         saving.result()
-        monitor, address = guest.monitor, self._address(request)
+        monitor, address = guest.monitor, self.address(request)
         if request.secure or session.volumes:
             folder = secret.folder(starter.files.directory, request.vmid)
             await durable.in_thread(secret.write, folder, starter.resources, request.vmid, request.key)
@@ -240,7 +245,8 @@ class Preparation:
             await monitor.execute("block-export-add", {**export, "writable": True})
         return port
 
-    def _address(self, request: Request) -> str:
+    def address(self, request: Request) -> str:
+        """Returns the address at which this node receives the guest. Raises ``GuestError``."""
         if request.network:
             addresses = network.within(request.network, network.own_addresses())
             if len(addresses) != 1:  # the node's addresses have changed since the request was checked
@@ -258,6 +264,8 @@ def moved_config(vmid: int, text: str, volumes: dict[str, str]) -> GuestConfig:
     config = GuestConfig.parse(vmid, text)
     changes = {}
     for key, volid in volumes.items():
+        if key.startswith(KEPT):
+            continue
         disk = {**config.disks, **config.unused}[key]
         changes[key] = ",".join([volid, *(f"{name}={value}" for name, value in disk.options.items())])
     return config.edit(changes, frozenset({"lock"}) & config.settings.keys())

@@ -8,12 +8,13 @@ configuration's location and the lock.
 
 from __future__ import annotations
 
+import contextlib
 import logging
 from pathlib import Path
 
 from kvorum.core.errors import Conflict, KvorumError, OutcomeUnknown
 from kvorum.core.recovery import Finisher, Urgency
-from kvorum.guests.errors import GuestError, MigrationFailed
+from kvorum.guests.errors import GuestError, MigrationFailed, QmpRefused
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.migration import secret
@@ -61,7 +62,7 @@ def stopped_finisher(manager: GuestManager) -> Finisher:
     async def unlock(vmid: int, task_log: TaskLog) -> None:
         if is_marked(vmid):
             await manager.registry.edit(vmid, {}, frozenset({"lock"}), who="root@pam")
-            secret.remove(secret.folder(manager.starter.files.directory, vmid))
+            secret.remove_all(manager.starter.files.directory, vmid)
             task_log.line(f"VM {vmid}: its migration was interrupted; the VM stays on this node")
 
     return MarkedGuests(manager, "a migration", is_marked, unlock).finisher(Urgency.BEFORE_GUESTS)
@@ -104,7 +105,7 @@ async def _end_or_keep(manager: GuestManager, guest: RunningGuest) -> None:
         if not _paused_file(manager, vmid).exists():
             await guest.resume()
     await secret.forget(guest.monitor)
-    secret.remove(secret.folder(manager.starter.files.directory, vmid))
+    secret.remove_all(manager.starter.files.directory, vmid)
     if not is_local:
         return
     try:
@@ -119,6 +120,8 @@ async def _stop_sending(guest: RunningGuest) -> None:
     status = (await guest.monitor.execute("query-migrate")).get("status", "none")
     if status in _ACTIVE_STATUSES:
         await guest.monitor.execute("migrate_cancel")
+    with contextlib.suppress(QmpRefused):  # QEMU serves only the disks that have snapshots
+        await guest.monitor.execute("nbd-server-stop")
     jobs = [job["device"] for job in await guest.monitor.execute("query-block-jobs")]
     await cancel_disk_jobs(guest.monitor, [job.removeprefix("mirror-") for job in jobs])
 

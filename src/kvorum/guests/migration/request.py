@@ -21,6 +21,9 @@ from kvorum.guests.snapshots import tree
 from kvorum.storage import StorageEntry
 from kvorum.storage.model import Stamp
 
+KEPT = "kept"
+"""Begins the key of a volume that only snapshots name, such as their saved memory."""
+
 
 class DiskRequest(msgspec.Struct, frozen=True, kw_only=True):
     """One disk of the migrating guest. Sizes are in bytes."""
@@ -37,6 +40,29 @@ class DiskRequest(msgspec.Struct, frozen=True, kw_only=True):
     """Recognizes the source's volume, in case the target sees the same file. An older target ignores it."""
     thin_size: int | None = None
     """The space that a copy as qcow2 takes, if it was measured. An older target ignores it."""
+    history: bool = False
+    """Whether the volume is sent state by state (``history``). Needs the feature ``moved-snapshots``."""
+    first_size: int = 0
+    """With ``history``, the size of the smallest state, with which the copy is created."""
+
+    @property
+    def is_detached(self) -> bool:
+        """Whether no drive of the guest has the volume."""
+        return self.key.startswith(("unused", KEPT))
+
+
+class Change(msgspec.Struct, frozen=True, kw_only=True):
+    """What the target does to a volume between two states, in the order of the fields."""
+
+    key: str
+    take: str = ""
+    """The name of a new snapshot."""
+    roll_back: str = ""
+    delete: str = ""
+    size: int = 0
+    """The size to which the volume grows."""
+    serve: bool = False
+    """Whether the source writes to the volume next."""
 
 
 class Request(msgspec.Struct, frozen=True, kw_only=True):
@@ -102,7 +128,8 @@ def moved_text(request: Request, text: str, new_volumes: Mapping[str, str]) -> s
     if points := tree.restore_points(config):
         sent = tree.snapshots(GuestConfig.parse(request.vmid, request.config))
         config = functools.reduce(tree.deleted, sorted(points.keys() - sent.keys()), config)
-    config = renamed(config, new_names(request, new_volumes))
+    names = new_names(request, new_volumes)
+    config = tree.with_volumes_renamed(renamed(config, names), names)
     return config.edit({}, frozenset({"lock"})).document.render()
 
 
@@ -112,14 +139,20 @@ def new_names(request: Request, new_volumes: Mapping[str, str]) -> dict[str, str
 
 
 def copied(request: Request) -> list[str]:
-    """Returns the keys of the drives whose whole content must be copied to the target."""
+    """Returns the keys of the drives whose present content is copied to the target's QEMU."""
     return [
         disk.key
         for disk in request.disks
         if not disk.shared
         and disk.key not in request.copies
         and not migrates_without_copy(disk.key, Disk.parse(disk.volid), running=request.online)
+        and (not disk.history or is_mirrored(request, disk))
     ]
+
+
+def is_mirrored(request: Request, disk: DiskRequest) -> bool:
+    """Returns whether the guest's QEMU has a volume open as a disk, so that a copy needs a mirror job."""
+    return request.online and not disk.is_detached and disk.key != "tpmstate0"
 
 
 def copied_attached(request: Request) -> list[str]:
@@ -181,7 +214,8 @@ def problems(request: Request, facts: TargetFacts) -> list[str]:
     for disk in request.disks:
         if not disk.shared and disk.key not in request.copies:
             thin_size = disk.thin_size if disk.storage in facts.thin_storages else None
-            needed[disk.storage] = needed.get(disk.storage, 0) + min(disk.size, thin_size or disk.size)
+            size = thin_size if thin_size and disk.history else min(disk.size, thin_size or disk.size)
+            needed[disk.storage] = needed.get(disk.storage, 0) + size
     for storage, size in sorted(needed.items()):
         if size > (free := facts.free_bytes.get(storage, size)):
             reasons.append(

@@ -49,6 +49,11 @@ def folder(run_dir: Path, vmid: int) -> Path:
     return run_dir / f"{vmid}.tls"
 
 
+def helpers_folder(run_dir: Path, vmid: int) -> Path:
+    """Returns the directory with the key and the sockets of root's processes that copy snapshots."""
+    return run_dir / f"{vmid}.states"
+
+
 def write(path: Path, resources: HostResources, vmid: int, key: str) -> None:
     """Write a migration's TLS key into the directory ``path``, where only the guest's QEMU can read it."""
     shutil.rmtree(path, ignore_errors=True)
@@ -67,6 +72,12 @@ def write(path: Path, resources: HostResources, vmid: int, key: str) -> None:
 def remove(path: Path) -> None:
     """Remove the directory that holds a migration's TLS key."""
     shutil.rmtree(path, ignore_errors=True)
+
+
+def remove_all(run_dir: Path, vmid: int) -> None:
+    """Remove both directories of a guest's migration."""
+    remove(folder(run_dir, vmid))
+    remove(helpers_folder(run_dir, vmid))
 
 
 async def add(monitor: Monitor, path: Path, endpoint: str) -> None:

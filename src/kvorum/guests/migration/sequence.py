@@ -25,6 +25,7 @@ class Do(enum.Enum):
     CHECK = "checking the VM"
     LOCK = "locking the configuration"
     PREPARE = "preparing the target"
+    SNAPSHOTS = "copying the snapshots"
     MIRROR = "copying the disks while the guest runs"
     COPY = "copying the disks"
     SEND = "sending the memory"
@@ -79,7 +80,7 @@ class State:
         return self.remaining[0] if self.remaining else None
 
 
-def begin(*, online: bool, local_disks: bool) -> State:
+def begin(*, online: bool, local_disks: bool, snapshots: bool = False) -> State:
     """Returns the initial state, with the steps of one migration."""
     steps: list[Do] = [Do.CHECK, Do.LOCK]
     if online:
@@ -93,6 +94,8 @@ def begin(*, online: bool, local_disks: bool) -> State:
     else:
         steps += [Do.PREPARE, Do.COPY, Do.COMMIT, Do.RESUME_TARGET] if local_disks else [Do.COMMIT]
     steps += [Do.FREE_DISKS] if local_disks else []
+    if snapshots:
+        steps.insert(steps.index(Do.PREPARE) + 1, Do.SNAPSHOTS)
     return State(tuple(steps))
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator
+from contextlib import AsyncExitStack
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TypeAlias
@@ -51,6 +52,8 @@ class Session:
     volumes: dict[str, VolumeId] = field(default_factory=dict)
     guest: RunningGuest | None = None
     announcer: Announcer = field(default_factory=Announcer)
+    serving: AsyncExitStack = field(default_factory=AsyncExitStack)
+    """Keeps the volume open that receives a snapshot's data."""
     watcher: asyncio.Task[None] | None = None
     warnings: list[str] = field(default_factory=list)
     """What the source shall write to the task's log."""

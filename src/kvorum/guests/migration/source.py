@@ -14,8 +14,9 @@ import asyncio
 import contextlib
 import secrets
 import time
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 
 import msgspec
@@ -33,6 +34,7 @@ from kvorum.guests.migration import secret
 from kvorum.guests.migration.copies import Copies, Copy, Departure
 from kvorum.guests.migration.departure import end_soon
 from kvorum.guests.migration.handover import TargetNode, move_configuration, settle
+from kvorum.guests.migration.history_sender import HistorySender
 from kvorum.guests.migration.offline import copy_disks
 from kvorum.guests.migration.options import MigrationOptions
 from kvorum.guests.migration.outgoing import Outgoing
@@ -59,6 +61,7 @@ from kvorum.guests.migration.transfer import (
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.registry import config_path
 from kvorum.guests.snapshots import tree
+from kvorum.guests.snapshots.disks import Disks
 from kvorum.guests.snapshots.quiesce import resume_or_retry, thaw
 from kvorum.guests.volumes.unfinished import Unfinished, VolumeOperation
 from kvorum.interface import Peers, TaskLog
@@ -96,6 +99,8 @@ class Migration:
         self._token = secrets.token_hex(16)
         store = services.manager.store
         self._target = TargetNode(store, services.peers, options.vmid, options.target, self._token)
+        run_dir = services.manager.starter.files.directory
+        self._history = HistorySender(services.storages, self._target, run_dir, log, options.rate_kib_s)
         self._version = 0
         self._config_text = ""
         """The guest's configuration right after the step ``LOCK``. May differ from ``Request.config``."""
@@ -128,7 +133,8 @@ class Migration:
                     await thaw(self._manager, self._guest, self._log)  # an older target would not do it
                 self._request = self._outgoing.request(self._guest, self._token)  # settings may have changed
             has_local_disks = any(not disk.shared for disk in self._request.disks)
-            state = begin(online=self._request.online, local_disks=has_local_disks)
+            has_snapshots = any(disk.history for disk in self._request.disks)
+            state = begin(online=self._request.online, local_disks=has_local_disks, snapshots=has_snapshots)
             old_volumes = self._outgoing.volumes_to_remove(self._request)
             async with self._services.unfinished.operation(
                 vmid, "migration", volumes=old_volumes, commit=target_path, log=self._log
@@ -164,10 +170,13 @@ class Migration:
             self._log.line("the disks were used after the last replication, so they are copied completely")
             self._replica = None
             return
-        local_keys = {disk.key for disk in self._request.disks if not disk.shared}
+        local_keys = {disk.key for disk in self._request.disks if not (disk.shared or disk.history)}
         replicas = {key: volume for key, volume in self._replica.volumes.items() if key in local_keys}
         self._request = msgspec.structs.replace(self._request, copies=replicas)
-        self._log.line(f"the target already has a copy of {', '.join(replicas)}; only changes are sent")
+        if replicas:
+            self._log.line(f"the target already has a copy of {', '.join(replicas)}; only changes are sent")
+        if others := [key for key in self._replica.volumes if key not in replicas]:
+            self._log.line(f"the replica of {', '.join(others)} has no snapshots, so it is not used")
 
     async def _attempt(self, state: State, current: Do) -> tuple[Outcome, str, bool]:
         """Carry out one step. Returns its outcome, the error message, and whether the user has cancelled."""
@@ -215,10 +224,11 @@ class Migration:
                 await self._lock()
             case Do.PREPARE:
                 await self._prepare()
-            case Do.MIRROR:
-                await self._mirror()
-            case Do.COPY:
-                await self._copy()
+            case Do.SNAPSHOTS:
+                await self._target.while_online(self._history.send(self._request))
+                self._answer = await self._target.listen()
+            case Do.MIRROR | Do.COPY:
+                await (self._mirror() if action is Do.MIRROR else self._copy())
             case Do.SEND:
                 await self._target.while_online(self._send())
             case Do.FINISH_DISKS:
@@ -261,6 +271,7 @@ class Migration:
     async def _lock(self) -> None:
         file = self._manager.registry.file(self._options.vmid)
         self._request = await self._outgoing.with_actual_sizes(self._request)
+        self._request = await self._history.plan(self._request)
         self._request = await self._outgoing.with_processor(self._request)
         if self._guest is not None:
             note_paused(self._manager, self._options.vmid, not self._request.running)
@@ -321,10 +332,11 @@ class Migration:
         await self._copy_unused()
         await open_copies(guest.monitor, nbd_targets(answer, list(self._request.copies)))
         targets = nbd_targets(answer, copied_attached(self._request))
+        seeded = [disk.key for disk in self._request.disks if disk.history and disk.key in targets]
+        seed = partial(self._history.send_present, self._request, answer, guest.monitor)
+        check, rate_kib_s = self._target.check_online, self._options.rate_kib_s
         await self._target.while_online(
-            mirror_disks(
-                guest.monitor, targets, self._target.check_online, self._log, self._options.rate_kib_s
-            )
+            mirror_disks(guest.monitor, targets, check, self._log, rate_kib_s, seeded, seed)
         )
 
     async def _copy_unused(self) -> None:
@@ -404,6 +416,7 @@ class Migration:
         if self._replica is not None:
             left = Departure(config, moved, self._options.target, self._left_at)
             try:
+                await self._delete_moved_snapshots(config, dropped)
                 kept = await self._services.copies.keep(self._replica, left)
             except KvorumError as error:
                 self._log.warn(f"no copy of the disks is kept on this node: {error}")
@@ -418,6 +431,15 @@ class Migration:
         for volume in self._outgoing.volumes_to_remove(self._request):
             with contextlib.suppress(VolumeNeeded):  # the operation's clean-up reports who needs the volume
                 await self._services.storages.volumes.remove(volume, releasing=self._operation.holder)
+
+    async def _delete_moved_snapshots(self, config: GuestConfig, dropped: Collection[str]) -> None:
+        """Delete the snapshots that the target has got from the old disks, which become a replica."""
+        old = {disk.volid for disk in self._request.disks if disk.history}
+        disks = Disks(self._services.storages, config.vmid, None)
+        for name, snapshot in tree.snapshots(config).items():
+            if name not in dropped:
+                own = {key: disk for key, disk in snapshot.disks.items() if disk.file in old}
+                await disks.delete(own, name, self._log)
 
     async def _undo(self, action: Do) -> None:
         guest = self._guest
@@ -463,6 +485,8 @@ class Migration:
                 f"'{self._options.target}' keeps trying to thaw them, unless it has an older version of "
                 f"Kvorum; in that case, run 'qm guest cmd {self._options.vmid} fsfreeze-thaw' there"
             )
+        if Do.SNAPSHOTS in state.attempted:
+            self._log.line(self._history.summary())
         self._log.line("steps: " + durations(self._started_at, self._ended_at))
         if Do.RESUME_TARGET in state.attempted and Do.RESUME_TARGET not in dict(self._ended_at):
             vmid = self._options.vmid

@@ -17,7 +17,7 @@ import asyncio
 import contextlib
 import logging
 import time
-from collections.abc import Iterable
+from collections.abc import AsyncIterator, Iterable
 from pathlib import Path
 
 import msgspec
@@ -32,11 +32,11 @@ from kvorum.guests.config import GuestConfig
 from kvorum.guests.errors import GuestError, GuestLocked, QmpError
 from kvorum.guests.gate import Kind, Operation, Origin, Participant
 from kvorum.guests.lifecycle.manager import GuestManager
-from kvorum.guests.migration import arrival, secret
+from kvorum.guests.migration import arrival, history_receiver, secret
 from kvorum.guests.migration.arrival import Ending
 from kvorum.guests.migration.departure import until_gone
 from kvorum.guests.migration.preparation import Preparation
-from kvorum.guests.migration.request import Answer, Request, copied_unused, moved_text
+from kvorum.guests.migration.request import Answer, Change, Request, copied_unused, moved_text
 from kvorum.guests.migration.session import Session
 from kvorum.guests.qemu.disks import node_name
 from kvorum.guests.qemu.guest import RunningGuest
@@ -107,6 +107,8 @@ class Incoming:
     async def prepare(self, request: Request) -> Answer:
         """Create the disks, and start a QEMU that waits for the guest. Undoes both after an error.
 
+        If the guest has snapshots, ``change`` receives them, and only ``listen`` starts the QEMU.
+
         Raises ``GuestError`` with all reasons why the guest can't migrate to this node.
         """
         # The source may cancel while this node prepares, and the watcher would then never see the lock.
@@ -120,14 +122,44 @@ class Incoming:
         async with session.preparing:
             try:
                 await self._preparation.make_disks(session)
-                answer = await self._preparation.listen(session)
-                if request.online:
-                    self._manager.gate.check_arrival(request.vmid)
+                if any(disk.history for disk in request.disks):
+                    volumes = {key: str(volume) for key, volume in session.volumes.items()}
+                    answer = Answer(address=self._preparation.address(request), volumes=volumes)
+                else:
+                    answer = await self._listen(session)
                 self._start_watcher(session, locked=locked)
             except BaseException:
                 await asyncio.shield(self._roll_back(session, source_has_disks=True))
                 raise
         return msgspec.structs.replace(answer, warnings=session.warnings)
+
+    async def change(self, vmid: int, token: str, change: Change) -> Answer:
+        """Get a volume ready for its next state. Raises ``KvorumError``; the source then aborts."""
+        async with self._before_qemu(vmid, token) as session:
+            address = self._preparation.address(session.request)
+            run_dir = self._manager.starter.files.directory
+            return await history_receiver.change(self._storages, session, change, address, run_dir)
+
+    async def listen(self, vmid: int, token: str) -> Answer:
+        """Start the QEMU of a guest whose snapshots have arrived. Raises ``KvorumError``."""
+        async with self._before_qemu(vmid, token) as session:
+            await session.serving.aclose()
+            return await self._listen(session)
+
+    async def _listen(self, session: Session) -> Answer:
+        answer = await self._preparation.listen(session)
+        if session.request.online:
+            self._manager.gate.check_arrival(session.request.vmid)
+        return answer
+
+    @contextlib.asynccontextmanager
+    async def _before_qemu(self, vmid: int, token: str) -> AsyncIterator[Session]:
+        session = self._session(vmid, token)
+        async with session.preparing, session.removing:
+            # A session that has outlived a restart of the daemon has no TLS key.
+            if session.done or session.guest is not None or not session.request.key:
+                raise GuestError(f"node '{self._manager.store.node}' has given up the migration of VM {vmid}")
+            yield session
 
     async def resume(self, vmid: int, token: str) -> None:
         """Resume the guest after the source has moved the guest's configuration to this node.
@@ -200,8 +232,9 @@ class Incoming:
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
-        for session in self._sessions.values():
+        for session in list(self._sessions.values()):
             session.announcer.close()
+            await _stop_serving(session)
 
     def _begin(self, request: Request) -> Session:
         session = Session(request, self._intents.begin(str(request.vmid)))
@@ -217,12 +250,13 @@ class Incoming:
     async def _end(self, session: Session) -> None:
         session.done = True
         session.announcer.close()
+        await _stop_serving(session)
         vmid = session.request.vmid
         if session.resumed:
             self._completed_tokens[vmid] = session.request.token
         if session.guest is not None and session.resumed and session.request.online:
             await secret.forget(session.guest.monitor)
-        secret.remove(secret.folder(self._manager.starter.files.directory, vmid))
+        secret.remove_all(self._manager.starter.files.directory, vmid)
         await durable.in_thread(session.intent.remove)
         self._intents.end(session.intent)
         self._sessions.pop(vmid, None)
@@ -500,6 +534,7 @@ class Incoming:
                 await self._remove(session, source_has_disks=source_has_disks, insist=insist)
 
     async def _remove(self, session: Session, *, source_has_disks: bool, insist: bool) -> None:
+        await _stop_serving(session)
         if session.guest is not None:
             with contextlib.suppress(KvorumError):
                 await self._manager.end(session.guest.vmid, "its migration was cancelled")
@@ -515,6 +550,11 @@ class Incoming:
                 source = session.request.source
                 log.warning("'%s' is a copy from '%s', which is offline; the copy is kept", volume, source)
         await self._end(session)
+
+
+async def _stop_serving(session: Session) -> None:
+    with contextlib.suppress(KvorumError):  # the volume is incomplete, so it need not be synced
+        await session.serving.aclose()
 
 
 class Arrivals(Participant):

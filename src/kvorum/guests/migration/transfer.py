@@ -8,9 +8,10 @@ See docs/devel/migration and the QMP reference of QEMU 7.2 to 10.
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import time
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from typing import Any
 
 from kvorum.guests.errors import MigrationFailed, QmpLate, QmpRefused
@@ -26,6 +27,8 @@ TICK_S = 1.0
 STALL_S = 30.0
 SWITCH_DEADLINE_S = 60.0
 CANCEL_DEADLINE_S = 20.0
+_POLL_S = 0.02
+_CAUGHT_UP_BYTES = 1 << 20
 _FULL_RATE = 1 << 40
 _ENDED = frozenset({"completed", "failed", "cancelled"})
 
@@ -208,12 +211,17 @@ async def mirror_disks(
     check_alive: CheckAlive,
     log: TaskLog,
     rate_kib_s: int,
+    seeded: Collection[str] = (),
+    seed: Callable[[Mapping[str, str]], Awaitable[None]] | None = None,
 ) -> None:
     """Start a mirror job for each disk, and wait until all copies are in sync.
 
     ``targets`` maps each disk's key to the ``blockdev-add`` options of its copy, which is an NBD export or a
     file. The mirror jobs keep running, so that later writes reach the copies too. Raises ``MigrationFailed``
     if a job fails.
+
+    For the disks in ``seeded``, the jobs copy only new writes. They are paused while ``seed`` copies the
+    rest. It gets these disks' block nodes, by key.
     """
     keys = list(targets)
     if {_job(key) for key in keys} & (await block_nodes.query_nodes(monitor)).keys():
@@ -225,7 +233,13 @@ async def mirror_disks(
             job: dict[str, object] = {"job-id": _job(key), "device": nodes[key], "target": _job(key)}
             if rate_kib_s:
                 job["speed"] = rate_kib_s * 1024
-            await monitor.execute("blockdev-mirror", {**job, "sync": "full", "copy-mode": "background"})
+            sync = "none" if key in seeded else "full"
+            await monitor.execute("blockdev-mirror", {**job, "sync": sync, "copy-mode": "background"})
+        if seeded and seed is not None:
+            await _pause(monitor, seeded)
+            await seed({key: nodes[key] for key in seeded})
+            for key in seeded:
+                await monitor.execute("block-job-resume", {"device": _job(key)})
         waiting = {_job(key) for key in keys}
         last_progress = (-1, time.monotonic())
         while waiting:
@@ -241,11 +255,44 @@ async def mirror_disks(
                 drive, reason = _drive(event.data["device"]), event.data.get("error", "I/O error")
                 raise MigrationFailed(f"copying {drive} failed: {reason}")
             waiting.discard(event.data["device"])
+    await _catch_up(monitor, seeded, check_alive, log)
     for key in keys:
         change = {"id": _job(key), "type": "mirror", "copy-mode": "write-blocking"}
         with contextlib.suppress(QmpRefused):  # needs QEMU 8.2; otherwise the switchover sends the rest
             await monitor.execute("block-job-change", change)
     log.line("all disks are in sync")
+
+
+async def _jobs(monitor: Monitor, keys: Collection[str]) -> list[dict[str, Any]]:
+    """Returns the mirror jobs of these disks. Raises ``MigrationFailed`` if one has ended."""
+    jobs = {_drive(job["device"]): job for job in await monitor.execute("query-block-jobs")}
+    if ended := sorted({*keys} - jobs.keys()):
+        raise MigrationFailed(f"copying {ended[0]} failed; check the space and the log on the target")
+    return [jobs[key] for key in keys]
+
+
+async def _pause(monitor: Monitor, keys: Collection[str]) -> None:
+    """Pause the mirror jobs of these disks, and wait until they have no write in flight."""
+    for key in keys:
+        await monitor.execute("block-job-pause", {"device": _job(key)})
+    deadline = time.monotonic() + STALL_S
+    while any(job["status"] not in ("paused", "standby") for job in await _jobs(monitor, keys)):
+        if time.monotonic() > deadline:
+            raise MigrationFailed(f"no disk data has reached the target for {STALL_S:g} s")
+        await asyncio.sleep(_POLL_S)
+
+
+async def _catch_up(monitor: Monitor, keys: Collection[str], check_alive: CheckAlive, log: TaskLog) -> None:
+    """Wait until resumed jobs have copied the writes of their pause, which would prolong the switchover."""
+    progress, reported_at = (-1, time.monotonic()), time.monotonic()
+    while keys:
+        await asyncio.sleep(_POLL_S)  # a job counts its remaining work only after it has woken
+        jobs = await _jobs(monitor, keys)
+        if all(job["status"] == "ready" and job["len"] - job["offset"] <= _CAUGHT_UP_BYTES for job in jobs):
+            return
+        if time.monotonic() > reported_at + TICK_S:
+            check_alive()
+            progress, reported_at = _report_disk_progress(jobs, log, progress), time.monotonic()
 
 
 async def finish_disks(monitor: Monitor, keys: Sequence[str]) -> None:

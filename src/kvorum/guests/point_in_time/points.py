@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import IO
 
 from kvorum.core.errors import KvorumError
+from kvorum.guests import storage_daemon
 from kvorum.guests.config import Disk, GuestConfig
 from kvorum.guests.config.drives import is_cloudinit
 from kvorum.guests.errors import GuestError, GuestLocked, QmpLost
@@ -22,7 +23,7 @@ from kvorum.guests.gate import Kind, Operation, Origin, Participant
 from kvorum.guests.gate.kinds import Disks
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.nbd import ALLOCATION, NbdClient, NbdError
-from kvorum.guests.point_in_time import failure, running, storage_daemon
+from kvorum.guests.point_in_time import failure, running
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.snapshots.quiesce import Quiesce
 from kvorum.interface import TaskLog

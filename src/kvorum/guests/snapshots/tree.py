@@ -314,6 +314,21 @@ def deleted(config: GuestConfig, name: str) -> GuestConfig:
     return _with_unused(after, [disk for disk in target.disks.values() if disk.file not in referenced])
 
 
+def with_volumes_renamed(config: GuestConfig, names: Mapping[str, str]) -> GuestConfig:
+    """Returns the configuration with other volumes in its snapshots. ``names`` maps old ids to new ones."""
+    for each in snapshots(config).values():
+        settings = dict(each.settings)
+        for key, disk in parse_drives(settings).items():
+            if names.get(disk.file, disk.file) != disk.file:
+                options = {name: value for name, value in disk.options.items() if name != "format"}
+                settings[key] = str(Disk(names[disk.file], options))
+        if (memory := settings.get("vmstate", "")) in names:
+            settings["vmstate"] = names[memory]
+        if settings != each.settings:
+            config = _with_section(config, each.name, settings, each.description)
+    return config
+
+
 def described(config: GuestConfig, name: str, description: str) -> GuestConfig:
     """Returns the configuration with new notes for a snapshot."""
     return _with_section(config, name, snapshot(config, name).settings, description)

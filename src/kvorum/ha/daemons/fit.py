@@ -11,6 +11,7 @@ from collections.abc import Callable, Hashable, Iterable, Mapping
 from dataclasses import replace
 from typing import NamedTuple
 
+from kvorum.core.features import MOVED_SNAPSHOTS
 from kvorum.core.memo import Memo, MemoEach
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.fit import Code, Demands, Guest, Node, Offer, ReplicaDisk, Run, Verdict, Way, judge, offers
@@ -20,6 +21,7 @@ from kvorum.ha.daemons.replicas import STORAGES, ReplicaFacts
 from kvorum.ha.model import Fit
 from kvorum.replication import failover
 from kvorum.store import File, Store
+from kvorum.store.node_versions import node_versions
 
 _NO_OFFER = Offer()
 _GUESSED = frozenset({Code.ACCELERATOR, Code.PROCESSOR})
@@ -29,7 +31,10 @@ _GUESSED = frozenset({Code.ACCELERATOR, Code.PROCESSOR})
 class Cluster:
     """The facts that are the same for all guests. ``FitFacts`` returns the same object until they change."""
 
-    def __init__(self, online: Iterable[str], storages: str, offered: Mapping[str, Offer]) -> None:
+    def __init__(
+        self, online: Iterable[str], storages: str, offered: Mapping[str, Offer], moves_snapshots: bool
+    ) -> None:
+        self.moves_snapshots = moves_snapshots
         self.targets = tuple(sorted({*online, *offered}))
         """The nodes that are judged. Nothing is known about the others, and they can't take a guest."""
         self.storages = failover.storage_entries(storages)
@@ -96,7 +101,8 @@ class FitFacts:
         kept = {node: data for node, data in self._published.items() if node in offline}
         self._published = {**kept, **store.published(offers.KEY)}
         nodes, published = sorted({*online, *self._published}), sorted(self._published.items())
-        return self._cluster.of((tuple(nodes), file.text if file else "", tuple(published)))
+        moves_snapshots = node_versions(store).all_have(MOVED_SNAPSHOTS)
+        return self._cluster.of((tuple(nodes), file.text if file else "", tuple(published), moves_snapshots))
 
     def fit(self, vmid: int, file: File, cluster: Cluster) -> Fit:
         """Returns the value for ``Resource.fit``. ``file`` is the guest's configuration."""
@@ -130,19 +136,19 @@ class FitFacts:
         """Returns a sentence that says why the guest could not start on ``node`` with its disks, or ""."""
         verdict = self._migration(vmid, file, node, Way.OFFLINE)
         findings = (*verdict.obstacles, *verdict.warnings)
-        harmless = ON_EVERY_NODE | {Code.ACCELERATOR}
+        harmless = ON_EVERY_NODE | {Code.ACCELERATOR, Code.CLONE}
         return next((found.sentence for found in findings if found.code not in harmless), "")
 
     def _migration(self, vmid: int, file: File, node: str, way: Way) -> Verdict:
         cluster = self.cluster()
-        return judge(self._guest.of((vmid, file, cluster)), Node(node, cluster.offer(node)), way)
+        target = Node(node, cluster.offer(node), takes_snapshots=cluster.moves_snapshots)
+        return judge(self._guest.of((vmid, file, cluster)), target, way)
 
-    def _new_cluster(self, inputs: tuple[tuple[str, ...], str, Iterable[tuple[str, bytes]]]) -> Cluster:
-        online, storages, published = inputs
+    def _new_cluster(self, inputs: tuple[tuple[str, ...], str, Iterable[tuple[str, bytes]], bool]) -> Cluster:
+        online, storages, published, moves_snapshots = inputs
         decoded = {node: self._offers.of(node, data) for node, data in published}
-        return Cluster(
-            online, storages, {node: offer for node, offer in decoded.items() if offer is not None}
-        )
+        offered = {node: offer for node, offer in decoded.items() if offer is not None}
+        return Cluster(online, storages, offered, moves_snapshots)
 
     def _new_fit(self, vmid: int, inputs: _Inputs) -> Fit:
         cluster, file = inputs.cluster, inputs.file
@@ -154,7 +160,9 @@ class FitFacts:
             self._demands[vmid] = file, Demands.of(guest())
         demands, own = self._demands[vmid][1], cluster.offer(_owner(file))
         storages = [cluster.storages.get(id) for id in sorted(demands.storages)]
-        known = self._answers.of(vmid, (file, storages, own.accelerator, own.processor))
+        known = self._answers.of(
+            vmid, (file, storages, own.accelerator, own.processor, cluster.moves_snapshots)
+        )
         answers = _answers(inputs, demands, guest, known)
         return Fit(
             {name: answer.obstacle for name, answer in answers.items() if answer.obstacle},
@@ -201,7 +209,8 @@ def _answers(
 
     def answer(key: Hashable, name: str) -> _Answer:
         if (found := known.get(key)) is None:
-            node = Node(name, inputs.cluster.offer(name), inputs.replicas.get(name, {}))
+            cluster, replica = inputs.cluster, inputs.replicas.get(name, {})
+            node = Node(name, cluster.offer(name), replica, takes_snapshots=cluster.moves_snapshots)
             found = known[key] = earlier.get(key) or _judge(guest(), node)
         return found
 

@@ -140,6 +140,7 @@ class ZfsPoolStorage(DiskStorage):
             formats=("raw",),
             snapshots=frozenset({"raw"}),
             snapshots_by=SnapshotBy.STORAGE,
+            any_rollback=False,
             clones=frozenset({"raw"}),
             thin=self.sparse,
         )

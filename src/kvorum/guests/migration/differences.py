@@ -1,0 +1,109 @@
+"""Compares two states of a disk, and writes their differences to a third disk. All three are NBD exports."""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import threading
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import NamedTuple
+
+from kvorum.guests.nbd import Extent, NbdClient
+from kvorum.guests.rate import RateLimiter
+
+BLOCK_BYTES = 4 << 10
+"""The unit of comparison. No storage keeps smaller changes, so no more is sent than a snapshot occupies."""
+PIECE_BYTES = 1 << 20
+_WINDOW_BYTES = 256 << 20
+_WRITES = 8
+_ZEROES = bytes(BLOCK_BYTES)
+
+
+class Export(NamedTuple):
+    """A disk at an NBD server's Unix socket."""
+
+    socket: Path
+    name: str
+
+
+@dataclass
+class Progress:
+    """What ``copy`` has done so far. Another thread may read the numbers, and set ``stop``."""
+
+    compared_bytes: int = 0
+    sent_bytes: int = 0
+    stop: threading.Event = field(default_factory=threading.Event)
+
+
+def runs(new: bytes, old: bytes) -> Iterator[Extent]:
+    """Yields where two equally long texts differ. ``data`` is false where ``new`` has only zeroes."""
+
+    def kind(offset: int) -> bool | None:
+        block = new[offset : offset + BLOCK_BYTES]
+        return None if block == old[offset : offset + BLOCK_BYTES] else block != _ZEROES[: len(block)]
+
+    for data, offsets in itertools.groupby(range(0, len(new) if new != old else 0, BLOCK_BYTES), kind):
+        if data is not None:
+            first, *rest = offsets
+            yield Extent(first, min(BLOCK_BYTES * (1 + len(rest)), len(new) - first), data)
+
+
+def copy(
+    new: Export,
+    old: Export | None,
+    target: Export,
+    size: int,
+    changed: Iterable[tuple[int, int]] | None,
+    limiter: RateLimiter,
+    progress: Progress,
+) -> None:
+    """Turn ``target``, which has the content of ``old``, into the first ``size`` bytes of ``new``.
+
+    A disk that is shorter, or ``None``, counts as filled with zeroes. ``changed`` has the offsets and lengths
+    outside of which the disks are known to be equal, if any are known. Blocks, and raises ``NbdError``.
+    """
+    suspects = None if changed is None else _pieces_of(changed)
+    with contextlib.ExitStack() as stack:
+        disks = [stack.enter_context(NbdClient(*each)) for each in (new, old) if each is not None]
+        writer = stack.enter_context(NbdClient(*target, max_writes=_WRITES))
+        for start in range(0, size, _WINDOW_BYTES):
+            end = min(size, start + _WINDOW_BYTES)
+            offsets = [at for at in range(start, end, PIECE_BYTES) if suspects is None or at in suspects]
+            readers = [_read(disk, offsets, end) for disk in disks]
+            for offset, after, *before in zip(offsets, *readers, strict=True):
+                if progress.stop.is_set():
+                    return
+                for run in runs(after, before[0] if before else bytes(len(after))):
+                    if run.data:
+                        limiter.wait(run.length)
+                        writer.write_behind(offset + run.offset, after[run.offset : run.offset + run.length])
+                        progress.sent_bytes += run.length
+                    else:
+                        writer.zero_behind(offset + run.offset, run.length)
+                progress.compared_bytes = offset + len(after)
+        writer.flush()
+
+
+def _pieces_of(ranges: Iterable[tuple[int, int]]) -> set[int]:
+    """Returns the offset of each piece that one of the ranges touches."""
+    return {
+        piece
+        for offset, length in ranges
+        for piece in range(offset - offset % PIECE_BYTES, offset + length, PIECE_BYTES)
+    }
+
+
+def _read(disk: NbdClient, offsets: Sequence[int], end: int) -> Iterator[bytes]:
+    """Yields the pieces at these offsets, of which the last stops at ``end``. Holes are not read."""
+    if not offsets:
+        return
+    last, zeroes = min(end, disk.size), bytes(PIECE_BYTES)
+    extents = disk.extents(offsets[0], last) if offsets[0] < last else ()
+    with_data = _pieces_of((each.offset, each.length) for each in extents if each.data)
+    ranges = [Extent(at, min(PIECE_BYTES, last - at), True) for at in offsets if at in with_data]
+    pieces = disk.read_ahead(ranges)
+    for offset in offsets:
+        length = min(PIECE_BYTES, end - offset)
+        yield next(pieces)[1].ljust(length, b"\0") if offset in with_data else zeroes[:length]

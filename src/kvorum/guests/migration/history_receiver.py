@@ -1,0 +1,51 @@
+"""Rebuilds a volume's snapshots on a migration's target. ``history_sender`` is the other side.
+
+This happens before the guest's QEMU starts here. A qemu-storage-daemon serves the volume for each state.
+"""
+
+from __future__ import annotations
+
+import socket
+from pathlib import Path
+
+from kvorum.core import durable
+from kvorum.guests import storage_daemon
+from kvorum.guests.errors import GuestError
+from kvorum.guests.migration import secret
+from kvorum.guests.migration.request import Answer, Change
+from kvorum.guests.migration.session import Session
+from kvorum.guests.qemu.disks import node_name
+from kvorum.guests.qemu.host_resources import PlainHostResources
+from kvorum.storage import Source, Storages
+
+
+async def change(storages: Storages, session: Session, wanted: Change, address: str, run_dir: Path) -> Answer:
+    """Close the volume that is served, and carry out ``wanted``. Raises ``KvorumError``."""
+    request, stack = session.request, session.serving
+    if wanted.key not in (disk.key for disk in request.disks if disk.history):
+        raise GuestError(f"VM {request.vmid}: {wanted.key} is not migrated with snapshots")
+    await stack.aclose()
+    kind = storages.of(volume := session.volumes[wanted.key])
+    if wanted.take:
+        await kind.snapshot(volume, wanted.take)
+    if wanted.roll_back:
+        await kind.rollback(volume, wanted.roll_back)
+    if wanted.delete:
+        await kind.delete_snapshot(volume, wanted.delete)
+    if wanted.size > await kind.size(volume):
+        await kind.grow(volume, wanted.size)
+    if not wanted.serve:
+        return Answer(address=address)
+    opened = await stack.enter_async_context(storages.volumes.writing(volume, "a migration"))
+    stack.callback(secret.remove, folder := secret.helpers_folder(run_dir, request.vmid))
+    await durable.in_thread(secret.write, folder, PlainHostResources(), 0, request.key)
+    server = stack.enter_context(socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET))
+    server.bind((address, 0))
+    server.listen(4)
+    answer = Answer(address=address, disk_port=server.getsockname()[1])
+    nodes = {node_name(wanted.key): storage_daemon.node(Source(opened.path, opened.format), read_only=False)}
+    serving = storage_daemon.serving(
+        server, nodes, objects=[secret.option(folder, "server")], credentials="tls"
+    )
+    await stack.enter_async_context(serving)
+    return answer

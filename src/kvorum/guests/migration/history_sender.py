@@ -1,0 +1,219 @@
+"""Sends the volumes that have snapshots, and the snapshots' saved memory, to a migration's target.
+
+``history`` plans the steps, and ``history_receiver`` is the other side. For each step, a qemu-storage-daemon
+opens the two states and holds the TLS connection, so that a silent target does not block this daemon.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import itertools
+from collections.abc import AsyncIterator, Iterable, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from pathlib import Path
+
+import msgspec
+
+from kvorum.core import durable
+from kvorum.core.errors import Failure
+from kvorum.core.ids import VolumeId
+from kvorum.guests import storage_daemon
+from kvorum.guests.config import GuestConfig
+from kvorum.guests.errors import GuestError, QmpError
+from kvorum.guests.migration import differences, history, secret
+from kvorum.guests.migration.differences import Export, Progress
+from kvorum.guests.migration.handover import TargetNode
+from kvorum.guests.migration.history import EMPTY, PRESENT, Step
+from kvorum.guests.migration.request import Answer, Change, DiskRequest, Request, is_mirrored
+from kvorum.guests.qemu.disks import node_name
+from kvorum.guests.qemu.firmware import guest_visible_bytes
+from kvorum.guests.qemu.host_resources import PlainHostResources
+from kvorum.guests.qemu.peripherals import TPM_BYTES
+from kvorum.guests.qemu.qmp import Monitor
+from kvorum.guests.rate import RateLimiter
+from kvorum.interface import TaskLog
+from kvorum.storage import Source, StorageError, Storages, inspect
+from kvorum.storage.images import qcow2_snapshots
+
+_USER = "a migration"
+_REPORT_S = 5.0
+
+
+@dataclass(frozen=True, slots=True)
+class _State:
+    """An open state of a volume."""
+
+    source: Source
+    inner: qcow2_snapshots.Snapshot | None = None
+    """Set if the state is a snapshot inside a qcow2 image."""
+    backing: dict[str, object] | None = None
+
+    def node(self, scratch: Path) -> dict[str, object]:
+        """Returns the options of the block node that reads the state. This blocks."""
+        if self.inner is None:
+            return storage_daemon.node(self.source)
+        return {**qcow2_snapshots.write_view(self.inner, scratch), "backing": self.backing}
+
+
+class HistorySender:
+    """Sends the volumes of one migration that have ``DiskRequest.history``. Raises ``KvorumError``."""
+
+    def __init__(
+        self, storages: Storages, target: TargetNode, run_dir: Path, log: TaskLog, rate_kib_s: int
+    ) -> None:
+        self._storages, self._target, self._run_dir, self._log = storages, target, run_dir, log
+        self._limiter = RateLimiter(rate_kib_s * 1024)
+        self._steps: dict[str, list[Step]] = {}
+        """The steps of each disk, by its key."""
+        self._sent_bytes = 0
+
+    async def plan(self, request: Request) -> Request:
+        """Plan the steps. Returns the request with the size at which each volume begins. Copies nothing."""
+        config = GuestConfig.parse(request.vmid, request.config)
+        disks = [await self._plan(config, disk) if disk.history else disk for disk in request.disks]
+        return msgspec.structs.replace(request, disks=disks)
+
+    async def _plan(self, config: GuestConfig, disk: DiskRequest) -> DiskRequest:
+        origins, volume = history.states(config, disk.volid), VolumeId.parse(disk.volid)
+        sizes = {PRESENT: disk.size}
+        for name in origins.keys() - {PRESENT}:
+            async with self._open(volume, name) as state:
+                size = state.inner.size if state.inner else await self._size_of(state.source)
+            sizes[name] = guest_visible_bytes(disk.key, size)
+        if history.drive_key(config, disk.volid) == "tpmstate0":  # swtpm truncates its file
+            sizes = dict.fromkeys(sizes, max(TPM_BYTES, *sizes.values()))
+        any_rollback = self._storages.get(disk.storage).capabilities.any_rollback
+        try:
+            self._steps[disk.key] = history.steps(origins, sizes, any_rollback=any_rollback)
+        except GuestError as error:
+            raise GuestError(
+                f"storage '{disk.storage}' can't take '{volume}', because {error}; delete that snapshot, or "
+                "choose another storage"
+            ).meaning(Failure.NEVER) from None
+        return msgspec.structs.replace(disk, first_size=min(sizes.values()))
+
+    @staticmethod
+    async def _size_of(source: Source) -> int:
+        return (await inspect(source.path, source.format)).virtual_size
+
+    async def send(self, request: Request) -> None:
+        """Send all states, except the present one of the disks that the running guest has open."""
+        async with self._folder(request) as folder:
+            for disk in (disk for disk in request.disks if disk.history):
+                steps = self._steps[disk.key]
+                keeps_empty = any(step.base == EMPTY and step.rolls_back for step in steps)
+                taken = EMPTY if keeps_empty else ""
+                for step in steps:
+                    is_last = step.state == PRESENT
+                    is_later = is_last and request.online and not disk.is_detached
+                    change = Change(
+                        key=disk.key, take=taken, roll_back=step.base if step.rolls_back else "",
+                        delete=EMPTY if is_last and keeps_empty else "", size=step.size, serve=not is_later,
+                    )  # fmt: skip
+                    answer = await self._target.change(change)
+                    if not is_later:
+                        await self._copy(disk, step, answer, folder, None)
+                    taken = step.state
+
+    async def send_present(
+        self, request: Request, answer: Answer, monitor: Monitor, nodes: Mapping[str, str]
+    ) -> None:
+        """Send how a running guest's disks differ from their last snapshots. ``nodes`` has their block nodes.
+
+        The guest goes on writing, so a paused mirror job must record its writes meanwhile.
+        """
+        async with self._folder(request) as folder, _exported(monitor, nodes, folder / "guest") as socket:
+            for disk in request.disks:
+                if disk.history and is_mirrored(request, disk):
+                    await self._copy(
+                        disk, self._steps[disk.key][-1], answer, folder, Export(socket, disk.key)
+                    )
+
+    def summary(self) -> str:
+        """Returns a log line with the amount of data."""
+        return f"the volumes with snapshots took {self._sent_bytes / (1 << 20):.1f} MiB to send"
+
+    @contextlib.asynccontextmanager
+    async def _folder(self, request: Request) -> AsyncIterator[Path]:
+        folder = secret.helpers_folder(self._run_dir, request.vmid)
+        try:
+            await durable.in_thread(secret.write, folder, PlainHostResources(), 0, request.key)
+            yield folder
+        finally:
+            secret.remove(folder)
+
+    @contextlib.asynccontextmanager
+    async def _open(self, volume: VolumeId, name: str) -> AsyncIterator[_State]:
+        volumes, backing = self._storages.volumes, None
+        async with volumes.reading(volume, _USER, None if name == PRESENT else name) as source:
+            if not source.snapshot:
+                yield _State(source)
+                return
+            if (base := self._storages.of(volume).backing_volume(volume)) is not None:
+                async with volumes.reading(base, _USER) as base_source:  # ``volume`` keeps it open
+                    backing = storage_daemon.node(base_source)
+            try:
+                inner = await asyncio.to_thread(qcow2_snapshots.find, source.path, source.snapshot)
+            except OSError as error:
+                raise StorageError(f"'{volume}' can't be read: {error.strerror}") from None
+            yield _State(source, inner, backing)
+
+    async def _copy(
+        self, disk: DiskRequest, step: Step, answer: Answer, folder: Path, live: Export | None
+    ) -> None:
+        """Carry out a step. ``live`` is the running guest's export of the state."""
+        volume, socket, progress = VolumeId.parse(disk.volid), folder / "nbd", Progress()
+        what = f"'{volume}'" if step.state == PRESENT else f"snapshot '{step.state}' of '{volume}'"
+        self._log.line(f"copying {what}")
+        server = {"type": "inet", "host": answer.address, "port": str(answer.disk_port)}
+        target = {"driver": "nbd", "server": server, "export": node_name(disk.key), "tls-creds": "tls"}
+        nodes: dict[str, Mapping[str, object]] = {"target": {**target, "discard": "unmap"}}
+        names = {} if step.base == EMPTY else {"old": step.base}
+        names |= {} if live else {"new": step.state}
+        async with contextlib.AsyncExitStack() as stack:
+            states = {}
+            for role, name in names.items():
+                states[role] = await stack.enter_async_context(self._open(volume, name))
+                nodes[role] = await durable.in_thread(states[role].node, folder / role)
+            thread = ThreadPoolExecutor(1, "migration")  # a copy can take hours
+            stack.push_async_callback(durable.in_thread, thread.shutdown)
+            listening = stack.enter_context(storage_daemon.listening(socket))
+            objects = [secret.option(folder, "client")]
+            await stack.enter_async_context(storage_daemon.serving(listening, nodes, objects=objects))
+            stack.callback(progress.stop.set)
+            new, old = live or Export(socket, "new"), Export(socket, "old") if "old" in states else None
+            arguments = (new, old, Export(socket, "target"), step.size, _known_changes(states))
+            work = asyncio.wrap_future(thread.submit(differences.copy, *arguments, self._limiter, progress))
+            stack.callback(work.cancel)
+            while not (await asyncio.wait([work], timeout=_REPORT_S))[0]:
+                self._log.line(f"{what}: sent {progress.sent_bytes / (1 << 20):.1f} MiB")
+                self._log.progress(progress.compared_bytes / step.size)
+            work.result()
+        self._sent_bytes += progress.sent_bytes
+
+
+def _known_changes(states: Mapping[str, _State]) -> Iterable[tuple[int, int]] | None:
+    """Returns the ranges in which two states may differ, if their storage can tell."""
+    old, new = (states[role].inner if role in states else None for role in ("old", "new"))
+    if old is None or new is None:
+        return None
+    return itertools.chain(qcow2_snapshots.changed_ranges(old, new), [(old.size, new.size - old.size)])
+
+
+@contextlib.asynccontextmanager
+async def _exported(monitor: Monitor, nodes: Mapping[str, str], path: Path) -> AsyncIterator[Path]:
+    """Have the guest's QEMU serve these block nodes for reading. Each export is named after its key."""
+    with storage_daemon.listening(path) as server:
+        await monitor.send_fd(server.fileno(), "getfd", {"fdname": "migration-server"})
+        address = {"type": "fd", "data": {"str": "migration-server"}}
+        try:
+            await monitor.execute("nbd-server-start", {"addr": address, "max-connections": 0})
+            for key, node in nodes.items():
+                export = {"type": "nbd", "id": f"migration-{key}", "node-name": node, "name": key}
+                await monitor.execute("block-export-add", export)
+            yield path
+        finally:
+            with contextlib.suppress(QmpError):
+                await asyncio.shield(monitor.execute("nbd-server-stop"))

@@ -1,0 +1,117 @@
+"""Reads the snapshots inside a qcow2 image, also while a guest uses the image. All functions block.
+
+QEMU's tools open a snapshot with the disk's present size, and can't tell where two snapshots differ. So this
+module reads the image's tables itself. The data is still read by QEMU. The format is from QEMU's
+docs/interop/qcow2.
+"""
+
+from __future__ import annotations
+
+import os
+import struct
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+from kvorum.storage.errors import StorageError
+
+_HEADER = struct.Struct(">4sIQIIQIIQQIIQ")
+"""The fields that versions 2 and 3 share."""
+_ENTRY = struct.Struct(">QIHH20xI")
+_INCOMPATIBLE, _AUTOCLEAR = 72, 88
+_DATA_FILE, _EXTENDED_L2 = 1 << 2, 1 << 4
+_OFFSET = 0x00FF_FFFF_FFFF_FE00
+_NOT_COPIED = (1 << 63) - 1
+_MAX_SNAPSHOTS, _MAX_L1_ENTRIES = 65536, 4 << 20
+_BITS = 16
+_CLUSTER = 1 << _BITS
+"""The cluster size of the overlay that ``write_view`` writes."""
+
+
+@dataclass(frozen=True, slots=True)
+class Snapshot:
+    """A snapshot in the image ``path``. ``size`` is the size that the disk had, in bytes."""
+
+    path: Path
+    size: int
+    cluster_bytes: int
+    l2_entry_bytes: int
+    l1_offset: int
+    l1_entries: int
+
+
+def find(path: Path, name: str) -> Snapshot:
+    """Returns a snapshot. Raises ``StorageError`` and ``OSError``."""
+    with path.open("rb") as file:
+        head = file.read(_AUTOCLEAR).ljust(_AUTOCLEAR, b"\0")
+        magic, version, _, _, bits, size, *_, count, position = _HEADER.unpack_from(head)
+        features = int.from_bytes(head[_INCOMPATIBLE : _INCOMPATIBLE + 8]) if version > 2 else 0
+        is_sound = magic == b"QFI\xfb" and 9 <= bits <= 21 and count <= _MAX_SNAPSHOTS
+        for _ in range(count if is_sound and not features & _DATA_FILE else 0):
+            file.seek(position)
+            entry = file.read(_ENTRY.size).ljust(_ENTRY.size, b"\0")
+            l1_offset, l1_entries, id_bytes, name_bytes, extra_bytes = _ENTRY.unpack(entry)
+            extra = file.read(min(extra_bytes, 16))
+            file.seek(position + _ENTRY.size + extra_bytes + id_bytes)
+            if file.read(name_bytes) == name.encode() and l1_entries <= _MAX_L1_ENTRIES:
+                size = int.from_bytes(extra[8:]) if len(extra) == 16 else size
+                entry_bytes = 16 if features & _EXTENDED_L2 else 8
+                return Snapshot(path, size, 1 << bits, entry_bytes, l1_offset, l1_entries)
+            position = -(-file.tell() // 8) * 8
+    raise StorageError(f"'{path}' has no readable snapshot '{name}'; run 'qemu-img check' on it")
+
+
+def changed_ranges(first: Snapshot, second: Snapshot) -> Iterator[tuple[int, int]]:
+    """Yields the offset and length of each cluster that two snapshots of one image don't share, in order."""
+    cluster, words = first.cluster_bytes, first.l2_entry_bytes // 8
+    per_table = cluster // first.l2_entry_bytes
+    with first.path.open("rb") as file:
+
+        def table(offset: int, entries: int, length: int) -> tuple[int, ...]:
+            data = os.pread(file.fileno(), entries * 8, offset) if offset else b""
+            return struct.unpack(f">{length}Q", data.ljust(length * 8, b"\0"))
+
+        length = max(first.l1_entries, second.l1_entries)
+        l1_tables = (table(each.l1_offset, each.l1_entries, length) for each in (first, second))
+        for number, pair in enumerate(zip(*l1_tables, strict=True)):
+            if pair[0] & _OFFSET == pair[1] & _OFFSET:
+                continue
+            old, new = (table(entry & _OFFSET, cluster // 8, cluster // 8) for entry in pair)
+            for index in range(per_table):
+                at = index * words
+                if (old[at] ^ new[at]) & _NOT_COPIED or old[at + 1 : at + words] != new[at + 1 : at + words]:
+                    yield (number * per_table + index) * cluster, cluster
+
+
+def write_view(snapshot: Snapshot, overlay: Path) -> dict[str, object]:
+    """Returns the options of a read-only block node that has the snapshot's content and size.
+
+    The node opens the image through ``overlay``, a new qcow2 file that replaces only the image's header. The
+    caller adds the option ``backing``.
+    """
+    with snapshot.path.open("rb") as file:
+        head, file_bytes = bytearray(file.read(_CLUSTER).ljust(_CLUSTER, b"\0")), file.seek(0, os.SEEK_END)
+    magic, version, _, _, bits, _, encryption, _, _, *refcounts, _, _ = _HEADER.unpack_from(head)
+    own = (snapshot.size, encryption, snapshot.l1_entries, snapshot.l1_offset)
+    _HEADER.pack_into(head, 0, magic, version, 0, 0, bits, *own, *refcounts, 0, 0)
+    if version > 2:
+        head[_INCOMPATIBLE + 7] &= ~_DATA_FILE
+        head[_AUTOCLEAR : _AUTOCLEAR + 8] = bytes(8)  # bitmaps describe the present state
+
+    # The overlay's clusters: its header, an empty refcount table, one L2 table, ``head``, and the L1 table.
+    size = -(-file_bytes // _CLUSTER) * _CLUSTER
+    l1_entries = -(-size // (_CLUSTER * _CLUSTER // 8))
+    clusters = (
+        _HEADER.pack(magic, 2, 0, 0, _BITS, size, 0, l1_entries, 4 * _CLUSTER, _CLUSTER, 1, 0, 0),
+        b"",
+        (3 * _CLUSTER).to_bytes(8),
+        bytes(head),
+        (2 * _CLUSTER).to_bytes(8).ljust(l1_entries * 8, b"\0"),
+    )
+    overlay.write_bytes(b"".join(each.ljust(_CLUSTER, b"\0") for each in clusters))
+
+    def file_node(path: Path) -> dict[str, object]:
+        return {"driver": "file", "filename": str(path), "read-only": True, "locking": "off"}
+
+    below = {"driver": "qcow2", "file": file_node(overlay), "backing": file_node(snapshot.path)}
+    return {"driver": "qcow2", "read-only": True, "file": {**below, "read-only": True}}
