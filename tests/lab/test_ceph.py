@@ -90,7 +90,9 @@ def test_ha_blocklists_the_qemu_of_a_dead_node(nodes: Cluster, ceph: Ceph) -> No
     [node] = nodes.owner(102)
     nodes.until(node, "qm status 102 | grep -q running", 120)
     wait_count(nodes, node, 102)
-    nodes.run_ok(node, "grep", "-rq", "blocklisted VM 102's former QEMU: 198.18.10.3:", "/var/log/pve/tasks")
+    blocked = ceph.command("osd blocklist ls")
+    assert blocked.count("198.18.10.3:") >= 2, "the disk's client and the TPM's"
+    assert f"198.18.10.{node[1]}:" not in blocked
     nodes.lab.recover()
     nodes.settled()
     nodes.run_ok("n1", "ha-manager", "remove", "vm:102")

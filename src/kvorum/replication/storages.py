@@ -8,16 +8,20 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import tempfile
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.ids import VolumeId
-from kvorum.guests import config_path
+from kvorum.guests import config_path, storage_daemon
 from kvorum.guests.claims import guests_naming
+from kvorum.guests.migration import differences
+from kvorum.guests.rate import RateLimiter
 from kvorum.replication.replica import PREFIX, Replica
 from kvorum.replication.replicas import ReplicationError, Volumes
-from kvorum.storage import NotADiskImage, NoVolume, StorageError, StorageKind, Storages
+from kvorum.replication.serving import serve_locally
+from kvorum.storage import NotADiskImage, NoVolume, Source, StorageError, StorageKind, Storages
 from kvorum.storage.claims import Claim, RecordClaimant, VolumeNeeded
 from kvorum.store import Store
 
@@ -103,7 +107,29 @@ class StorageVolumes(Volumes):
         await self._storage_of(volume).snapshot(VolumeId.parse(volume), name)
 
     async def roll_back(self, volume: str, name: str) -> None:
-        await self._storage_of(volume).rollback(VolumeId.parse(volume), name)
+        kind, id = self._storage_of(volume), VolumeId.parse(volume)
+        try:
+            await kind.check_rollback(id, name)
+        except StorageError:
+            if kind.capabilities.any_rollback or name not in await kind.snapshots(id):
+                raise
+            await self._copy_back(id, name)
+        else:
+            await kind.rollback(id, name)
+
+    async def _copy_back(self, volume: VolumeId, name: str) -> None:
+        """Give a volume a snapshot's content, although another program's newer snapshot forbids a rollback."""
+        volumes, progress = self._storages.volumes, differences.Progress()
+        size = await self._storages.of(volume).size(volume)
+        async with contextlib.AsyncExitStack() as stack:
+            source = await stack.enter_async_context(volumes.reading(volume, "a failover", name))
+            target = await stack.enter_async_context(volumes.writing(volume, "a failover"))
+            writable = storage_daemon.node(Source(target.path, target.format), read_only=False)
+            socket = Path(stack.enter_context(tempfile.TemporaryDirectory()), "nbd")
+            await serve_locally(stack, socket, {"point": storage_daemon.node(source), "disk": writable})
+            stack.callback(progress.stop.set)
+            point, disk = differences.Export(socket, "point"), differences.Export(socket, "disk")
+            await asyncio.to_thread(differences.copy, point, disk, disk, size, None, RateLimiter(0), progress)
 
     async def delete_snapshot(self, volume: str, name: str) -> None:
         await self._storage_of(volume).delete_snapshot(VolumeId.parse(volume), name)

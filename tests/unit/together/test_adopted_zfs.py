@@ -10,6 +10,8 @@ from three_nodes import TaskFailed, ThreeNodes
 
 from kvorum.core.errors import KvorumError
 from kvorum.guests import config_path
+from kvorum.replication.storages import StorageVolumes
+from kvorum.storage import Storages
 from kvorum.storage.kinds.zfspool import storage as zfspool
 from kvorum.storage.kinds.zfspool import zfs
 
@@ -97,3 +99,15 @@ async def test_only_force_removes_a_disk_with_the_snapshots_of_another_program(
     with pytest.raises(TaskFailed, match="not a VM's disk"):
         await three_nodes.run("DELETE", f"{CONTENT}/tank:vm-102-disk-0", {"force": 1})
     assert "vm-103-disk-0" not in zfs.children("tank") and pool.disk("vm-102-disk-0").exists()
+
+
+async def test_a_newer_snapshot_does_not_keep_a_replica_from_its_restore_point(
+    three_nodes: ThreeNodes, pool: Pool
+) -> None:
+    pool.add("vm-100-replica-0", "replica-0123456789abcdef")
+    point = (disk := pool.disk("vm-100-replica-0")).read_bytes()
+    disk.write_bytes(b"half-written".rjust(1 << 20, b"\0"))
+    zfs.run("snapshot", f"tank/vm-100-replica-0@{DAILY}")
+    volumes = StorageVolumes(three_nodes["n1"].service(Storages), three_nodes.store)
+    await volumes.roll_back("tank:vm-100-replica-0", "replica-0123456789abcdef")
+    assert disk.read_bytes() == point and zfs.snapshots("tank/vm-100-replica-0")[-1] == DAILY
