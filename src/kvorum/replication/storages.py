@@ -118,7 +118,7 @@ class StorageVolumes(Volumes):
             await kind.rollback(id, name)
 
     async def _copy_back(self, volume: VolumeId, name: str) -> None:
-        """Give a volume a snapshot's content, although another program's newer snapshot forbids a rollback."""
+        """Give a volume a snapshot's content, where another program's newer snapshot forbids a rollback."""
         volumes, progress = self._storages.volumes, differences.Progress()
         size = await self._storages.of(volume).size(volume)
         async with contextlib.AsyncExitStack() as stack:

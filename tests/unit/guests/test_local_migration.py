@@ -206,9 +206,9 @@ async def test_the_target_storage_for_local_disks_leaves_shared_disks_where_they
     assert world.nodes["n2"].manager.registry.config(100).disks == before
 
 
-async def test_a_snapshot_that_the_disk_lacks_stops_the_migration(world: World) -> None:
+async def test_snapshots_are_not_copied_to_a_node_of_an_older_version(world: World) -> None:
     await create(world, extra="[old]\nscsi0: shared:100/vm-100-disk-0.qcow2,size=8M\n")
-    with pytest.raises(MigrationFailed, match="has no snapshot 'old'"):
+    with pytest.raises(MigrationFailed, match="have snapshots.*upgrade all nodes"):
         await world.migration(storages={"shared": "local"}).run()
 
 
