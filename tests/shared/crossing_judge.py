@@ -228,9 +228,14 @@ def broken_promises(promise: Promise, outcome: Outcome) -> list[str]:
 
 
 def renamed_disks(vmid: int, before: Mapping[str, str], after: Mapping[str, str]) -> list[str]:
-    """Judges a guest's volumes by disk key. The extension may change, since a raw disk's replica is qcow2."""
+    """Judges a guest's volumes by disk key. The extension may change, since a raw disk's replica is qcow2.
+
+    A disk that has been moved to another storage may return to the storage of its replica.
+    """
     return [
         f"{key} of VM {vmid} was '{volume}', and is now '{after.get(key, '')}'"
         for key, volume in before.items()
         if volume.rsplit(".", 1)[0] != after.get(key, "").rsplit(".", 1)[0]
+        and not (volume.startswith("local:") and after.get(key, "").startswith("thin:"))
+        and not (volume.startswith("thin:") and after.get(key, "").startswith("local:"))
     ]
