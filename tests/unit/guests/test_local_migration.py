@@ -208,7 +208,7 @@ async def test_the_target_storage_for_local_disks_leaves_shared_disks_where_they
 
 async def test_snapshots_are_not_copied_to_a_node_of_an_older_version(world: World) -> None:
     await create(world, extra="[old]\nscsi0: shared:100/vm-100-disk-0.qcow2,size=8M\n")
-    with pytest.raises(MigrationFailed, match="have snapshots.*upgrade all nodes"):
+    with pytest.raises(MigrationFailed, match=r"have snapshots.*upgrade all nodes"):
         await world.migration(storages={"shared": "local"}).run()
 
 

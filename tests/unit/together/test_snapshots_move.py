@@ -22,10 +22,12 @@ from three_nodes import Task, TaskFailed, ThreeNodes, until
 from kvorum.core.errors import KvorumError
 from kvorum.guests import GuestManager, config_path
 from kvorum.guests.migration import history_receiver
+from kvorum.guests.migration.handover import TargetNode
 from kvorum.guests.migration.history_sender import HistorySender
 from kvorum.guests.snapshots import tree
 from kvorum.storage import Storages
 from kvorum.storage.kinds.zfspool import storage as zfspool
+from kvorum.store import Rename
 
 MIB, BLOCK = 1 << 20, 64 << 10
 KINDS = ("local", "fast", "thin", "tank")
@@ -317,3 +319,73 @@ async def test_ha_empties_a_node_and_the_old_disks_become_the_replica(cluster: T
     await until(lambda: cluster.ha_state(100) == "started")
     await cluster.call("DELETE", "/cluster/ha/resources/vm:100")
     await guest.check()
+
+
+@pytest.mark.parametrize("is_linked", [False, True])
+async def test_a_clone_of_a_snapshot_has_the_size_and_content_of_that_time(
+    cluster: ThreeNodes, is_linked: bool
+):
+    guest = Guest(cluster)
+    await cluster.create(199, scsi0=f"local:{1 / 256},format=qcow2")
+    await cluster.run("POST", f"{cluster.vm(199)}/template")
+    await cluster.run("POST", f"{cluster.vm(199)}/clone", {"newid": 100, "full": not is_linked})
+    await guest.write(1, 1)
+    await guest.snapshot("small")
+    await guest.grow()
+    await guest.write(2, 100)
+    await guest.snapshot("big")
+    for vmid, name in ((101, "small"), (102, "big")):
+        await guest.run("POST", "clone", newid=vmid, snapname=name, full=1, format="raw")
+        is_equal = (
+            cluster.image("n1", cluster.config(vmid).disks["scsi0"].volume).read_bytes()
+            == guest.snapshots[name]
+        )
+        assert is_equal, name
+        await guest.roll_back("small")
+
+
+async def test_a_size_that_a_storage_has_rounded_up_stops_nothing(cluster: ThreeNodes):
+    guest = Guest(cluster, bytearray(5 * MIB))
+    await cluster.create(100, scsi0=f"local:{5 / 1024},format=qcow2", ide2="fast:cloudinit")
+    await guest.write(1, 1, 64)
+    await guest.snapshot("one")
+    await cluster.call("PUT", f"{cluster.vm(100)}/config", {"delete": "ide2"})
+    await guest.run("POST", "status/start")
+    await guest.migrate(targetstorage="thin")
+    assert await volumes(cluster, "n1", "fast") == [], "the snapshot's cloud-init drive has moved too"
+    assert sent_bytes(await guest.migrate("n3", targetstorage="tank")) <= guest.written
+
+
+async def test_a_running_guest_is_not_paused_for_what_it_wrote_while_its_snapshots_moved(cluster: ThreeNodes):
+    guest = await Guest(cluster).create("local")
+    await guest.snapshot("one")
+    await cluster.call("PUT", f"{cluster.vm(100)}/config", {"scsi1": f"local:{1 / 256},format=qcow2"})
+    await guest.run("POST", "status/start")
+    await cluster.replicate(100, "n2")
+    assert "only changes are sent" not in (await guest.migrate()).log
+
+
+async def test_a_half_copied_disk_does_not_boot_with_an_old_state(cluster: ThreeNodes, monkeypatch):
+    guest, reached, change = await Guest(cluster).create("local"), asyncio.Event(), TargetNode.change
+    for byte, name in enumerate(("one", "two"), 1):
+        await guest.write(byte, 1)
+        await guest.snapshot(name)
+
+    async def stalled(target, wanted):
+        answer = await change(target, wanted)
+        if wanted.take == "one":
+            reached.set()
+            await asyncio.Event().wait()
+        return answer
+
+    monkeypatch.setattr(TargetNode, "change", stalled)
+    await cluster.call("POST", f"{cluster.vm(100)}/migrate", {"target": "n2"})
+    await reached.wait()
+    await cluster["n1"].kill()
+    await cluster.store.transact([Rename(config_path("n1", 100), config_path("n2", 100))])
+    await until(lambda: all("incomplete" in name for name in cluster["n2"].images()))
+    await cluster.store.write(
+        config_path("n2", 100), cluster.config(100).edit({}, frozenset({"lock"})).document.render()
+    )
+    with pytest.raises(KvorumError, match="does not exist"):
+        await guest.run("POST", "status/start")

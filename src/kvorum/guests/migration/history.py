@@ -17,8 +17,8 @@ from kvorum.storage import Capabilities
 
 PRESENT = tree.CURRENT
 """The name of the volume's present state."""
-EMPTY = "kvorum-empty-disk"
-"""The name of the new volume's state. The target keeps it as a snapshot only while a later step needs it."""
+EMPTY = "(empty)"
+"""Stands for the new volume's state. The target keeps it as a snapshot only while a later step needs it."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -78,6 +78,10 @@ class HistorySender:
     async def _plan(self, config: GuestConfig, disk: DiskRequest) -> DiskRequest:
         origins, volume = history.states(config, disk.volid), VolumeId.parse(disk.volid)
         sizes = {PRESENT: disk.size}
+        if disk.format == "raw":  # a storage may have rounded the volume up, and so its snapshots
+            sizes[PRESENT] = max(
+                disk.size, guest_visible_bytes(disk.key, await self._storages.of(volume).size(volume))
+            )
         for name in origins.keys() - {PRESENT}:
             async with self._open(volume, name) as state:
                 size = state.inner.size if state.inner else await self._size_of(state.source)
@@ -104,13 +108,15 @@ class HistorySender:
             for disk in (disk for disk in request.disks if disk.history):
                 steps = self._steps[disk.key]
                 keeps_empty = any(step.base == EMPTY and step.rolls_back for step in steps)
-                taken = EMPTY if keeps_empty else ""
+                empty = f"empty-{request.token[:16]}" if keeps_empty else ""
+                taken = empty
                 for step in steps:
                     is_last = step.state == PRESENT
                     is_later = is_last and request.online and not disk.is_detached
+                    base = empty if step.base == EMPTY else step.base
                     change = Change(
-                        key=disk.key, take=taken, roll_back=step.base if step.rolls_back else "",
-                        delete=EMPTY if is_last and keeps_empty else "", size=step.size, serve=not is_later,
+                        key=disk.key, take=taken, roll_back=base if step.rolls_back else "",
+                        delete=empty if is_last else "", size=step.size, serve=not is_later,
                     )  # fmt: skip
                     answer = await self._target.change(change)
                     if not is_later:

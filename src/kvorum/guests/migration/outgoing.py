@@ -207,7 +207,7 @@ class Outgoing:
         kept = {
             ref.disk.file: Disk(ref.disk.file, {})
             for ref in references
-            if ref.snapshot and ref.is_owned and ref.disk.file not in known and not is_cloudinit(ref.disk)
+            if ref.snapshot and ref.is_owned and ref.disk.file not in known
             if self._needs_copy(ref.volume, ref.disk)
         }
         drives += [(f"{KEPT}{number}", disk) for number, disk in enumerate(kept.values())]
@@ -228,10 +228,12 @@ class Outgoing:
                     format=format,
                     size=disk.size_bytes or 0,
                     shared=not is_copied,
-                    history=bool(drive) or disk.file in kept,
+                    history=bool(drive) or (disk.file in kept and not is_cloudinit(disk)),
                 )
             )
-        return disks
+        # An older target knows no volumes that only snapshots name.
+        has_history = any(disk.history for disk in disks)
+        return [disk for disk in disks if has_history or not disk.key.startswith(KEPT)]
 
     def _target_storage(self, volume: VolumeId) -> str:
         """Returns the target's storage for a volume."""
@@ -275,7 +277,8 @@ class Outgoing:
         """
         disks = []
         for disk in request.disks:
-            if not disk.shared:
+            # A snapshot's cloud-init drive may be missing, and is generated anew.
+            if not disk.shared and (disk.history or not disk.key.startswith(KEPT)):
                 volume = VolumeId.parse(disk.volid)
                 async with asyncio.timeout(SIZE_DEADLINE_S):
                     size = await self._storages.of(volume).size(volume)

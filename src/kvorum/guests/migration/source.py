@@ -171,12 +171,14 @@ class Migration:
             self._replica = None
             return
         local_keys = {disk.key for disk in self._request.disks if not (disk.shared or disk.history)}
+        if self._request.online and any(disk.history for disk in self._request.disks):
+            local_keys = set()  # the guest would be paused for all that it writes while the snapshots move
         replicas = {key: volume for key, volume in self._replica.volumes.items() if key in local_keys}
         self._request = msgspec.structs.replace(self._request, copies=replicas)
         if replicas:
             self._log.line(f"the target already has a copy of {', '.join(replicas)}; only changes are sent")
         if others := [key for key in self._replica.volumes if key not in replicas]:
-            self._log.line(f"the replica of {', '.join(others)} has no snapshots, so it is not used")
+            self._log.line(f"the replica of {', '.join(others)} is not used, because it has no snapshots")
 
     async def _attempt(self, state: State, current: Do) -> tuple[Outcome, str, bool]:
         """Carry out one step. Returns its outcome, the error message, and whether the user has cancelled."""

@@ -43,7 +43,7 @@ from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.qemu.nic import announce
 from kvorum.guests.registry import config_path, lock_of
 from kvorum.guests.snapshots.quiesce import thaw_later
-from kvorum.storage import Storages
+from kvorum.storage import Storages, names
 from kvorum.storage.renames import Renames
 from kvorum.store import Expect, Write
 
@@ -75,6 +75,7 @@ class Incoming:
     def __init__(self, manager: GuestManager, storages: Storages, renames: Renames, state: Path) -> None:
         self._manager = manager
         self._storages = storages
+        self._renames = renames
         self._preparation = Preparation(manager, storages, renames)
         self._intents = IntentLog(state / "incoming", tuple[Request, dict[str, str]])
         self._sessions: dict[int, Session] = {}
@@ -199,8 +200,8 @@ class Incoming:
             try:
                 if isinstance(record, str):
                     raise ValueError(record)
-                request, names = record
-                volumes = {key: VolumeId.parse(name) for key, name in names.items()}
+                request, ids = record
+                volumes = {key: VolumeId.parse(name) for key, name in ids.items()}
             except ValueError as error:
                 log.error(
                     "'%s' describes an interrupted migration to this node, but can't be read: %s",
@@ -322,6 +323,8 @@ class Incoming:
         has sent all memory but has not moved the guest's configuration to this node.
         """
         guest, request = session.guest, session.request
+        if guest is None and not self._manager.store.membership.is_online(request.source):
+            await _stop_serving(session)
         if guest is None or guest.process.ended.is_set():
             return False
         if not self._manager.store.membership.is_online(request.source):
@@ -463,6 +466,8 @@ class Incoming:
         session.resumed = True  # so that its disks are kept
         if disks_complete and not committed:
             await self._commit(session)
+        if not disks_complete:
+            await self._set_aside(session)
         await self._end(session)
         if not disks_complete:
             log.error(
@@ -488,6 +493,17 @@ class Incoming:
                 source,
             )
             await self._manager.start(vmid, origin=Origin.RECOVERY, log_line=log.info)
+
+    async def _set_aside(self, session: Session) -> None:
+        """Rename the incomplete copies with snapshots. One that holds an old state would boot unnoticed."""
+        await _stop_serving(session)
+        for key in [disk.key for disk in session.request.disks if disk.history]:
+            volume = session.volumes.get(key)
+            if volume is not None and await (kind := self._storages.of(volume)).exists(volume):
+                rest = f"incomplete-{names.rest(volume)}-{session.request.token[:6]}"
+                aside = kind.reassigned_name(volume, session.request.vmid, rest)
+                await self._renames.rename(volume, aside)
+                session.volumes[key] = aside
 
     async def _commit(self, session: Session) -> None:
         """Commit the migration on the source's behalf, by updating the guest's configuration.

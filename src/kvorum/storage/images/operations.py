@@ -10,13 +10,14 @@ import asyncio
 import json
 import os
 import re
+import tempfile
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from kvorum.core import durable
 from kvorum.storage.errors import StorageError
 from kvorum.storage.host import silence
-from kvorum.storage.images import image_locks, qemu_img, reflink
+from kvorum.storage.images import image_locks, qcow2_snapshots, qemu_img, reflink
 from kvorum.storage.images.direct_io import supports_direct_io
 from kvorum.storage.images.protocol import has_file, protocol_options
 from kvorum.storage.model import Part
@@ -141,6 +142,14 @@ async def convert(
 
     A copy from raw to raw uses a reflink if possible.
     """
+    if snapshot and isinstance(source, Path):
+        try:
+            inner = await asyncio.to_thread(qcow2_snapshots.find, source, snapshot)
+            if inner.is_resized:  # qemu-img would read the snapshot with the disk's present size
+                await _convert_view(inner, target, rate_bytes_s, progress)
+                return
+        except OSError as error:
+            raise StorageError(f"could not copy '{source}': {error.strerror}") from None
     if (
         isinstance(source, Path)
         and not size_bytes
@@ -167,6 +176,31 @@ async def convert(
         arguments += ["-U", "-l", f"snapshot.name={snapshot}"]
     for text in objects:
         arguments += ["--object", text]
+    path = source.path if isinstance(source, Part) else source
+    await _convert(arguments, source_argument, path, target, rate_bytes_s, progress, str(source))
+
+
+async def _convert_view(
+    snapshot: qcow2_snapshots.Snapshot, target: Sequence[str], rate_bytes_s: int, progress: Progress
+) -> None:
+    backing = None
+    if (base := snapshot.backing) is not None:
+        backing = {"driver": base.suffix[1:], "file": {"driver": "file", "filename": str(base)}}
+    with tempfile.TemporaryDirectory() as folder:
+        view = await asyncio.to_thread(qcow2_snapshots.write_view, snapshot, Path(folder, "view"))
+        source, path = f"json:{json.dumps({**view, 'backing': backing})}", snapshot.path
+        await _convert(["convert", "-p"], source, path, target, rate_bytes_s, progress, str(path))
+
+
+async def _convert(
+    arguments: list[str],
+    source: str,
+    source_path: Path,
+    target: Sequence[str],
+    rate_bytes_s: int,
+    progress: Progress,
+    name: str,
+) -> None:
     if rate_bytes_s:
         arguments += ["-r", str(rate_bytes_s)]
     if not has_file(target[-1]):
@@ -175,13 +209,13 @@ async def convert(
         supports_direct_io, Path(target[-1]), target[target.index("-O") + 1]
     ):
         arguments += ["-t", "none"]
-    arguments += [*target[:-1], source_argument, target[-1]]
-    files = list(filter(has_file, [source.path if isinstance(source, Part) else source]))
+    arguments += [*target[:-1], source, target[-1]]
+    files = list(filter(has_file, [source_path]))
     files += [Path(target[-1])] if target[-1].startswith("/") else []
     try:
         await silence.run_with_watchdog(silence.wait_until_unresponsive(files), _copy(arguments, progress))
     except qemu_img.Failed as error:
-        raise StorageError(f"could not copy '{source}': {error}") from None
+        raise StorageError(f"could not copy '{name}': {error}") from None
 
 
 async def _copy(arguments: Sequence[str], progress: Progress) -> None:

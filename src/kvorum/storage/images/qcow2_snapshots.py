@@ -38,13 +38,17 @@ class Snapshot:
     l2_entry_bytes: int
     l1_offset: int
     l1_entries: int
+    is_resized: bool
+    """Whether the disk has another size now."""
+    backing: Path | None
+    """The base of a linked clone, as the image names it."""
 
 
 def find(path: Path, name: str) -> Snapshot:
     """Returns a snapshot. Raises ``StorageError`` and ``OSError``."""
     with path.open("rb") as file:
         head = file.read(_AUTOCLEAR).ljust(_AUTOCLEAR, b"\0")
-        magic, version, _, _, bits, size, *_, count, position = _HEADER.unpack_from(head)
+        magic, version, base_at, base_bytes, bits, present, *_, count, position = _HEADER.unpack_from(head)
         features = int.from_bytes(head[_INCOMPATIBLE : _INCOMPATIBLE + 8]) if version > 2 else 0
         is_sound = magic == b"QFI\xfb" and 9 <= bits <= 21 and count <= _MAX_SNAPSHOTS
         for _ in range(count if is_sound and not features & _DATA_FILE else 0):
@@ -54,9 +58,11 @@ def find(path: Path, name: str) -> Snapshot:
             extra = file.read(min(extra_bytes, 16))
             file.seek(position + _ENTRY.size + extra_bytes + id_bytes)
             if file.read(name_bytes) == name.encode() and l1_entries <= _MAX_L1_ENTRIES:
-                size = int.from_bytes(extra[8:]) if len(extra) == 16 else size
+                size = int.from_bytes(extra[8:]) if len(extra) == 16 else present
+                base = os.fsdecode(os.pread(file.fileno(), min(base_bytes, 1023), base_at)) if base_at else ""
                 entry_bytes = 16 if features & _EXTENDED_L2 else 8
-                return Snapshot(path, size, 1 << bits, entry_bytes, l1_offset, l1_entries)
+                tables = (1 << bits, entry_bytes, l1_offset, l1_entries)
+                return Snapshot(path, size, *tables, size != present, path.parent / base if base else None)
             position = -(-file.tell() // 8) * 8
     raise StorageError(f"'{path}' has no readable snapshot '{name}'; run 'qemu-img check' on it")
 
