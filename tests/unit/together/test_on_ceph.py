@@ -239,6 +239,11 @@ async def test_the_manual_s_user_makes_keys_and_uses_a_data_pool(cluster: ThreeN
     await cluster.run("POST", f"{cluster.vm(100)}/status/stop")
     await cluster.run("DELETE", cluster.vm(100))
     assert ceph.guests_keys() == []
+    ceph.command("osd pool create", pool="forbidden", pg_num=1, autoscale_mode="off")
+    for name, reason in (("forbidden", "may not use the data pool 'forbidden'"), ("nope", "no pool 'nope'")):
+        await cluster.call("PUT", "/storage/own", {"data-pool": name})
+        with pytest.raises(KvorumError, match=reason):
+            await cluster.create(100, scsi0=DISK.replace("ceph", "own"))
 
 
 async def test_a_second_entry_for_the_pool_does_not_free_a_guest_s_disk(
@@ -272,9 +277,24 @@ async def test_a_full_pool_can_be_emptied(cluster: ThreeNodes, ceph: Ceph):
         f"while not any('full' in each['flags_names'] for each in command('osd dump')['pools']):\n"
         "    time.sleep(0.2)",
     )
+    with pytest.raises(TaskFailed, match="is full"):
+        await cluster.run("POST", f"{cluster.vm(100)}/status/start")
     await cluster.run("DELETE", f"{cluster.vm(100)}/snapshot/one")
     await cluster.run("DELETE", cluster.vm(100))
     assert await images(cluster, "full") == []
+
+
+async def test_a_stalled_pool_of_others_does_not_keep_a_guest_from_starting(cluster: ThreeNodes, ceph: Ceph):
+    await cluster.create(100, scsi0=DISK)
+    await cluster.run("POST", f"{cluster.vm(100)}/snapshot", {"snapname": "one"})
+    ceph.command("osd pool create", pool="stalled", pg_num=1, autoscale_mode="off", size=3)
+    try:
+        ceph.command("osd pool set", pool="stalled", var="min_size", val="2")
+        await cluster.run("POST", f"{cluster.vm(100)}/status/start")
+        await cluster.run("POST", f"{cluster.vm(100)}/migrate", {"target": "n2", "online": 1})
+    finally:
+        ceph.command("osd pool set", pool="stalled", var="min_size", val="1")
+    assert cluster.runs_on(100) == "n2"
 
 
 async def test_wrong_settings_are_refused_with_their_reason(

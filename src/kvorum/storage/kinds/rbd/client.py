@@ -95,7 +95,8 @@ class Client:
         if "result" in answer:
             known_clusters[self.monhost] = answer["cluster"]
             return answer["result"]
-        image = arguments[0] if arguments and isinstance(arguments[0], str) else ""
+        is_image = arguments and str(arguments[0]).startswith(("vm-", "base-"))
+        image = str(arguments[0]) if is_image else ""
         raise self._error(answer["step"], abs(answer["error"]), answer["text"], image)
 
     def _error(self, step: str, code: int, text: str, image: str) -> StorageError:
@@ -118,8 +119,8 @@ class Client:
             return self._unavailable(f"Ceph has no pool '{self.pool}'; 'ceph osd pool ls' lists the pools")
         if is_denied:
             return self._unavailable(
-                f"{user} may not use pool '{self.pool}'; give it the rights: mon 'profile rbd' osd "
-                f"'profile rbd pool={self.pool}'"
+                f"{user} may not use pool '{self.pool}', or a disk's data pool; its 'mon' rights need "
+                "'profile rbd', and its 'osd' rights 'profile rbd pool=POOL' for each pool"
             )
         if step == "operation" and code == errno.ENOENT and image:
             return NoVolume(f"volume '{volume}' does not exist").because(

@@ -115,7 +115,7 @@ class RbdStorage(DiskStorage):
         cls, entry: StorageEntry, resources: NodeResources, secrets: Mapping[str, str], *, is_new: bool
     ) -> None:
         if not is_new:  # a new storage is tested as a whole
-            await cls(entry, replace(resources, password=lambda id, key: secrets[key])).client.call("status")
+            await cls(entry, replace(resources, password=lambda id, key: secrets[key])).client.call("names")
 
     @classmethod
     def release_others(cls, entries: Sequence[StorageEntry], resources: NodeResources) -> None:
@@ -181,7 +181,8 @@ class RbdStorage(DiskStorage):
 
     def status_blocking(self) -> StorageStatus:
         self._write_own_conf()
-        if (pool := self.client.call_blocking("status").get(self._data_pool or self._pool)) is None:
+        pools = self.client.call_blocking("status", self._data_pool)
+        if (pool := pools.get(self._data_pool or self._pool)) is None:
             raise StorageError(
                 f"storage '{self.id}': Ceph reports nothing on pool '{self._data_pool or self._pool}'; check "
                 "that the pool exists and that a manager (ceph-mgr) runs"
@@ -323,8 +324,8 @@ class RbdStorage(DiskStorage):
         return await self._reserve(vmid, "raw", 0, None, on_reserve, base=base, claim=claim)
 
     async def clones(self, volume: VolumeId) -> tuple[VolumeId, ...]:
-        image = await self.client.call("describe", name := self._image(volume))
-        return tuple(VolumeId(self.id, f"{name}/{clone}") for clone in (image["clones"] if image else ()))
+        clones = await self.client.call("clones", name := self._image(volume))
+        return tuple(VolumeId(self.id, f"{name}/{clone}") for clone in clones)
 
     # Creating disks
 

@@ -50,8 +50,9 @@ class Pool:
             raise Refused(errno.ENOENT, f"pool '{pool}' has no namespace '{namespace}'; create it")
         self._io.set_namespace(namespace)
 
-    def status(self) -> dict[str, object]:
+    def status(self, data_pool: str) -> dict[str, object]:
         """Returns the statistics of all pools, by name."""
+        self._check_data_pool(data_pool)
         # The monitors answer even if the pool's disks don't.
         try:
             self._io.stat(_TRASH)
@@ -76,18 +77,27 @@ class Pool:
             return [image for image in threads.map(self._summary, names) if image is not None]
 
     def describe(self, name: str) -> dict[str, object] | None:
-        """Describes an image with its snapshots and linked clones; ``None`` if it does not exist."""
+        """Describes an image with its snapshots; ``None`` if it does not exist."""
         try:
             with self._image(name) as image:
-                summary, snapshots = self._summary_of(image, name), _snapshots(image)
-                return {**summary, "snapshots": snapshots, "clones": self._clones(image)}
+                return {**self._summary_of(image, name), "snapshots": _snapshots(image)}
         except self._rbd.ImageNotFound:
             return None
 
+    def clones(self, name: str) -> list[str]:
+        """Returns an image's linked clones. librbd asks all pools, so a stalled one stalls this too."""
+        try:
+            with self._image(name) as image:
+                return self._clones(image)
+        except self._rbd.ImageNotFound:
+            return []
+
     def create(self, name: str, size: int, data_pool: str) -> None:
+        self._check_data_pool(data_pool)
         self._rbd.RBD().create(self._io, name, size, old_format=False, data_pool=data_pool or None)
 
     def clone(self, base: str, name: str, data_pool: str) -> None:
+        self._check_data_pool(data_pool)
         self._rbd.RBD().clone(self._io, base, BASE, self._io, name, data_pool=data_pool or None)
 
     def grow(self, name: str, size: int) -> None:
@@ -153,6 +163,10 @@ class Pool:
         """Returns a user and its key, which open only this image; nothing if this user may create no keys."""
         with self._image(name) as image:
             id, rights = image.id(), ", ".join(self._rights(image, name))
+        self._io.write_full(
+            probe := f"kvorum_probe.{id}.{os.getpid()}", b"\0"
+        )  # QEMU would wait in a full pool
+        self._io.remove_object(probe)
         entity, caps = f"{KEY_PREFIX}{vmid}-{self._key_suffix(id)}", ["mon", "profile rbd", "osd", rights]
         request = {"entity": entity, "caps": caps}
         try:
@@ -208,6 +222,23 @@ class Pool:
                     if address in addresses:
                         with contextlib.suppress(self._rbd.ImageNotFound):
                             image.break_lock(client, cookie)
+
+    def _check_data_pool(self, name: str) -> None:
+        """Raise ``Refused`` unless this user can use the pool. librbd creates images without asking it."""
+        if not name:
+            return
+        rados = sys.modules["rados"]
+        if not self._cluster.pool_exists(name):
+            raise Refused(errno.EINVAL, f"Ceph has no pool '{name}'; correct 'data-pool'")
+        with self._cluster.open_ioctx(name) as io, contextlib.suppress(rados.ObjectNotFound):
+            io.set_namespace(self._namespace)
+            try:
+                io.stat(_TRASH)
+            except rados.PermissionError:
+                remedy = f"add 'profile rbd pool={name}' to its 'osd' rights"
+                raise Refused(
+                    errno.EINVAL, f"its user may not use the data pool '{name}'; {remedy}"
+                ) from None
 
     def _image(self, name: str, *, write: bool = False) -> Any:
         return self._rbd.Image(self._io, name, read_only=not write)
