@@ -140,7 +140,10 @@ const VIEWS: readonly (readonly [RegExp, Views])[] = [
   [/^disk-/, { node: "disks" }],
   [/^mail-|^notification-/, { datacenter: "notifications" }],
   [/^storage-config-/, { datacenter: "storage" }],
-  [/^storage-(unavailable|full|package-)|-mount-|^thin-pool-|^ceph-/, { storage: true, datacenter: "storage" }],
+  [
+    /^storage-(unavailable|full|package-)|-mount-|^thin-pool-|^ceph-/,
+    { storage: true, datacenter: "storage" },
+  ],
   [/-package-missing$/, { node: "shell" }],
   [/^backup-/, { guest: "backup", datacenter: "backups" }],
   [/replica/, { guest: "replication", datacenter: "replication" }],
