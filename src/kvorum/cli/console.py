@@ -154,6 +154,8 @@ async def _exchange(
     showing, typing = asyncio.create_task(show()), asyncio.create_task(type_keys())
     try:
         ended, _ = await asyncio.wait([showing, typing], return_when=asyncio.FIRST_COMPLETED)
+        # After a cancelled ``receive``, aiohttp would leave before the daemon has read the last input.
+        await console.close()
     finally:
         showing.cancel()
         typing.cancel()

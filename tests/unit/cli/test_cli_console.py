@@ -8,8 +8,9 @@ import pty
 import subprocess
 import sys
 import threading
+import time
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -79,8 +80,9 @@ class Daemon:
             request.transport.write(b"\x82\x03RFB" + b"\x82\x03bye" + b"\x88\x05\x03\xe8off")
             await socket.receive()
             return socket
-        with suppress(ConnectionError):  # a client whose input is a file may have left already
-            await socket.ping(b"there?")
+        if request.match_info["vmid"] == "103":
+            time.sleep(0.5)
+        await socket.ping(b"there?")
         async for message in socket:
             self.received.append(message.data)
             self.has_received.set()
@@ -88,7 +90,7 @@ class Daemon:
                 await socket.close(code=WSCloseCode.POLICY_VIOLATION, message=b"VM 100 is off")
             elif b"big" in message.data:
                 await socket.send_bytes(BIG)
-            else:
+            elif request.match_info["vmid"] != "103":
                 await socket.send_bytes(message.data)
         return socket
 
@@ -184,6 +186,6 @@ def test_the_first_and_the_last_output_are_shown_if_all_arrives_at_once(daemon: 
 
 def test_the_input_may_be_a_file(daemon: Daemon, tmp_path: Path) -> None:
     (tmp_path / "keys").write_bytes(b"typed")
-    with (tmp_path / "keys").open("rb") as keys, qm("vncproxy", "101", stdin=keys.fileno()) as process:
+    with (tmp_path / "keys").open("rb") as keys, qm("vncproxy", "103", stdin=keys.fileno()) as process:
         assert process.wait(30) == 0
     assert daemon.has_received.wait(30) and daemon.received == [b"typed"]
