@@ -46,6 +46,11 @@ class KindDeclaration:
     """Whether the storage encrypts its backups with its password. If so, a password is required."""
 
     @classmethod
+    def conflict(cls, entry: StorageEntry, other: StorageEntry) -> str:
+        """Returns why a new storage can't be added beside ``other``, and what to do; or ""."""
+        return ""
+
+    @classmethod
     def needed_programs(cls, entry: StorageEntry) -> Mapping[str, str]:
         """Returns the programs that a storage runs, each with its Debian package."""
         return {}

@@ -157,3 +157,11 @@ async def test_only_an_empty_lun_of_no_vm_gets_a_volume_group_and_then_no_vm_get
                 await cluster.create(100, scsi0=name)
         await cluster.call("DELETE", "/storage/vms")
     assert lvm.commands.count("vgcreate") == 1
+
+
+async def test_a_shared_group_is_not_added_again_without_its_lock(
+    three_nodes: ThreeNodes, lvm: FakeLvm
+) -> None:
+    for kind in ({"type": "lvm"}, {"type": "lvmthin", "thinpool": "data"}):
+        with pytest.raises(KvorumError, match="storage 'san' shares the volume group"):
+            await three_nodes.call("POST", "/storage", {"storage": "again", "vgname": "san", **kind})

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import shutil
 import uuid
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, suppress
@@ -136,6 +137,8 @@ class Changes:
                 sizes = ("--size", f"{data}b", "--poolmetadatasize", f"{metadata}b")
                 pool = ("--type", "thin-pool", "--zero", "y", "--name", name)
                 await self.run(log, "lvm", "lvcreate", "--yes", *pool, *sizes, name)
+                if shutil.which("thin_check") is None:
+                    log.warn("LVM may not activate the pool after a reboot; install thin-provisioning-tools")
             await self._settle(device)
 
     async def make_pool(

@@ -255,6 +255,8 @@ async def create(ctx: Context, p: CreateParameters) -> Stored:
         options.setdefault("path", path)
     entry, old = entry_of(p.type, p.storage, options), storages.config()
     old.add(entry)  # refuses invalid settings before the passwords are tried
+    if conflict := next(filter(None, (entry.kind.conflict(entry, other) for other in old.entries)), ""):
+        raise StorageError(conflict)
     secret_operations = _secret_operations(entry, p.secrets())
     if entry.kind.encrypted and not p.password:
         raise _missing_password_error(entry)

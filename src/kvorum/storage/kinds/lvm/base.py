@@ -58,6 +58,15 @@ class LogicalStorage(DiskStorage):
         return {"lvm": "lvm2"}
 
     @classmethod
+    def conflict(cls, entry: StorageEntry, other: StorageEntry) -> str:
+        if other.shared and not entry.shared and other.options.get("vgname") == entry.options["vgname"]:
+            return (
+                f"storage '{other.id}' shares the volume group '{entry.options['vgname']}', and an unshared "
+                "storage would change it without the cluster's lock; use that storage, or another group"
+            )
+        return ""
+
+    @classmethod
     def open(cls, entry: StorageEntry, resources: NodeResources) -> Self:
         return cls(entry, resources)
 

@@ -82,7 +82,7 @@ class LvmStorage(LogicalStorage):
             if not erasing.is_blank(device := kind.path(lun)):
                 raise StorageError(
                     f"LUN '{lun}' holds data, but no volume group '{self.group.name}'; check the name with "
-                    f"'pvesm scan lvm', or create the group yourself: vgcreate {self.group.name} {device}"
+                    "'pvesm scan lvm', or choose an empty LUN"
                 )
             self.group.run("vgcreate", self.group.name, str(device))
 
