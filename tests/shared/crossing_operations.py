@@ -15,6 +15,8 @@ from crossing_site import Client, Row
 SPARE = 779
 """The id under which backups are restored."""
 SNAPSHOT = "walk"
+HOURLY = ("hourly0", "hourly1", "hourly2")
+"""The names of the snapshots that each round rotates, as a user's script would."""
 
 
 class Administrator:
@@ -65,6 +67,18 @@ class Administrator:
         operation: Callable[[Guest, random.Random], Awaitable[None]]
         operation = getattr(self, f"_{step.name.replace('-', '_')}")
         await operation(step.guest, random.Random(step.dice))
+
+    async def snapshots(self, vmid: int) -> list[str]:
+        """Returns a guest's snapshots of the rotation, oldest first."""
+        rows = await self._api.get(f"{await self._api.vm(vmid)}/snapshot")
+        return [row["name"] for row in rows if row["name"] in HOURLY]
+
+    async def rotate_snapshots(self, guest: Guest) -> None:
+        """Take a snapshot. If all names are in use, it replaces the oldest one."""
+        vm, names = await self._api.vm(guest.vmid), await self.snapshots(guest.vmid)
+        if len(names) == len(HOURLY):
+            await self._api.run("DELETE", f"{vm}/snapshot/{names.pop(0)}")
+        await self._api.run("POST", f"{vm}/snapshot", {"snapname": min({*HOURLY} - {*names})})
 
     async def revert(self, *, resume: bool) -> list[str]:
         """Take back what the operations have ordered, and return what that was. This repairs nothing.
@@ -206,6 +220,8 @@ class Administrator:
         format = "qcow2" if volume.endswith("raw") else "raw"
         if not self._site.has_qcow2:  # go to the directory, or back
             storage, format = (storage if volume.startswith(f"{guest.storage}:") else guest.storage), "raw"
+        for name in await self.snapshots(guest.vmid):  # they would need the old volume
+            await self._api.run("DELETE", f"{vm}/snapshot/{name}")
         move = {"disk": key, "storage": storage, "format": format, "delete": True}
         await self._api.run("POST", f"{vm}/move_disk", move)
 

@@ -3,10 +3,10 @@
     walk = Walk(site, seed)
     await walk.run(rounds=10)       # fails with a report if the judge has found something
 
-Each round runs a few operations, and injects a fault after them or in the middle of them. Before the fault,
-the walk reads HA's outlook, and afterwards it compares the outlook with what happened. Then it ends the
-fault, and the cluster must recover without repair. The guests count and flush all the time
-(``counting_guest.py``).
+Each round takes a snapshot of every guest, runs a few operations, and injects a fault after them or in
+the middle of them. Before the fault, the walk reads HA's outlook, and afterwards it compares the outlook with
+what happened. Then it ends the fault, and the cluster must recover without repair. The guests count and flush
+all the time (``counting_guest.py``).
 
 ``crossing_plan`` makes the choices, ``crossing_operations`` carries out the operations, and
 ``crossing_judge`` judges. A ``Site`` is the cluster: in one process, or in the lab.
@@ -38,7 +38,7 @@ from crossing_judge import (
     renamed_disks,
 )
 from crossing_operations import Administrator, volume_of
-from crossing_plan import GUESTS, HOMEBOUND, UNMANAGED, Round, Step
+from crossing_plan import GUESTS, HOMEBOUND, UNMANAGED, Guest, Round, Step
 from crossing_plan import rounds as planned_rounds
 from crossing_site import Client, Row, Site, Stuck
 
@@ -64,6 +64,8 @@ class Walk:
         self._steps: list[str] = []
         self._counts = Counter[str]()
         self._volumes: dict[int, dict[str, str]] = {}
+        self._safe_snapshots: dict[int, set[str]] = {}
+        """The snapshots that each guest must still have after this round's fault."""
 
     async def run(self, *, rounds: int | None = None, seconds: float = math.inf) -> None:
         """Walk for some rounds or seconds, and then check the cluster. The first finding ends the walk."""
@@ -121,6 +123,7 @@ class Walk:
     async def _round(self, round: Round) -> None:
         self._counts["rounds"] += 1
         self._note(f"round {self._counts['rounds']}: {', '.join(map(str, round.operations))}")
+        await asyncio.gather(*map(self._rotate_snapshots, GUESTS))
         resets, jobs = self._site.resets(), await self._api.jobs()
         lead_s = (round.interrupt or 0) * self._site.operation_s
         operations = [asyncio.create_task(self._operate(step, -lead_s)) for step in round.operations]
@@ -140,6 +143,19 @@ class Walk:
         renamed = [step.guest.vmid for step in round.operations if step.name in _RENAMING]
         await self._recover(renamed, resume=round.fault is not None and round.fault.name == "full")
         self._judge.find(*(f"{n} was reset" for n in self._reset_since(resets) if n not in may_reset))
+        while self._safe_snapshots:
+            vmid, names = self._safe_snapshots.popitem()
+            self._counts["snapshots kept in a fault"] += len(names)
+            lost = names - {*await self._administrator.snapshots(vmid)}
+            self._judge.find(*(f"VM {vmid} has lost the snapshot {name} without a warning" for name in lost))
+
+    async def _rotate_snapshots(self, guest: Guest) -> None:
+        try:
+            await self._administrator.rotate_snapshots(guest)
+            self._counts["snapshots taken"] += 1
+        except KvorumError as error:
+            if "support snapshots" not in str(error):
+                self._note(f"  the snapshot of VM {guest.vmid} failed: {error}")
 
     async def _operate(self, step: Step, delay_s: float) -> None:
         await asyncio.sleep(delay_s)
@@ -302,6 +318,12 @@ class Walk:
         # The outlook describes the present. A run that ends before the fault may offer a better replica.
         changing = {job["guest"] for job in (*jobs, *await api.jobs()) if _runs_about(job, asked, self._site)}
         bystanders = [vmid for vmid in _VMIDS if vmid not in moving and owners[vmid] != node]
+        for vmid in {*_VMIDS} - moving:
+            fate = next((json.dumps(fate) for fate in outlook["guests"] if fate["vmid"] == vmid), "")
+            self._safe_snapshots.pop(vmid, None)
+            if vmid in bystanders or (fate and vmid != UNMANAGED.vmid):
+                names = await self._administrator.snapshots(vmid)
+                self._safe_snapshots[vmid] = {name for name in names if f"'{name}'" not in fate}
         if kind in ("daemon", "full"):
             return Promise(undisturbed=[vmid for vmid in _VMIDS if vmid not in moving]), None
         if kind not in _CRASHES:
@@ -361,6 +383,7 @@ class Walk:
         promise, _ = await self._read_outlook("cut", node, (), old_jobs)
         for vmid in _VMIDS:  # a node that boots late loses its guests to the others
             self._risk_by_status(vmid, [*old_jobs, *await api.jobs()])
+        self._safe_snapshots.clear()
         await self._fault("cut", node, promise)
         return promise.resets
 
@@ -450,6 +473,9 @@ class Walk:
         self._note("checking for stray volumes")
         for vmid in _VMIDS:  # the list of leftovers skips running guests
             await api.run("POST", f"{await api.vm(vmid)}/status/stop")
+            for name in await self._administrator.snapshots(vmid):
+                await api.run("POST", f"{await api.vm(vmid)}/snapshot/{name}/rollback")
+                self._counts["rollbacks"] += 1
         leftovers: list[tuple[str, Row]] = []
 
         async def unfinished() -> list[str]:

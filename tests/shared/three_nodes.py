@@ -41,7 +41,13 @@ from stream_server import unix_server
 import kvorum
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.errors import DeadlineExceeded, KvorumError, NoQuorum, Unreachable
-from kvorum.core.features import Feature, own_advertised, render_version_file, version_file_path
+from kvorum.core.features import (
+    REPLICATED_SNAPSHOTS,
+    Feature,
+    own_advertised,
+    render_version_file,
+    version_file_path,
+)
 from kvorum.core.ids import VolumeId
 from kvorum.core.paths import Paths
 from kvorum.corosync import ConfiguredNode, new_cluster
@@ -379,9 +385,13 @@ class ThreeNodes:
         return lvm
 
     def pin_snapshots(self) -> None:
-        """Let snapshots keep their guests from migrating, as they do beside a node of version 0.2."""
+        """Let snapshots stay on their node, as they do beside a node of version 0.2."""
         for module in ("guests.migration.fit", "ha.daemons.fit"):
             self.patch.setattr(f"kvorum.{module}.MOVED_SNAPSHOTS", Feature("unknown", "", ""))
+        for module in ("replication.source", "ha.daemons.fit"):
+            self.patch.setattr(
+                f"kvorum.{module}.REPLICATED_SNAPSHOTS", replace(REPLICATED_SNAPSHOTS, name="?")
+            )
 
     def image(self, node: str, volume: VolumeId) -> Path:
         """Returns the file that holds a volume, without asking Kvorum."""

@@ -39,7 +39,7 @@ class FakeVolumes(Volumes):
         self.kept: dict[tuple[str, str], list[int]] = {}
 
     async def make(
-        self, vmid: int, storage: str, suffix: str, size_bytes: int, reserve: Callable[[str], None]
+        self, vmid: int, storage: str, suffix: str, size_bytes: int, reserve: Callable[[str], None], format=""
     ) -> str:
         volume = f"{storage}:{vmid}/{suffix}"
         self.step()

@@ -61,6 +61,7 @@ NEGATIVE_NODE_RULES = Feature("negative-node-rules", "A rule that keeps guests o
 REALM_FACTOR = Feature("realm-factor", "A second factor for all users of a realm", "0.3")
 SHARED_BLOCK_STORAGE = Feature("shared-block-storage", "A shared storage of this type", "0.3")
 MOVED_SNAPSHOTS = Feature("moved-snapshots", "A migration with snapshots", "0.3")
+REPLICATED_SNAPSHOTS = Feature("replicated-snapshots", "The replication of snapshots", "0.3")
 FEATURES: tuple[Feature, ...] = (
     SIGNED_PARAMETERS,
     HIGH_AVAILABILITY,
@@ -84,6 +85,7 @@ FEATURES: tuple[Feature, ...] = (
     REALM_FACTOR,
     SHARED_BLOCK_STORAGE,
     MOVED_SNAPSHOTS,
+    REPLICATED_SNAPSHOTS,
 )
 """The features that were added after 0.1.0. Only append to this list: older nodes rely on these names."""
 

@@ -17,7 +17,10 @@ from kvorum.guests.config.devices import STATE_DISKS
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.migration.copies import Copies, Copy, Departure
 from kvorum.guests.point_in_time import PointsInTime
+from kvorum.guests.snapshots import tree
 from kvorum.interface import TaskLog
+from kvorum.replication import carried
+from kvorum.replication.failover import read_shared_storages
 from kvorum.replication.inventory import Inventory
 from kvorum.replication.jobs import Job, jobs
 from kvorum.replication.old_disks import keep_as_replica
@@ -44,6 +47,9 @@ MEMORY_MIB_S = 100
 
 It is used to estimate how much the guest will write to its disks during the migration.
 """
+
+STATE_S = 0.5
+"""The assumed time in which a migration copies one snapshot of an EFI disk or a TPM."""
 
 Run = Callable[[str, Callable[[str], None]], Awaitable[None]]
 """A function that runs a job and waits until it ends. It takes the job's id and a callback for log lines."""
@@ -99,7 +105,9 @@ class ReplicaCopies(Copies):
             if written <= FEW_BYTES:
                 break
         assert guest is not None
-        seconds = 2 + guest.config.memory_mib / MEMORY_MIB_S
+        config = self._manager.registry.config(job.vmid)
+        states = len(tree.snapshots(config)) * len(config.disks.keys() & STATE_DISKS)
+        seconds = 2 + guest.config.memory_mib / MEMORY_MIB_S + states * STATE_S
         expected = written + written / max(0.1, time.time() - point_time) * seconds
         if expected > MAX_BYTES:
             log.line(
@@ -123,6 +131,22 @@ class ReplicaCopies(Copies):
         except KvorumError:
             return False
         return True
+
+    async def with_snapshots(self, config: GuestConfig, copy: Copy) -> dict[str, str]:
+        store = self._manager.store
+        if (job := jobs(store).get(copy.job)) is None or tree.unsettled(config):
+            return {}
+        replica = msgspec.convert(await self._sender.call(job, "record"), Replica | None, strict=False)
+        if replica is None or replica.detoured:
+            return {}
+        attached, whole = {disk.file: key for key, disk in config.disks.items()}, {}
+        for volume, labels in carried.labels_of(config, read_shared_storages(store)).items():
+            candidates = [copy.volumes.get(attached[volume], "")] if volume in attached else replica.kept
+            if not carried.missing(
+                replica, found := carried.best_volume(replica, labels, candidates), labels
+            ):
+                whole[volume] = found
+        return whole
 
     async def name(
         self, config: GuestConfig, copy: Copy, keys: Collection[str], log: TaskLog

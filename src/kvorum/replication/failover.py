@@ -27,7 +27,8 @@ from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.document import Document
 from kvorum.guests.fit.model import local_disks
 from kvorum.guests.registry import config_path, lock_of
-from kvorum.replication.replica import Replica, same_guest
+from kvorum.replication import carried
+from kvorum.replication.replica import Labels, Replica, same_guest
 from kvorum.storage.entry import StorageEntry
 from kvorum.store import Delete, File, Operation, Rename, Store, Write
 from kvorum.store.node_versions import node_versions
@@ -66,6 +67,8 @@ class Copy(msgspec.Struct, frozen=True, kw_only=True):
     """The guest's SMBIOS UUID."""
     ids: Mapping[str, str] = {}
     """Maps each disk's key to the original disk's id. It is empty for a restore point from before the ids."""
+    snapshots: bytes = b""
+    """The guest's snapshots that the replica has (``carried.encode_ids``)."""
 
 
 class Failover(msgspec.Struct, frozen=True, kw_only=True):
@@ -104,6 +107,8 @@ class Failover(msgspec.Struct, frozen=True, kw_only=True):
     """The snapshots that the guest has lost. Its shared disks and its old disks may still contain them."""
     earlier: tuple[Failover, ...] = ()
     """The guest's earlier failovers whose lost nodes have not taken over their old disks yet."""
+    kept_snapshots: Mapping[str, Labels] = {}
+    """The snapshots that the guest has kept, by their volumes on the lost node."""
 
     @property
     def last_heartbeat(self) -> float:
@@ -207,11 +212,11 @@ def newest(needs: Needs, vmid: int, copies: Iterable[Copy]) -> Copy | None:
     return max(complete, key=lambda copy: copy.at, default=None)
 
 
-def copy_of(replica: Replica) -> Copy | None:
+def copy_of(replica: Replica, shared: Collection[str] = ()) -> Copy | None:
     """Returns a ``Copy`` that describes a replica's newest restore point, for publishing in the store.
 
     Returns ``None`` if the replica has no restore point. Raises ``KvorumError`` if the restore point's
-    configuration can't be read.
+    configuration can't be read. ``shared`` has the shared storages, whose snapshots no replica needs.
     """
     point = replica.newest
     if point is None:
@@ -221,6 +226,7 @@ def copy_of(replica: Replica) -> Copy | None:
     return Copy(
         job=replica.job, vmid=replica.vmid, guest=replica.guest, at=point.at, disks=sources,
         uuid=uuid_of(config), ids=point.ids,
+        snapshots=carried.encode_ids(config, carried.holding(config, shared, replica).names),
     )  # fmt: skip
 
 

@@ -11,6 +11,7 @@ import contextlib
 import math
 import time
 from collections import defaultdict
+from collections.abc import Collection
 from dataclasses import replace
 
 import msgspec
@@ -69,7 +70,9 @@ class Failovers:
         self._volumes = StorageVolumes(storages, self._store)
         self.announcement = Announcement()
         self._last_published = dict.fromkeys(announcement.KEYS, (0.0, announcement.EMPTY))
-        self._copies: MemoEach[str, Replica, Copy | None] = MemoEach(lambda job, replica: _copy(replica))
+        self._copies: MemoEach[str, Replica, Copy | None] = MemoEach(
+            lambda job, replica: _copy(replica, failover.read_shared_storages(self._store))
+        )
         self._announced = Memo(announcement.decode)
         self._refusals: dict[str, Refusal] = {}
         self._turns: defaultdict[int, asyncio.Lock] = defaultdict(asyncio.Lock)
@@ -307,7 +310,7 @@ class Failovers:
         await edit_files(self._store, change, who=ROOT)
 
 
-def _copy(replica: Replica) -> Copy | None:
+def _copy(replica: Replica, shared: Collection[str]) -> Copy | None:
     with contextlib.suppress(KvorumError):
-        return failover.copy_of(replica)
+        return failover.copy_of(replica, shared)
     return None

@@ -1,4 +1,4 @@
-"""Makes replication follow the guest: a stop or a change of disks starts a run, and an idle guest needs none.
+"""Makes replication follow the guest: a stop, a snapshot or a change of disks starts a run.
 
 The module compares how a guest looks now with how it looked when its job last began a run. So it needs no
 event from each operation, and also notices a crash or an edited configuration.
@@ -17,7 +17,7 @@ from kvorum.core.memo import MemoEach
 from kvorum.guests import GuestConfig, GuestManager
 from kvorum.guests.registry import SUSPENDED
 from kvorum.interface import TaskLog
-from kvorum.replication import failover
+from kvorum.replication import carried, failover
 from kvorum.replication.freshness import Unusable
 from kvorum.replication.freshness_reader import FreshnessReader
 from kvorum.replication.jobs import Job
@@ -43,7 +43,7 @@ class _Look(NamedTuple):
     """What decides whether a guest needs a run."""
 
     disks: object
-    """Changes when the guest's replicated disks are others, have another size, or were rolled back."""
+    """Changes with the guest's replicated disks, their sizes and their snapshots, and with a rollback."""
     stopped: int | None
     """The guest's entry in ``Marks.writes`` if nothing can write to its disks now, or else ``None``."""
 
@@ -175,7 +175,8 @@ class Follower:
 
     def _disks_of(self, vmid: int, config: GuestConfig) -> object:
         sizes = {key: disk.size_bytes for key, disk in replicated(config, self._storages).items()}
-        return failover.needs(config, failover.read_shared_storages(self._manager.store)), sizes
+        shared = failover.read_shared_storages(self._manager.store)
+        return failover.needs(config, shared), sizes, carried.wanted(config, shared, sizes)
 
     async def _traces(self, vmid: int) -> _Traces:
         config, paths = self._manager.registry.config(vmid), []

@@ -32,10 +32,10 @@ from kvorum.guests.leftovers import Keeper, Leftover
 from kvorum.guests.snapshots import tree
 from kvorum.guests.snapshots.disks import Disks
 from kvorum.interface import TaskLog
-from kvorum.replication import failover
+from kvorum.replication import carried, failover
 from kvorum.replication.failover import Failover
-from kvorum.replication.replica import PREFIX, Replica, same_guest
-from kvorum.replication.replicas import ReplicationError
+from kvorum.replication.replica import PREFIX, Labels, Replica, same_guest
+from kvorum.replication.replicas import KEPT, ReplicationError
 from kvorum.replication.storages import LAST_STATE, snapshot_format
 from kvorum.replication.target import Receiver, Request
 from kvorum.storage import NotADiskImage, NoVolume, StorageError, Storages, convert, names
@@ -269,10 +269,30 @@ class LastStates(Keeper):
                 volumes[key] = await self._copy(old, new, sizes[key], replica, volumes)
         if volumes:
             sized_volumes = {key: (volume, sizes[key]) for key, volume in volumes.items()}
+            snapshots = await self._reuse_memory(record)
+            kept = tuple(snapshots)
+            for key, old, new in reusable:
+                if key in to_snapshot and (labels := record.kept_snapshots.get(str(old))):
+                    found = await self._storages.of(new).snapshots(new)
+                    snapshots[str(new)] = {name: label for name, label in labels.items() if name in found}
             replica = msgspec.structs.replace(
-                replica, volumes=sized_volumes, all_volumes=tuple(volumes.values())
-            )
+                replica, volumes=sized_volumes, all_volumes=(*volumes.values(), *kept), kept=kept,
+                snapshots=snapshots,
+            )  # fmt: skip
             await asyncio.to_thread(replicas.register, replica)
+
+    async def _reuse_memory(self, record: Failover) -> dict[str, Labels]:
+        """Rename the saved memory of a VM's kept snapshots for the replica. Skips completed steps."""
+        reused, stem = {}, f"{PREFIX}{record.job.partition('-')[2]}-{KEPT}"
+        for number, (name, labels) in enumerate(sorted(record.kept_snapshots.items())):
+            old, rest = VolumeId.parse(name), f"{stem}{number}-{failover.fingerprint(record)}"
+            with contextlib.suppress(StorageError):  # the memory is then sent again
+                kind = self._storages.of(old)
+                if carried.is_memory(labels) and await kind.exists(old):
+                    await kind.hand_over(old, record.vmid, rest)
+                if await kind.exists(new := kind.reassigned_name(old, record.vmid, rest)):
+                    reused[str(new)] = labels
+        return reused
 
     async def _moved_aside(self, record: Failover) -> dict[str, str]:
         """Returns the new names of the old disks that have made room for a migration, by key."""
@@ -446,14 +466,16 @@ class LastStates(Keeper):
         # A restore point's snapshot belongs to the replica, which removes it.
         lost = {name for name in state.lost_snapshots if not name.startswith(PREFIX)}
         snapshots = [*sorted(lost - tree.snapshots(config).keys()), state.snapshot]
+        replicas = await asyncio.to_thread(self._receiver.replicas.all)
         for name in state.volumes.values():
             volume = VolumeId.parse(name)
+            newer = {each for replica in replicas for each in replica.snapshots.get(name, {})}
             if disks := {key: disk for key, disk in config.disks.items() if disk.volume == volume}:
                 guest = self._manager.running(state.vmid)
                 for snapshot in snapshots:
                     await Disks(self._storages, state.vmid, guest).delete(disks, snapshot, log)
             elif await self._release(state, volume):
-                for snapshot in snapshots:
+                for snapshot in (each for each in snapshots if each not in newer):
                     await self._storages.of(volume).delete_snapshot(volume, snapshot)
         # An administrator may have attached an unchanged volume to any guest, to rescue its data.
         for name in state.unchanged_volumes.values():

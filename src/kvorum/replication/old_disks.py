@@ -7,7 +7,7 @@ the guest can fail back before the job has run in its new direction.
 from __future__ import annotations
 
 import secrets
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 
 import msgspec
 
@@ -16,9 +16,10 @@ from kvorum.core.ids import VolumeId
 from kvorum.guests import GuestConfig
 from kvorum.guests.migration.copies import Copy, Departure
 from kvorum.guests.snapshots import tree
+from kvorum.replication import carried
 from kvorum.replication.failover import identity, uuid_of
-from kvorum.replication.replica import PREFIX, Point, Replica
-from kvorum.replication.replicas import Disk, Replicas
+from kvorum.replication.replica import PREFIX, Labels, Point, Replica
+from kvorum.replication.replicas import Disk, Replicas, Snapshots
 from kvorum.replication.source import replicated
 from kvorum.replication.target import Receiver
 from kvorum.storage import Storages, convert
@@ -43,9 +44,14 @@ async def keep_as_replica(receiver: Receiver, storages: Storages, copy: Copy, le
         key: Disk(key=key, size=sizes[key], storage=volume.storage, id=copy.ids.get(key, ""))
         for key, volume in old.items()
     }
-    async with receiver.adopting(job, blank.vmid, blank.guest, blank.uuid, reused):
+    shared = {entry.id for entry in storages.config().entries if entry.shared}
+    wanted = carried.wanted(config, shared, old)
+    held = await _held(
+        storages, wanted, old, {volume for volume, _ in reused.values()}, tree.snapshots(config)
+    )
+    async with receiver.adopting(job, blank.vmid, blank.guest, blank.uuid, reused, held):
         earlier = await _add_earlier_points(replicas, job, config)
-        replica, fresh = await replicas.begin(blank, disks)
+        replica, fresh = await replicas.begin(blank, disks, Snapshots(wanted=wanted))
         for key in sorted(fresh):
             async with (
                 storages.volumes.open(old[key], "a replication") as source,
@@ -56,6 +62,28 @@ async def keep_as_replica(receiver: Receiver, storages: Storages, copy: Copy, le
         await replicas.complete(job, point, keep=len(earlier) + 1)
         await replicas.clean_up(job)
     return {point.snapshot for point in earlier}
+
+
+async def _held(
+    storages: Storages,
+    wanted: Mapping[str, Labels],
+    disks: Mapping[str, VolumeId],
+    reused: Collection[str],
+    listed: Collection[str],
+) -> dict[str, Labels]:
+    """Returns the guest's snapshots on the volumes that the replica takes over.
+
+    A snapshot in ``listed`` that is not wanted gets an empty label, so that it is deleted.
+    """
+    held: dict[str, Labels] = {}
+    names = {*filter(lambda name: not tree.is_restore_point(name), listed)}
+    for key in {*disks, *wanted} if names else ():
+        volume, labels = disks.get(key) or VolumeId.parse(key), wanted.get(key, {})
+        if (key in disks and str(volume) not in reused) or not await storages.of(volume).exists(volume):
+            continue
+        found = labels.keys() if carried.is_memory(labels) else await storages.of(volume).snapshots(volume)
+        held[str(volume)] = {name: labels.get(name, "") for name in sorted(names) if name in found}
+    return held
 
 
 def _has_snapshots(storages: Storages, volume: VolumeId) -> bool:

@@ -15,13 +15,15 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
 from enum import Enum
-from typing import Protocol
+from typing import Protocol, TypeAlias
 
 import msgspec
 
 from kvorum.storage.model import Stamp
 
 PREFIX = "replica-"
+Labels: TypeAlias = Mapping[str, str]
+"""The guest's snapshots that one volume has: the label of each (see ``carried``), by name."""
 
 
 class GuestIdentity(Protocol):
@@ -100,6 +102,12 @@ class Replica(msgspec.Struct, frozen=True, kw_only=True):
     """Whether the replica has outlived its guest and job, or was set aside. No run may overwrite it."""
     identity: str = ""
     """The guest's identity (``storage.identities``). Unlike ``guest`` and ``uuid``, no user can choose it."""
+    snapshots: Mapping[str, Labels] = {}
+    """The guest's snapshots, by volume. One with an empty label may be incomplete, and gets deleted."""
+    kept: tuple[str, ...] = ()
+    """The volumes that only the guest's snapshots need: saved memory and detached disks."""
+    detoured: tuple[str, ...] = ()
+    """The disks whose volumes may differ from the newest restore point outside the dirty bitmap."""
 
     @property
     def at(self) -> float:
@@ -142,7 +150,7 @@ def send_mode(replica: Replica, key: str, *, fresh: bool, incremental: bool) -> 
         return Send.WHOLE
     newest = replica.newest
     same_volume = newest is not None and newest.disks.get(key) == replica.volumes[key][0]
-    return Send.CHANGES if same_volume and incremental else Send.DIFFERENCES
+    return Send.CHANGES if same_volume and incremental and key not in replica.detoured else Send.DIFFERENCES
 
 
 def outdated(replica: Replica, sizes: Mapping[str, int]) -> set[str]:
@@ -156,8 +164,9 @@ def outdated(replica: Replica, sizes: Mapping[str, int]) -> set[str]:
 
 
 def grown(replica: Replica, sizes: Mapping[str, int]) -> set[str]:
-    """Returns the disks that are larger than their volume."""
-    return {key for key, size in sizes.items() if key in replica.volumes and replica.volumes[key][1] < size}
+    """Returns the disks that are larger than their volume, or may be after an interrupted rollback."""
+    known = sizes.keys() & replica.volumes.keys()
+    return {key for key in known if replica.volumes[key][1] < sizes[key] or key in replica.detoured}
 
 
 def completed(replica: Replica, point: Point, keep: int, held: Collection[str] = ()) -> Replica:
@@ -172,7 +181,7 @@ def completed(replica: Replica, point: Point, keep: int, held: Collection[str] =
     regular = [each for each in points if not each.extra]
     newest = [*regular, points[-1]] if point.extra else regular[-max(1, keep) :]
     retained = tuple(candidate for candidate in points if candidate in newest or candidate.id in held)
-    return msgspec.structs.replace(replica, points=retained)
+    return msgspec.structs.replace(replica, points=retained, detoured=())
 
 
 def without_volumes(replica: Replica, gone: Collection[str]) -> Replica:
@@ -182,7 +191,19 @@ def without_volumes(replica: Replica, gone: Collection[str]) -> Replica:
         for point in replica.points
     )
     volumes = {key: entry for key, entry in replica.volumes.items() if entry[0] not in gone}
-    return msgspec.structs.replace(replica, volumes=volumes, points=tuple(p for p in points if p.disks))
+    return msgspec.structs.replace(
+        replica,
+        volumes=volumes,
+        points=tuple(point for point in points if point.disks),
+        snapshots={volume: labels for volume, labels in replica.snapshots.items() if volume not in gone},
+        kept=tuple(volume for volume in replica.kept if volume not in gone),
+    )
+
+
+def with_labels(replica: Replica, volume: str, labels: Labels) -> Replica:
+    """Returns the record in which a volume has just these snapshots of the guest."""
+    snapshots = {name: each for name, each in {**replica.snapshots, volume: labels}.items() if each}
+    return msgspec.structs.replace(replica, snapshots=snapshots)
 
 
 def renamed(replica: Replica, name: Callable[[str], str]) -> Replica:
@@ -196,6 +217,8 @@ def renamed(replica: Replica, name: Callable[[str], str]) -> Replica:
         volumes={key: (name(volume), size) for key, (volume, size) in replica.volumes.items()},
         all_volumes=tuple(map(name, replica.all_volumes)),
         points=tuple(points),
+        snapshots={name(volume): labels for volume, labels in replica.snapshots.items()},
+        kept=tuple(map(name, replica.kept)),
     )
 
 
@@ -217,11 +240,12 @@ def space(replica: Replica) -> dict[str, int]:
 def orphaned_snapshots(replica: Replica, volume: str, snapshots: Collection[str]) -> list[str]:
     """Returns a volume's ``replica-…`` snapshots that belong to no restore point."""
     referenced = {point.snapshot for point in replica.points if volume in point.disks.values()}
+    referenced |= replica.snapshots.get(volume, {}).keys()
     return sorted(name for name in snapshots if name.startswith(PREFIX) and name not in referenced)
 
 
 def unneeded(replica: Replica) -> list[str]:
-    """Returns the replica's volumes that belong to neither a current disk nor a restore point."""
+    """Returns the replica's volumes that belong to no current disk, restore point or snapshot."""
     used = {volume for point in replica.points for volume in point.disks.values()}
-    used |= {volume for volume, _ in replica.volumes.values()}
+    used |= {volume for volume, _ in replica.volumes.values()} | {*replica.kept}
     return [volume for volume in replica.all_volumes if volume not in used]

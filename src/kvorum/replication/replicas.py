@@ -14,6 +14,7 @@ from abc import ABC, abstractmethod
 from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping
 from pathlib import Path
+from types import MappingProxyType
 
 import msgspec
 
@@ -21,11 +22,14 @@ from kvorum.core import durable
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.core.intents import SUFFIX, Intent, Unreadable, read_all
+from kvorum.replication import carried
 from kvorum.replication import replica as core
-from kvorum.replication.replica import Point, Replica
+from kvorum.replication.replica import Labels, Point, Replica
 from kvorum.storage import names
 from kvorum.storage.model import Stamp
 
+KEPT = "kept"
+"""Stands for the newest volume in ``Replica.kept`` where a disk's key is expected."""
 ASIDE = 900
 """The lowest job number for a replica that is set aside."""
 
@@ -43,10 +47,17 @@ class Volumes(ABC):
 
     @abstractmethod
     async def make(
-        self, vmid: int, storage: str, suffix: str, size_bytes: int, reserve: Callable[[str], None]
+        self,
+        vmid: int,
+        storage: str,
+        suffix: str,
+        size_bytes: int,
+        reserve: Callable[[str], None],
+        format: str = "",
     ) -> str:
         """Create an empty volume and return its name, which ends with ``suffix``.
 
+        Without a ``format``, the volume gets one that has snapshots.
         ``reserve`` is called with the name before the volume is created, and may block.
         """
 
@@ -116,6 +127,46 @@ class Disk(msgspec.Struct, frozen=True, kw_only=True):
     stamp: Stamp | None = None
 
 
+class Snapshots(msgspec.Struct, frozen=True, kw_only=True):
+    """The guest's snapshots at the time of a run."""
+
+    wanted: Mapping[str, Labels] = {}
+    """The result of ``carried.wanted``. The replica loses all other snapshots."""
+    are_sent: bool = False
+    """Whether the source sends the missing ones. It then enlarges their volumes itself."""
+
+
+NO_SNAPSHOTS = Snapshots()
+
+
+class NewVolume(msgspec.Struct, frozen=True, kw_only=True):
+    """A volume that only snapshots need."""
+
+    storage: str
+    format: str
+    size: int
+
+
+class Change(msgspec.Struct, frozen=True, kw_only=True):
+    """What the target does to a volume between two states, in the order of the fields."""
+
+    run: str
+    """The id of the restore point that the run will make."""
+    key: str
+    create: NewVolume | None = None
+    detour: bool = False
+    """Whether the volume is about to change outside the ranges of the dirty bitmap."""
+    take: str = ""
+    """The name of a new snapshot."""
+    labels: Labels = {}
+    """The guest's snapshots that the volume now has too."""
+    roll_back: str = ""
+    size: int = 0
+    """The size of the next state."""
+    serve: bool = False
+    """Whether the source writes to the volume next."""
+
+
 class Replicas:
     """Manages the replicas on this node, with one record for each job.
 
@@ -131,6 +182,8 @@ class Replicas:
         """Set when a record was written."""
         self._receiving: dict[str, Mapping[str, Disk]] = {}
         """The disks that are being received, by job."""
+        self._changed_jobs: set[str] = set()
+        """The jobs whose run has sent snapshots, which may have left a helping snapshot."""
         self._vanished: dict[str, set[str]] = {}
         """The volumes that ``find_vanished`` has missed, by job."""
         self._expired: dict[str, tuple[Point, ...]] = {}
@@ -174,7 +227,7 @@ class Replicas:
         The record keeps them until the next run, because they may come back with their file system.
         """
         replica = await self.current(job)
-        volumes = {volume for volume, _ in replica.volumes.values()} if replica is not None else set()
+        volumes = {*(volume for volume, _ in replica.volumes.values()), *replica.kept} if replica else set()
         gone = {volume for volume in volumes if not await self._volumes.exists(volume)}
         if await self.current(job) != replica:
             return set()  # a volume may have been renamed meanwhile
@@ -183,7 +236,9 @@ class Replicas:
             self.changed.set()
         return gone
 
-    async def is_ready(self, blank: Replica, disks: Mapping[str, Disk]) -> bool:
+    async def is_ready(
+        self, blank: Replica, disks: Mapping[str, Disk], snapshots: Snapshots = NO_SNAPSHOTS
+    ) -> bool:
         """Returns whether a replica is ready. If so, its volumes can stay open: ``begin`` won't change them.
 
         A ready replica has one volume of the right size for each disk, and no clean-up is pending.
@@ -195,9 +250,17 @@ class Replicas:
             return False
         if stored.abandoned or await self.find_vanished(blank.job):
             return False
+        if (
+            stored.detoured
+            or carried.pruned(stored, snapshots.wanted, disks) != stored
+            or _lacking(stored, snapshots)
+        ):
+            return False
         return {key: size for key, (_, size) in stored.volumes.items()} == _sizes(disks)
 
-    async def begin(self, blank: Replica, disks: Mapping[str, Disk]) -> tuple[Replica, set[str]]:
+    async def begin(
+        self, blank: Replica, disks: Mapping[str, Disk], snapshots: Snapshots = NO_SNAPSHOTS
+    ) -> tuple[Replica, set[str]]:
         """Prepare a replica's volumes on this node, so that a replication job can write to them.
 
         ``blank`` is an empty replica record, which only identifies the job and its guest. It is used as the
@@ -218,11 +281,21 @@ class Replicas:
             replica = core.without_volumes(replica, gone)
             await self._write(replica)
             self._tidied.discard(job)
+        staying = {key: entry for key, entry in replica.volumes.items() if key in disks}
+        after = carried.pruned(msgspec.structs.replace(replica, volumes=staying), snapshots.wanted, disks)
+        if (after.snapshots, after.kept) != (replica.snapshots, replica.kept):
+            await self._write(replica := after)
+            self._tidied.discard(job)
         if job not in self._tidied:
             replica = await self._tidy(replica)
+        lacking = {key: names for key, names in _lacking(replica, snapshots).items() if key in disks}
         fresh = core.outdated(replica, sizes)
+        for key, wanted in lacking.items():
+            # A last state keeps the snapshots that the guest has lost, whose names may be used again.
+            if wanted & await self._volumes.snapshots(replica.volumes[key][0]):
+                fresh.add(key)
         volumes = {key: entry for key, entry in replica.volumes.items() if key in disks and key not in fresh}
-        for key in core.grown(replica, sizes):
+        for key in core.grown(replica, sizes) - fresh - lacking.keys():
             await self._volumes.grow(volumes[key][0], sizes[key])
             volumes[key] = (volumes[key][0], sizes[key])
         replica = msgspec.structs.replace(
@@ -249,6 +322,47 @@ class Replicas:
             await self._write(replica)  # the record must be on disk before the volumes get any data
         self._receiving[job] = disks
         return replica, fresh
+
+    async def change(self, job: str, change: Change) -> str:
+        """Carry out a change of a closed volume, and return that volume. Raises ``KvorumError``."""
+        stored, key = await self.current(job), change.key
+        if stored is None or job not in self._receiving or key not in (*stored.volumes, KEPT):
+            raise ReplicationError(f"replication job {job}: no transfer of {key} is in progress")
+        replica = stored
+        self._tidied.discard(job)
+
+        def reserve(volume: str) -> None:
+            nonlocal replica
+            replica = msgspec.structs.replace(replica, all_volumes=(*replica.all_volumes, volume))
+            self._write_blocking(replica)
+
+        async def save(after: Replica) -> None:
+            nonlocal replica
+            if after != replica:
+                await self._write(replica := after)
+
+        if (new := change.create) is not None:
+            made = await self._volumes.make(
+                replica.vmid, new.storage, name_suffix(job, KEPT), new.size, reserve, new.format
+            )
+            await save(msgspec.structs.replace(replica, kept=(*replica.kept, made)))
+        volume = replica.kept[-1] if key == KEPT else replica.volumes[key][0]
+        if change.detour and key != KEPT:
+            await save(msgspec.structs.replace(replica, detoured=tuple(sorted({*replica.detoured, key}))))
+        labels = replica.snapshots.get(volume, {})
+        if change.take:
+            await save(core.with_labels(replica, volume, {**labels, **dict.fromkeys(change.labels, "")}))
+            await self._volumes.snapshot(volume, change.take)
+        await save(core.with_labels(replica, volume, {**labels, **change.labels}))
+        if change.roll_back:
+            await self._volumes.roll_back(volume, change.roll_back)
+        if change.size:
+            await self._volumes.grow(volume, change.size)
+            if key != KEPT:
+                volumes = {**replica.volumes, key: (volume, change.size)}
+                await save(msgspec.structs.replace(replica, volumes=volumes))
+        self._changed_jobs.add(job)
+        return volume
 
     def point(self, job: str, id: str) -> tuple[Replica, Point]:
         """Returns a job's replica record and the restore point ``id``. This call blocks.
@@ -320,8 +434,9 @@ class Replicas:
                 await open_volumes.delete_snapshot(open_keys, old.snapshot)
             closed_volumes = [volume for key, volume in old.disks.items() if key not in open_keys]
             await _await_all(self._volumes.delete_snapshot(volume, old.snapshot) for volume in closed_volumes)
-        if core.unneeded(replica):
+        if core.unneeded(replica) or job in self._changed_jobs:
             await self._tidy(replica)
+            self._changed_jobs.discard(job)
         self._tidied.add(job)
 
     def register(self, replica: Replica) -> None:
@@ -339,12 +454,13 @@ class Replicas:
         uuid: str,
         volumes: Mapping[str, tuple[str, int]],
         on_renamed: Callable[[str, str], None] = lambda old, new: None,
+        snapshots: Mapping[str, Labels] = MappingProxyType({}),
     ) -> None:
         """Make a new replica from a guest's old disks, which stayed on this node when the guest moved away.
 
         ``volumes`` maps each disk's key to its volume id and size. ``on_renamed`` is called with each
-        volume's old and new name, and may block. The next run of the replication job compares the volumes
-        with the guest's current disks. Raises ``KvorumError``.
+        volume's old and new name, and may block. ``snapshots`` has the guest's snapshots on these and on
+        other volumes. The next run of the job compares the volumes with the disks. Raises ``KvorumError``.
         """
         if await self.current(job) is not None:
             raise ReplicationError(f"replication job {job} already has a replica on this node")
@@ -355,12 +471,14 @@ class Replicas:
             replica = msgspec.structs.replace(replica, all_volumes=(*replica.all_volumes, volume))
             self._write_blocking(replica)
 
-        adopted = {}
-        for key, (volume, size) in volumes.items():
-            adopted[key] = (await self._volumes.rename(volume, vmid, name_suffix(job, key), reserve), size)
-            await asyncio.to_thread(on_renamed, volume, adopted[key][0])
+        keys, new = dict.fromkeys(snapshots, KEPT) | {volume: key for key, (volume, _) in volumes.items()}, {}
+        for volume, key in keys.items():
+            new[volume] = await self._volumes.rename(volume, vmid, name_suffix(job, key), reserve)
+            await asyncio.to_thread(on_renamed, volume, new[volume])
         self._tidied.discard(job)
-        await self._write(msgspec.structs.replace(replica, volumes=adopted))
+        kept = tuple(volume for volume, key in keys.items() if key == KEPT)
+        adopted = msgspec.structs.replace(replica, volumes=volumes, snapshots=snapshots, kept=kept)
+        await self._write(core.renamed(adopted, lambda volume: new.get(volume, volume)))
 
     async def set_lent(self, job: str, lent: bool) -> None:
         """Record whether a replica's volumes may have the names of the guest's disks."""
@@ -424,7 +542,7 @@ class Replicas:
         replica = await self.current(job)
         if replica is not None:
             # Empty the record first, so that no run can build on a half-removed replica.
-            await self._write(msgspec.structs.replace(replica, points=(), volumes={}))
+            await self._write(msgspec.structs.replace(replica, points=(), volumes={}, snapshots={}, kept=()))
             for volume in replica.all_volumes:
                 await self._volumes.free(volume, job)
             self._cache.pop(job, None)
@@ -436,17 +554,23 @@ class Replicas:
         ``replica`` is the replica's record, and the result is its updated version. If a removal fails, the
         next call tries again.
         """
-        freed = []
+        before, unneeded = replica, core.unneeded(replica)
         for volume in replica.all_volumes:
-            if volume in core.unneeded(replica):
+            labels = replica.snapshots.get(volume, {})
+            if volume in unneeded:
                 await self._volumes.free(volume, replica.job)
-                freed.append(volume)
-                continue
-            for name in core.orphaned_snapshots(replica, volume, await self._volumes.snapshots(volume)):
-                await self._volumes.delete_snapshot(volume, name)
-        if freed:
-            remaining = tuple(volume for volume in replica.all_volumes if volume not in freed)
-            replica = msgspec.structs.replace(replica, all_volumes=remaining)
+                replica = core.with_labels(replica, volume, {})
+            elif volume not in replica.kept or (labels and not carried.is_memory(labels)):
+                unwanted = [name for name, label in labels.items() if not label]
+                found = await self._volumes.snapshots(volume)
+                for name in (*core.orphaned_snapshots(replica, volume, found), *found.intersection(unwanted)):
+                    await self._volumes.delete_snapshot(volume, name)
+                replica = core.with_labels(
+                    replica, volume, {name: each for name, each in labels.items() if each}
+                )
+        remaining = tuple(volume for volume in replica.all_volumes if volume not in unneeded)
+        replica = msgspec.structs.replace(replica, all_volumes=remaining)
+        if replica != before:
             await self._write(replica)
         self._tidied.add(replica.job)
         return replica
@@ -472,6 +596,13 @@ class Replicas:
 
 def _sizes(disks: Mapping[str, Disk]) -> dict[str, int]:
     return {key: disk.size for key, disk in disks.items()}
+
+
+def _lacking(replica: Replica, snapshots: Snapshots) -> dict[str, set[str]]:
+    """Returns the snapshots that the source will send to existing volumes of disks, by key."""
+    keys = snapshots.wanted.keys() & replica.volumes.keys() if snapshots.are_sent else set()
+    missing = {key: carried.missing(replica, replica.volumes[key][0], snapshots.wanted[key]) for key in keys}
+    return {key: names for key, names in missing.items() if names}
 
 
 def _is_same_guest(stored: Replica, blank: Replica) -> bool:

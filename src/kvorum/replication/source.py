@@ -9,11 +9,13 @@ import secrets
 import time
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 import msgspec
 
-from kvorum.core.features import EXTRA_POINTS
+from kvorum.core.features import EXTRA_POINTS, REPLICATED_SNAPSHOTS
+from kvorum.core.ids import VolumeId
 from kvorum.guests import GuestConfig, GuestManager, disk_ids
 from kvorum.guests.config import Disk as GuestDisk
 from kvorum.guests.config.drives import is_foreign
@@ -27,13 +29,15 @@ from kvorum.guests.point_in_time import (
 )
 from kvorum.guests.rate import RateLimiter
 from kvorum.interface import Peers, TaskLog
+from kvorum.replication import carried
 from kvorum.replication.copying import copy
-from kvorum.replication.failover import LOCK, identity, uuid_of
+from kvorum.replication.failover import LOCK, identity, read_shared_storages, uuid_of
 from kvorum.replication.jobs import Job
 from kvorum.replication.remote import Connections
 from kvorum.replication.replica import Send, send_mode
-from kvorum.replication.replicas import Disk, ReplicationError
+from kvorum.replication.replicas import Disk, ReplicationError, Snapshots
 from kvorum.replication.serving import Endpoint
+from kvorum.replication.snapshot_source import SnapshotSender
 from kvorum.replication.target import BLOCK_BYTES, DIGEST_BYTES, Ready, Request, digests
 from kvorum.storage import Storages
 from kvorum.storage.renames import stamp_of
@@ -114,19 +118,7 @@ class Sender:
                 job.vmid, f"replication to {job.target}", log,
                 wanted=lambda key, _: key in disks, tracker=bitmap_prefix(job.id), base=base,
             ) as point:  # fmt: skip
-                sizes = await asyncio.to_thread(_sizes, point.disks.values())
-                ready = await self._begin(job, point.config, sizes, ids)
-                extents = {}
-                for key, disk in point.disks.items():
-                    newest = ready.replica.newest
-                    incremental = disk.incremental and newest is not None and newest.id == base
-                    mode = send_mode(ready.replica, key, fresh=key in ready.fresh, incremental=incremental)
-                    extents[key] = await self._extents(job, disk, mode, sizes[key])
-                    if mode is Send.CHANGES and self._zeroes_take_space(disks[key]):
-                        extents[key] = await self._without_known_zeroes(job, disk, extents[key])
-                    size = sum(extent.length for extent in extents[key])
-                    log.line(f"{key}: sending {size / MIB:.1f} of {sizes[key] / MIB:.1f} MiB ({mode.value})")
-                total = await self._send(job, point, extents, ready.fresh)
+                total = await self._transfer(job, point, ids, base, log)
                 text = point.config.document.render()
                 keep = self._keeping(job, base) if extra else {"beside": keep_point}
                 complete = self.call(
@@ -140,6 +132,43 @@ class Sender:
         log.line(f"restore point of {time.strftime('%F %T', time.localtime(point.at))} is complete")
         return Sent(point.at, total, point.id)
 
+    async def _transfer(
+        self, job: Job, point: PointInTime, ids: disk_ids.Ids | None, base: str, log: TaskLog
+    ) -> int:
+        """Send the missing snapshots, and then the point's content. Returns the number of bytes."""
+        store, sizes = self._manager.store, await asyncio.to_thread(_sizes, point.disks.values())
+        wanted = carried.wanted(point.config, read_shared_storages(store), point.disks)
+        obstacle = node_versions(store).missing_feature_message(REPLICATED_SNAPSHOTS) if wanted else ""
+        if obstacle:
+            log.warn(f"{obstacle} Until then, a failover loses the snapshots of VM {job.vmid}.")
+        snapshots = Snapshots(wanted=wanted, are_sent=not obstacle)
+
+        async def changes(ready: Ready, key: str) -> list[Extent] | None:
+            is_recorded = _mode(ready, point.disks[key], base) is Send.CHANGES
+            return (
+                await asyncio.to_thread(_data_extents, point.disks[key], recorded=True)
+                if is_recorded
+                else None
+            )
+
+        begin = partial(self._begin, job, point, ids, snapshots)
+        ready, total, done = await begin(sizes), 0, set[str]()
+        if wanted and not obstacle:
+            history = SnapshotSender(self, self._storages, job, point, ready, log)
+            done = await point.run(history.send(wanted, sizes, begin, changes))
+            ready, total = history.ready, history.sent_bytes
+        extents = {key: list[Extent]() for key in done}
+        for key in (key for key in point.disks if key not in done):
+            disk, volume = point.disks[key], point.config.disks[key].volume
+            assert volume is not None
+            if (mode := _mode(ready, disk, base)) is Send.WHOLE:
+                extents[key] = await asyncio.to_thread(_data_extents, disk, recorded=False)
+            else:
+                extents[key] = await self.extents(job, disk, sizes[key], volume, await changes(ready, key))
+            size = sum(extent.length for extent in extents[key])
+            log.line(f"{key}: sending {size / MIB:.1f} of {sizes[key] / MIB:.1f} MiB ({mode.value})")
+        return total + await self._send(job, point, extents, ready.fresh)
+
     def _keeping(self, job: Job, newest: str) -> Mapping[str, object]:
         """Returns the parameters for an extra restore point. An older target keeps at least its newest."""
         knows_extra = node_versions(self._manager.store).has(job.target, EXTRA_POINTS)
@@ -150,9 +179,14 @@ class Sender:
         return str(await self.call(job, "newest") or "")
 
     async def _begin(
-        self, job: Job, config: GuestConfig, sizes: Mapping[str, int], ids: disk_ids.Ids | None
+        self,
+        job: Job,
+        point: PointInTime,
+        ids: disk_ids.Ids | None,
+        snapshots: Snapshots,
+        sizes: Mapping[str, int],
     ) -> Ready:
-        requested = []
+        requested, config = [], point.config
         for key, size in sizes.items():
             volume = config.disks[key].volume
             assert volume is not None
@@ -167,18 +201,26 @@ class Sender:
             source=node,
             disks=tuple(requested),
             uuid=uuid_of(config),
+            run=point.id,
+            snapshots=snapshots,
         )
         answer = await self.call(job, "begin", request=msgspec.json.encode(request).decode())
         return msgspec.convert(answer, Ready, strict=False)  # the API returns booleans as 0 and 1
 
-    async def _extents(self, job: Job, disk: PointDisk, mode: Send, size: int) -> list[Extent]:
-        """Returns the ranges of a disk that must be sent."""
-        if mode is not Send.DIFFERENCES:
-            return await asyncio.to_thread(_data_extents, disk, recorded=mode is Send.CHANGES)
-        return await self.differences(job, disk, size)
-
-    def _zeroes_take_space(self, disk: GuestDisk) -> bool:
-        return disk.volume is not None and self._storages.of(disk.volume).capabilities.zeroes_take_space
+    async def extents(
+        self, job: Job, disk: PointDisk, size: int, volume: VolumeId, changes: Sequence[Extent] | None
+    ) -> list[Extent]:
+        """Returns the ranges of a state of ``volume`` that must be sent. ``changes`` are its dirty ranges."""
+        if changes is None:
+            return await self.differences(job, disk, size)
+        within = [
+            each._replace(length=min(each.length, size - each.offset))
+            for each in changes
+            if each.offset < size
+        ]
+        if self._storages.of(volume).capabilities.zeroes_take_space:
+            return await self._without_known_zeroes(job, disk, within)
+        return within
 
     async def _without_known_zeroes(
         self, job: Job, disk: PointDisk, changes: Sequence[Extent]
@@ -234,6 +276,13 @@ class Sender:
         """Call an API method for the job's replica on the target node. Raises ``KvorumError``."""
         path = f"/kvorum/nodes/{job.target}/replica/{job.id}/{method}"
         return await self._peers.call(job.target, "POST", path, parameters, timeout=CALL_S)
+
+
+def _mode(ready: Ready, disk: PointDisk, base: str) -> Send:
+    """Returns how to send a disk whose dirty bitmap, if it has one, began at the restore point ``base``."""
+    newest = ready.replica.newest
+    incremental = disk.incremental and newest is not None and newest.id == base
+    return send_mode(ready.replica, disk.key, fresh=disk.key in ready.fresh, incremental=incremental)
 
 
 def bitmap_prefix(id: str) -> str:

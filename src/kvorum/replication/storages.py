@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import re
 import tempfile
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -58,7 +59,13 @@ class StorageVolumes(Volumes):
         self._store = store
 
     async def make(
-        self, vmid: int, storage: str, suffix: str, size_bytes: int, reserve: Callable[[str], None]
+        self,
+        vmid: int,
+        storage: str,
+        suffix: str,
+        size_bytes: int,
+        reserve: Callable[[str], None],
+        format: str = "",
     ) -> str:
         kind = self._storages.get(storage)
 
@@ -66,7 +73,7 @@ class StorageVolumes(Volumes):
             if volume is not None:
                 reserve(str(volume))
 
-        format = snapshot_format(kind)
+        format = format or snapshot_format(kind)
         return str(await kind.allocate(vmid, size_bytes, format, f"vm-{vmid}-{suffix}", on_reserve))
 
     async def exists(self, volume: str) -> bool:
@@ -89,7 +96,7 @@ class StorageVolumes(Volumes):
             await self._forget_snapshots(volume, "".join(file.text for file in files if file is not None))
             return
         # A crash can leave a last state's record with the volume's earlier name, so look at the volume too.
-        if any(name.startswith(LAST_STATE) for name in await self.snapshots(volume)):
+        if any(re.fullmatch(rf"{LAST_STATE}\d{{8}}-\d{{6}}", name) for name in await self.snapshots(volume)):
             return
         try:
             await self._storages.volumes.remove(id, releasing=job)
@@ -98,8 +105,11 @@ class StorageVolumes(Volumes):
                 raise
 
     async def snapshots(self, volume: str) -> frozenset[str]:
+        kind, id = self._storage_of(volume), VolumeId.parse(volume)
+        if kind.capabilities.snapshots_of(kind.format(id), small=True) is None:
+            return frozenset()
         try:
-            return await self._storage_of(volume).snapshots(VolumeId.parse(volume))
+            return await kind.snapshots(id)
         except (NoVolume, NotADiskImage):
             return frozenset()  # the name was reserved, but the volume was never fully created
 

@@ -14,8 +14,9 @@ After an error or a crash before the commit, the configuration and the copy are 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import time
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 import msgspec
@@ -28,19 +29,22 @@ from kvorum.guests.config.references import renamed, replaced, volume_references
 from kvorum.guests.fit import Guest, Node, ReplicaDisk, Verdict, Way, judge, offers
 from kvorum.guests.fit.model import local_disks
 from kvorum.guests.hibernate.state import awake
+from kvorum.guests.migration import history
+from kvorum.guests.qemu.peripherals import TPM_BYTES
 from kvorum.guests.registry import missing_folders
 from kvorum.guests.snapshots import tree
 from kvorum.guests.snapshots.disks import Disks
 from kvorum.guests.volumes.unfinished import Unfinished, VolumeOperation
 from kvorum.interface import TaskLog
-from kvorum.replication import failover
+from kvorum.replication import carried, failover
 from kvorum.replication.disk_names import TPM
 from kvorum.replication.failover import Failover
 from kvorum.replication.jobs import FILE, changed, jobs
-from kvorum.replication.replica import Point, Replica
+from kvorum.replication.replica import Point, Replica, with_labels
 from kvorum.replication.replicas import ReplicationError
+from kvorum.replication.storages import StorageVolumes
 from kvorum.replication.target import Receiver
-from kvorum.storage import Storages, convert
+from kvorum.storage import StorageError, Storages, convert
 from kvorum.store import Edit, File, Rename, Store, Write, edit_files
 
 
@@ -96,15 +100,19 @@ class Switch:
         named &= local_disks(before, failover.read_shared_storages(store)).keys()
         copy = await self._prepare(copy, before, named, log)
         replica = copy.replica
-        verdict = judge.verdict(before, {key: disk for key, disk in copy.disks.items() if key not in earlier})
+        shared = failover.read_shared_storages(store)
+        held = carried.Holding() if replica is None else await self._holding(before, shared, replica)
+        disks = {key: disk for key, disk in copy.disks.items() if key not in earlier}
+        verdict = judge.verdict(before, disks, held.names)
         _warn(verdict, log)
         after = verdict.config.edit(failover.new_vmgenid_setting(store, verdict.config))
+        after = tree.with_volumes_renamed(after, held.volumes)
         for key in earlier:
             after = after.with_unused(Disk(copy.disks[key].volume, {}))
         # The TPM's state may be copied to a new volume, which lacks the earlier restore points.
         if replica is not None and TPM not in copy.disks and not after.template:
             after = _with_earlier_points(judge, after, replica)
-        record, saved_memory = _with_losses(record, before, after, failover.read_shared_storages(store))
+        record, saved_memory = _with_losses(record, before, after, shared)
         async with self._unfinished.operation(
             vmid, "start from replica", volumes=saved_memory, log=log
         ) as operation:
@@ -112,8 +120,10 @@ class Switch:
                 name = None
                 if TPM in named and replica is not None:
                     name = await self._names.for_raw_copy(replica, before, TPM, log.warn)
-                raw = await raw_tpm_state(self._storages, vmid, state.volume, operation, name)
+                snapshots = [each for each in history.states(after, state.file) if each != history.PRESENT]
+                raw = await raw_tpm_state(self._storages, vmid, state.volume, operation, name, snapshots)
                 after = replaced(after, state.volume, raw, state.size_bytes or 0)
+                after = tree.with_volumes_renamed(after, {state.file: str(raw)})
             record = msgspec.structs.replace(record, settled=True, at=copy.at, guest=failover.identity(after))
             async with self._committing:
                 await commit(store, record, file, after, who, offline)
@@ -134,6 +144,21 @@ class Switch:
         for volume in replica.newest.disks.values():
             await self._replicas.roll_back_volume(replica, volume, replica.newest)
         return LocalCopy.of_replica(await self._names.lend(replica.job, config, named, log.warn))
+
+    async def _holding(
+        self, config: GuestConfig, shared: Collection[str], replica: Replica
+    ) -> carried.Holding:
+        """Returns the snapshots that a replica has. The volumes have the last word, not the record."""
+        volumes = StorageVolumes(self._storages, self._store)
+        for volume, labels in replica.snapshots.items():
+            found: Collection[str] = ()
+            with contextlib.suppress(StorageError):  # the guest can start without a snapshot
+                if not carried.is_memory(labels):
+                    found = await volumes.snapshots(volume)
+                elif await volumes.exists(volume):
+                    found = labels
+            replica = with_labels(replica, volume, {name: labels[name] for name in labels if name in found})
+        return carried.holding(config, shared, replica)
 
     async def tidy(self, record: Failover, log: TaskLog) -> bool:
         """Clean up after the commit, so that the guest's configuration and its volumes agree.
@@ -199,7 +224,7 @@ class Switch:
 async def delete_point_snapshots(
     manager: GuestManager, storages: Storages, replica: Replica, log: TaskLog
 ) -> None:
-    """Delete a replica's restore points from the disks of its guest, unless the guest has them as snapshots.
+    """Delete a replica's restore points and snapshots from the guest's volumes, unless the guest lists them.
 
     The caller holds the guest's mutex. Raises ``KvorumError``.
     """
@@ -209,6 +234,12 @@ async def delete_point_snapshots(
         if point.snapshot not in tree.snapshots(config):
             disks = {key: disk for key, disk in config.disks.items() if disk.file in point.disks.values()}
             await snapshots.delete(disks, point.snapshot, log)
+    used = {ref.disk.file for ref in volume_references(config)}
+    for volume in used & replica.snapshots.keys():
+        labels = replica.snapshots[volume]
+        names = {*labels, *(point.snapshot for point in replica.points if volume in replica.kept)}
+        for name in () if carried.is_memory(labels) else sorted(names - tree.snapshots(config).keys()):
+            await snapshots.delete({volume: Disk(volume, {})}, name, log)
 
 
 async def commit(
@@ -243,10 +274,12 @@ class CopyJudge:
         self._storages = failover.storage_entries(file.text if file is not None else "")
         self._node, self._lost_node = Node(store.node, offers.of_node(store, store.node)), lost_node
 
-    def verdict(self, config: GuestConfig, disks: Mapping[str, ReplicaDisk]) -> Verdict:
-        """Returns the verdict. Its configuration uses the volumes in ``disks``, and has no lock."""
+    def verdict(
+        self, config: GuestConfig, disks: Mapping[str, ReplicaDisk], snapshots: Collection[str] = ()
+    ) -> Verdict:
+        """Returns the verdict. Its configuration has these disks and snapshots, and no lock."""
         guest = Guest(config, self._lost_node, self._storages)
-        verdict = judge(guest, replace(self._node, replica=disks), Way.FAILOVER)
+        verdict = judge(guest, replace(self._node, replica=disks, snapshots=snapshots), Way.FAILOVER)
         return replace(verdict, config=awake(verdict.config))
 
 
@@ -276,16 +309,22 @@ def _with_losses(
     The record lists the volumes on the lost node, so that they stay protected and can be found. Saved memory
     on a shared storage belongs to disks that the guest no longer has.
     """
-    volumes, memory = dict(record.volumes), []
+    volumes, memory, kept = dict(record.volumes), [], tree.snapshots(after).keys()
     for ref in volume_references(before):
         if not ref.is_owned or is_cloudinit(ref.disk):
             continue
         if ref.volume.storage in shared:
-            memory += [ref.volume] if ref.key == "vmstate" else []
+            memory += [ref.volume] if ref.key == "vmstate" and ref.snapshot not in kept else []
         elif ref.disk.file not in volumes.values():
             volumes[f"{ref.section.lower()}-{ref.key}".lstrip("-")] = ref.disk.file
-    stale = tuple(name for name in tree.snapshots(before) if name not in tree.snapshots(after))
-    return msgspec.structs.replace(record, volumes=volumes, stale_snapshots=stale, untidy=True), memory
+    stale = tuple(name for name in tree.snapshots(before) if name not in kept)
+    labels = {
+        volume: {name: label for name, label in each.items() if name in kept}
+        for volume, each in carried.labels_of(before, shared).items()
+        if each.keys() & kept
+    }
+    changes = {"volumes": volumes, "stale_snapshots": stale, "kept_snapshots": labels, "untidy": True}
+    return msgspec.structs.replace(record, **changes), memory
 
 
 def _warn(verdict: Verdict, log: TaskLog) -> None:
@@ -304,8 +343,9 @@ def _with_earlier_points(judge: CopyJudge, config: GuestConfig, replica: Replica
     """Returns the configuration with a snapshot for each restore point but the newest.
 
     A restore point has no state of a shared disk, so its snapshot leaves that disk out. A rollback then keeps
-    the disk as an unused one.
+    the disk as an unused one. If the guest has kept snapshots, the restore points are a tree of their own.
     """
+    parent, is_apart = "", bool(tree.snapshots(config))
     for point in replica.points[:-1]:
         earlier = GuestConfig.parse(replica.vmid, point.config)
         point_config = judge.verdict(earlier, _disks_of(replica, point)).config
@@ -314,28 +354,37 @@ def _with_earlier_points(judge: CopyJudge, config: GuestConfig, replica: Replica
         with_snapshot = tree.begun(point_config, point.snapshot, int(point.at), text)
         section = dict(tree.snapshot(with_snapshot, point.snapshot).settings)
         del section["snapstate"]
-        if parent := config.text("parent"):
+        if parent:
             section["parent"] = parent
         document = config.document.with_section(point.snapshot, section, text)
-        config = config.with_document(document).edit({"parent": point.snapshot})
-    return config
+        config, parent = config.with_document(document), point.snapshot
+    return config.edit({"parent": parent}) if parent and not is_apart else config
 
 
 async def raw_tpm_state(
-    storages: Storages, vmid: int, volume: VolumeId, operation: VolumeOperation, name: str | None
+    storages: Storages,
+    vmid: int,
+    volume: VolumeId,
+    operation: VolumeOperation,
+    name: str | None,
+    snapshots: Sequence[str],
 ) -> VolumeId:
     """Returns the volume with the guest's TPM state in raw format, the only format that swtpm supports.
 
     If ``volume`` is already raw, it is returned. Otherwise, it is copied to a new raw volume, which gets
-    the ``name`` or else the first free number.
+    the ``name`` or else the first free number, and copies of the ``snapshots``.
     """
     kind = storages.of(volume)
     if kind.format(volume) == "raw":
         return volume
-    new = await kind.allocate(vmid, await kind.size(volume), "raw", name, operation.record_volume)
-    async with (
-        storages.volumes.open(volume, "a failover") as source,
-        storages.volumes.writing(new, "a failover") as target,
-    ):
-        await convert(source.path, source.format, target.as_target())
+    size = max(await kind.size(volume), TPM_BYTES if snapshots else 0)  # swtpm truncates its file
+    new = await kind.allocate(vmid, size, "raw", name, operation.record_volume)
+    for snapshot in (*snapshots, None):
+        async with (
+            storages.volumes.reading(volume, "a failover", snapshot) as source,
+            storages.volumes.writing(new, "a failover") as target,
+        ):
+            await convert(source.path, source.format, target.as_target(), snapshot=source.snapshot)
+        if snapshot is not None:
+            await kind.snapshot(new, snapshot)
     return new

@@ -25,8 +25,8 @@ from kvorum.guests.migration.transport import cluster_transport
 from kvorum.guests.point_in_time import NbdClient
 from kvorum.replication.disk_names import DiskNames
 from kvorum.replication.jobs import jobs
-from kvorum.replication.replica import Point, Replica
-from kvorum.replication.replicas import Disk, Replicas, ReplicationError
+from kvorum.replication.replica import Labels, Point, Replica
+from kvorum.replication.replicas import NO_SNAPSHOTS, Change, Disk, Replicas, ReplicationError, Snapshots
 from kvorum.replication.serving import Endpoint, Served, serve, serve_for_writing, serve_locally
 from kvorum.storage import Source, Storages, identities
 from kvorum.storage.renames import Renames
@@ -59,6 +59,9 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
     disks: tuple[Disk, ...]
     uuid: str = ""
     """The guest's SMBIOS UUID."""
+    run: str = ""
+    """The id of the restore point that the run will make."""
+    snapshots: Snapshots = NO_SNAPSHOTS
 
 
 class Ready(msgspec.Struct, frozen=True, kw_only=True):
@@ -109,6 +112,8 @@ class Receiver:
         """
         self._cleanup_tasks: dict[str, asyncio.Task[None]] = {}
         """Each job's background task, which cleans up after the last run and later closes the volumes."""
+        self._runs: dict[str, str] = {}
+        """The latest ``Request.run`` of each job."""
         self._completed_at: dict[str, float] = {}
         self._locks: dict[str, asyncio.Lock] = {}
         self._before_run = before_run
@@ -153,11 +158,30 @@ class Receiver:
                 job=request.job, vmid=request.vmid, guest=request.guest, uuid=request.uuid,
                 source=request.source, identity=self.identity(request.vmid),
             )  # fmt: skip
-            if not await self.replicas.is_ready(blank, disks):
+            if not await self.replicas.is_ready(blank, disks, request.snapshots):
                 await self._stop_serving(request.job)
             self._opened.discard(request.job)
-            replica, fresh = await self.replicas.begin(blank, disks)
+            self._runs[request.job] = request.run
+            replica, fresh = await self.replicas.begin(blank, disks, request.snapshots)
             return Ready(replica=replica, fresh=tuple(sorted(fresh)))
+
+    async def change(self, job: str, change: Change) -> Endpoint | None:
+        """Get a volume ready for the next state of the guest's history. Raises ``KvorumError``."""
+        async with self._lock(job):
+            if self._runs.get(job) != change.run:
+                raise ReplicationError(f"replication job {job}: another run has begun")
+            self._cancel_delayed_close(job)
+            await self._stop_serving(job)
+            await self._replica(job)
+            volume = VolumeId.parse(await self.replicas.change(job, change))
+            if not change.serve:
+                return None
+            stack = self._server_stacks[job] = contextlib.AsyncExitStack()
+            opened = await stack.enter_async_context(
+                self._storages.volumes.open(volume, f"replication job {job}")
+            )
+            nodes = {change.key: storage_daemon.node(opened.source, read_only=False)}
+            return await serve(stack, self._address(), nodes, tls=self._tls(job))
 
     def identity(self, vmid: int) -> str:
         """Returns the identity that a guest's replica carries."""
@@ -298,14 +322,20 @@ class Receiver:
 
     @contextlib.asynccontextmanager
     async def adopting(
-        self, job: str, vmid: int, guest: str, uuid: str, volumes: Mapping[str, tuple[str, int]]
+        self,
+        job: str,
+        vmid: int,
+        guest: str,
+        uuid: str,
+        volumes: Mapping[str, tuple[str, int]],
+        snapshots: Mapping[str, Labels],
     ) -> AsyncIterator[None]:
         """After a guest has migrated away, turn its old disks into its replica. Raises ``KvorumError``.
 
         No run can change the replica while the context is open.
         """
         async with self.exclusive(job):
-            await self.replicas.adopt(job, vmid, guest, uuid, volumes, self._on_renamed)
+            await self.replicas.adopt(job, vmid, guest, uuid, volumes, self._on_renamed, snapshots)
             yield
 
     async def lend(self, job: str, config: str, keys: str) -> Lent:

@@ -499,7 +499,7 @@ async def test_a_last_state_is_found_after_the_guest_has_come_back_and_left_agai
     await reverse.sender.close()
     before, _ = await reverse.states.find()
     await reverse.receiver.remove("100-0")  # the guest has arrived, and now leaves again
-    async with reverse.receiver.adopting("100-0", 100, "a", UUID, {"scsi0": (before.volume, 16 * MIB)}):
+    async with reverse.receiver.adopting("100-0", 100, "a", UUID, {"scsi0": (before.volume, 16 * MIB)}, {}):
         replica = reverse.receiver.replicas.read("100-0")
     after, _ = await reverse.states.find()
     assert replica is not None and after.volume == replica.volumes["scsi0"][0]

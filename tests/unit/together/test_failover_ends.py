@@ -200,6 +200,7 @@ async def test_only_ha_starts_a_guest_whose_source_dies_during_its_migration(
 
 async def test_the_configuration_and_the_volumes_agree_after_a_switch(three_nodes: ThreeNodes) -> None:
     cluster, shared = three_nodes, three_nodes.root / "shared/images/100"
+    cluster.pin_snapshots()
     await cluster.create(100, scsi0=DISK, scsi1="shared:0.01,format=qcow2", scsi2=DISK)
     await cluster.call("PUT", "/nodes/n1/qemu/100/config", {"delete": "scsi2"})
     unused = str(cluster.config(100).unused["unused0"].volume)
@@ -231,9 +232,10 @@ async def test_snapshots_from_before_a_failover_stay_with_the_last_state_and_go_
     three_nodes: ThreeNodes,
 ) -> None:
     cluster, snapshot = three_nodes, ("POST", "/nodes/n1/qemu/100/snapshot", {"snapname": "before"})
+    cluster.patch.setattr("kvorum.replication.following.QUIET_S", 3600)
     await cluster.create(100, scsi0=DISK)
-    await cluster.run(*snapshot)
     await cluster.replicate(100, "n2")
+    await cluster.run(*snapshot)
     await cluster["n1"].kill()
     await cluster.run("POST", "/kvorum/nodes/n2/replicas/100-0/take-over", {"source-is-off": 1})
     await cluster["n1"].boot()

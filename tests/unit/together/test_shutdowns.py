@@ -239,6 +239,7 @@ async def test_after_a_shutdown_of_all_nodes_a_guest_with_snapshots_waits_for_it
     three_nodes: ThreeNodes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(crm, "REPORT_S", 1.0)
+    three_nodes.pin_snapshots()
     await replicated(three_nodes, 100)
     await replicated(three_nodes, 101)
     await three_nodes.run("POST", "/nodes/n1/qemu/100/snapshot", {"snapname": "before"})

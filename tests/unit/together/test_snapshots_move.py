@@ -9,14 +9,11 @@ import asyncio
 import itertools
 import random
 import re
-import subprocess
-from dataclasses import dataclass, field
-from pathlib import Path
+from unittest.mock import AsyncMock
 
 import depth
-import fake_subvolumes
-import fake_zfs
 import pytest
+from snapshot_histories import BLOCK, KINDS, MIB, Guest, add_kinds, volumes
 from three_nodes import Task, TaskFailed, ThreeNodes, until
 
 from kvorum.core.errors import KvorumError
@@ -25,12 +22,10 @@ from kvorum.guests.migration import history_receiver
 from kvorum.guests.migration.handover import TargetNode
 from kvorum.guests.migration.history_sender import HistorySender
 from kvorum.guests.snapshots import tree
+from kvorum.replication.copies import ReplicaCopies
 from kvorum.storage import Storages
-from kvorum.storage.kinds.zfspool import storage as zfspool
 from kvorum.store import Rename
 
-MIB, BLOCK = 1 << 20, 64 << 10
-KINDS = ("local", "fast", "thin", "tank")
 PAIRS = [("local", "local"), ("local", "thin"), ("fast", "local"), ("thin", "tank"), ("tank", "fast")]
 if depth.SOAK:
     PAIRS = list(itertools.product(KINDS, KINDS))
@@ -39,97 +34,7 @@ PAIRS = [pair for pair in PAIRS if pair != ("tank", "tank")]  # the nodes have o
 
 @pytest.fixture
 async def cluster(three_nodes: ThreeNodes) -> ThreeNodes:
-    cluster, root = three_nodes, three_nodes.root
-    fake_subvolumes.install(cluster.patch)
-    fake_zfs.install(root / "zfs", cluster.patch, "tank")
-    cluster.patch.setattr(zfspool, "CONTROL_DEVICE", root / "none")
-    entries = (
-        f"btrfs: fast\n\tpath {root}/NODE/state/fast\n\tcontent images\n\n"
-        f"zfspool: tank\n\tpool tank\n\tmountpoint {root}/zfs/tank\n\tcontent images\n"
-    )
-    await cluster.store.write("storage.cfg", f"{cluster.store.read('storage.cfg').text}\n{entries}")
-    await cluster.add_lvm()
-    return cluster
-
-
-@dataclass
-class Guest:
-    """VM 100, and what its disk must contain."""
-
-    cluster: ThreeNodes
-    present: bytearray = field(default_factory=lambda: bytearray(4 * MIB))
-    snapshots: dict[str, bytes] = field(default_factory=dict)
-    written: int = 0
-
-    async def create(self, storage: str, **settings: object) -> Guest:
-        format = "qcow2" if storage in ("local", "shared") else "raw"
-        await self.cluster.create(100, scsi0=f"{storage}:{1 / 256},format={format}", **settings)
-        return self
-
-    async def run(self, verb: str, path: str, **parameters: object) -> Task:
-        return await self.cluster.run(verb, f"{self.cluster.vm(100)}/{path}", parameters)
-
-    async def write(self, byte: int, block: int, blocks: int = 1) -> None:
-        node, command = (
-            self.cluster[self.cluster.node_of(100)],
-            f"write -P {byte} {block * BLOCK} {blocks * BLOCK}",
-        )
-        if (guest := node.service(GuestManager).running(100)) is not None:
-            line = {"command-line": f'qemu-io -d scsi0 "{command}"'}
-            assert not (await guest.monitor.execute("human-monitor-command", line)).strip()
-        else:
-            volume = self.cluster.config(100).disks["scsi0"].volume
-            async with node.service(Storages).volumes.open(volume, "a test") as disk:
-                await tool("qemu-io", "-f", disk.format, "-c", command, disk.path)
-        self.present[block * BLOCK : (block + blocks) * BLOCK] = bytes([byte]) * blocks * BLOCK
-        self.written += blocks * BLOCK
-
-    async def snapshot(self, name: str, **options: object) -> None:
-        await self.run("POST", "snapshot", snapname=name, **options)
-        self.snapshots[name] = bytes(self.present)
-
-    async def roll_back(self, name: str) -> None:
-        await self.run("POST", f"snapshot/{name}/rollback")
-        self.present = bytearray(self.snapshots[name])
-
-    async def delete(self, name: str) -> None:
-        await self.run("DELETE", f"snapshot/{name}")
-        del self.snapshots[name]
-
-    async def grow(self) -> None:
-        await self.run("PUT", "resize", disk="scsi0", size="+4M")
-        self.present += bytes(4 * MIB)
-
-    async def migrate(self, target: str = "n2", **options: object) -> Task:
-        return await self.run(
-            "POST", "migrate", target=target, online=1, **{"with-local-disks": 1}, **options
-        )
-
-    async def check(self) -> None:
-        """Compare the present state and each snapshot, newest first, by rolling back to it. Deletes them."""
-        await self.run("POST", "status/stop")
-        assert tree.snapshots(self.cluster.config(100)).keys() == self.snapshots.keys()
-        storages = self.cluster[self.cluster.node_of(100)].service(Storages)
-        volume, copy = self.cluster.config(100).disks["scsi0"].volume, self.cluster.root / "copy"
-        assert await storages.of(volume).snapshots(volume) == self.snapshots.keys()
-        for name in ("", *reversed(self.snapshots)):
-            if name:
-                await self.roll_back(name)
-                await self.run("POST", "status/stop")
-                await self.delete(name)
-            async with storages.volumes.open(volume, "a test") as disk:
-                await tool("qemu-img", "convert", "-f", disk.format, "-O", "raw", disk.path, copy)
-            is_equal = copy.read_bytes() == self.present
-            assert is_equal, f"the state '{name}' differs"
-
-
-async def tool(*argv: str | Path) -> None:
-    await asyncio.to_thread(subprocess.run, argv, check=True, capture_output=True)
-
-
-async def volumes(cluster: ThreeNodes, node: str, *storages: str) -> list[str]:
-    listings = [await cluster.call("GET", f"/nodes/{node}/storage/{name}/content") for name in storages]
-    return [row["volid"] for rows in listings for row in rows]
+    return await add_kinds(three_nodes)
 
 
 def sent_bytes(task: Task) -> float:
@@ -362,6 +267,7 @@ async def test_a_running_guest_is_not_paused_for_what_it_wrote_while_its_snapsho
     await cluster.call("PUT", f"{cluster.vm(100)}/config", {"scsi1": f"local:{1 / 256},format=qcow2"})
     await guest.run("POST", "status/start")
     await cluster.replicate(100, "n2")
+    cluster.patch.setattr(ReplicaCopies, "with_snapshots", AsyncMock(return_value={}))
     assert "only changes are sent" not in (await guest.migrate()).log
 
 

@@ -409,7 +409,8 @@ async def test_a_take_over_removes_saved_memory_only_if_nobody_needs_it(three_no
     await three_nodes.replicate(100, "n2")
     shared = three_nodes["n2"].service(Storages).get("shared")
     unclaimed, claimed = [await shared.allocate(100, 4096, "raw") for _ in range(2)]
-    snapshots = f"\n[one]\nvmstate: {unclaimed}\n\n[two]\nvmstate: {claimed}\n"
+    disk = f"scsi0: {three_nodes.config(100).disks['scsi0']}"
+    snapshots = f"\n[one]\n{disk}\nvmstate: {unclaimed}\n\n[two]\n{disk}\nvmstate: {claimed}\n"
     await three_nodes["n1"].kill()
     text = three_nodes.config(100).document.render()
     await three_nodes.store.write(config_path("n1", 100), text + snapshots)

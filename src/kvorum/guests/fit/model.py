@@ -151,6 +151,8 @@ class Node:
     offer: Offer = field(default_factory=Offer)
     replica: Mapping[str, ReplicaDisk] = field(default_factory=dict)
     """The disks in the node's replica of the guest, by key."""
+    snapshots: Collection[str] = ()
+    """The guest's snapshots that the replica has."""
     storages: Mapping[str, str] = field(default_factory=dict)
     """Maps a storage to the one that receives its disks in a migration. ``*`` stands for local storages."""
     storage_errors: Mapping[str, str] = field(default_factory=dict)

@@ -186,13 +186,18 @@ class _Case:
         return config
 
     def _without_saved_states(self, config: GuestConfig) -> GuestConfig:
-        """Returns the configuration without its lock, snapshots and saved memory, which a replica lacks."""
-        remedy = "use a backup to go back to an earlier state"
+        """Returns the configuration without its lock, and without the saved states that the replica lacks."""
         if "vmstate" in config.settings:
             message = "the saved memory does not match the replica, so the VM boots"
             self.lost.append(Finding(Code.MEMORY, message, "check its file systems", "vmstate"))
         config = awake(config)
         for name in tree.snapshots(config):
+            if name in self._node.snapshots:
+                config = tree.unmarked(config, name)
+                continue
+            remedy = "use a backup to go back to an earlier state"
+            if not self._node.takes_snapshots:
+                remedy = "snapshots are replicated once all nodes have Kvorum 0.3"
             config = tree.deleted(config, name)
             message = f"snapshot '{name}' is not in the replica and is removed from the configuration"
             self.lost.append(Finding(Code.SNAPSHOT, message, remedy, value=name))

@@ -69,6 +69,10 @@ class Copies(ABC):
         """
 
     @abstractmethod
+    async def with_snapshots(self, config: GuestConfig, copy: Copy) -> dict[str, str]:
+        """Maps each volume whose snapshots are all on the target to its copy. Raises ``KvorumError``."""
+
+    @abstractmethod
     async def name(
         self, config: GuestConfig, copy: Copy, keys: Collection[str], log: TaskLog
     ) -> dict[str, str]:
@@ -82,6 +86,7 @@ class Copies(ABC):
     async def keep(self, copy: Copy, left: Departure) -> set[str]:
         """After a guest has migrated away, keep its old disks on this node as the guest's new replica.
 
+        The disks keep the guest's snapshots.
         Returns the names of the guest's snapshots that are now restore points of that replica.
         Raises ``KvorumError`` if the disks can't be kept. The caller may then remove them.
         """

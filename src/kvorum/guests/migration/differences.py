@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import itertools
 import threading
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import NamedTuple
@@ -26,6 +28,12 @@ class Export(NamedTuple):
 
     socket: Path
     name: str
+    by_blocks: bool = False
+    """As in ``NbdClient``."""
+
+    def open(self) -> NbdClient:
+        """Connect to the disk for reading. This blocks."""
+        return NbdClient(self.socket, self.name, by_blocks=self.by_blocks)
 
 
 @dataclass
@@ -66,8 +74,8 @@ def copy(
     """
     suspects = None if changed is None else _pieces_of(changed)
     with contextlib.ExitStack() as stack:
-        disks = [stack.enter_context(NbdClient(*each)) for each in (new, old) if each is not None]
-        writer = stack.enter_context(NbdClient(*target, max_writes=_WRITES))
+        disks = [stack.enter_context(each.open()) for each in (new, old) if each is not None]
+        writer = stack.enter_context(NbdClient(target.socket, target.name, max_writes=_WRITES))
         for start in range(0, size, _WINDOW_BYTES):
             end = min(size, start + _WINDOW_BYTES)
             offsets = [at for at in range(start, end, PIECE_BYTES) if suspects is None or at in suspects]
@@ -84,6 +92,29 @@ def copy(
                         writer.zero_behind(offset + run.offset, run.length)
                 progress.compared_bytes = offset + len(after)
         writer.flush()
+
+
+@contextlib.asynccontextmanager
+async def copying(
+    new: Export,
+    old: Export | None,
+    target: Export,
+    size: int,
+    changed: Iterable[tuple[int, int]] | None,
+    limiter: RateLimiter,
+) -> AsyncIterator[tuple[asyncio.Future[None], Progress]]:
+    """Run ``copy`` in a thread of its own, because it can take hours. Leaving the block tells it to stop.
+
+    The thread ends at the latest when the NBD servers are gone.
+    """
+    thread, progress = ThreadPoolExecutor(1, "differences"), Progress()
+    work = asyncio.wrap_future(thread.submit(copy, new, old, target, size, changed, limiter, progress))
+    try:
+        yield work, progress
+    finally:
+        work.cancel()
+        progress.stop.set()
+        thread.shutdown(wait=False)
 
 
 def _pieces_of(ranges: Iterable[tuple[int, int]]) -> set[int]:

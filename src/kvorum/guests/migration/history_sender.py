@@ -8,10 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import itertools
-from collections.abc import AsyncIterator, Iterable, Mapping
-from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass
+from collections.abc import AsyncIterator, Mapping
 from pathlib import Path
 
 import msgspec
@@ -23,7 +20,7 @@ from kvorum.guests import storage_daemon
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.errors import GuestError, QmpError
 from kvorum.guests.migration import differences, history, secret
-from kvorum.guests.migration.differences import Export, Progress
+from kvorum.guests.migration.differences import Export
 from kvorum.guests.migration.handover import TargetNode
 from kvorum.guests.migration.history import EMPTY, PRESENT, Step
 from kvorum.guests.migration.request import Answer, Change, DiskRequest, Request, is_mirrored
@@ -33,28 +30,12 @@ from kvorum.guests.qemu.host_resources import PlainHostResources
 from kvorum.guests.qemu.peripherals import TPM_BYTES
 from kvorum.guests.qemu.qmp import Monitor
 from kvorum.guests.rate import RateLimiter
+from kvorum.guests.snapshots.states import known_changes, open_state
 from kvorum.interface import TaskLog
-from kvorum.storage import Source, StorageError, Storages, inspect
-from kvorum.storage.images import qcow2_snapshots
+from kvorum.storage import Storages
 
 _USER = "a migration"
 _REPORT_S = 5.0
-
-
-@dataclass(frozen=True, slots=True)
-class _State:
-    """An open state of a volume."""
-
-    source: Source
-    inner: qcow2_snapshots.Snapshot | None = None
-    """Set if the state is a snapshot inside a qcow2 image."""
-    backing: dict[str, object] | None = None
-
-    def node(self, scratch: Path) -> dict[str, object]:
-        """Returns the options of the block node that reads the state. This blocks."""
-        if self.inner is None:
-            return storage_daemon.node(self.source)
-        return {**qcow2_snapshots.write_view(self.inner, scratch), "backing": self.backing}
 
 
 class HistorySender:
@@ -83,9 +64,8 @@ class HistorySender:
                 disk.size, guest_visible_bytes(disk.key, await self._storages.of(volume).size(volume))
             )
         for name in origins.keys() - {PRESENT}:
-            async with self._open(volume, name) as state:
-                size = state.inner.size if state.inner else await self._size_of(state.source)
-            sizes[name] = guest_visible_bytes(disk.key, size)
+            async with open_state(self._storages, volume, name, _USER) as state:
+                sizes[name] = guest_visible_bytes(disk.key, await state.size())
         if history.drive_key(config, disk.volid) == "tpmstate0":  # swtpm truncates its file
             sizes = dict.fromkeys(sizes, max(TPM_BYTES, *sizes.values()))
         any_rollback = self._storages.get(disk.storage).capabilities.any_rollback
@@ -97,10 +77,6 @@ class HistorySender:
                 "choose another storage"
             ).meaning(Failure.NEVER) from None
         return msgspec.structs.replace(disk, first_size=min(sizes.values()))
-
-    @staticmethod
-    async def _size_of(source: Source) -> int:
-        return (await inspect(source.path, source.format)).virtual_size
 
     async def send(self, request: Request) -> None:
         """Send all states, except the present one of the disks that the running guest has open."""
@@ -150,27 +126,11 @@ class HistorySender:
         finally:
             secret.remove(folder)
 
-    @contextlib.asynccontextmanager
-    async def _open(self, volume: VolumeId, name: str) -> AsyncIterator[_State]:
-        volumes, backing = self._storages.volumes, None
-        async with volumes.reading(volume, _USER, None if name == PRESENT else name) as source:
-            if not source.snapshot:
-                yield _State(source)
-                return
-            if (base := self._storages.of(volume).backing_volume(volume)) is not None:
-                async with volumes.reading(base, _USER) as base_source:  # ``volume`` keeps it open
-                    backing = storage_daemon.node(base_source)
-            try:
-                inner = await asyncio.to_thread(qcow2_snapshots.find, source.path, source.snapshot)
-            except OSError as error:
-                raise StorageError(f"'{volume}' can't be read: {error.strerror}") from None
-            yield _State(source, inner, backing)
-
     async def _copy(
         self, disk: DiskRequest, step: Step, answer: Answer, folder: Path, live: Export | None
     ) -> None:
         """Carry out a step. ``live`` is the running guest's export of the state."""
-        volume, socket, progress = VolumeId.parse(disk.volid), folder / "nbd", Progress()
+        volume, socket = VolumeId.parse(disk.volid), folder / "nbd"
         what = f"'{volume}'" if step.state == PRESENT else f"snapshot '{step.state}' of '{volume}'"
         self._log.line(f"copying {what}")
         server = {"type": "inet", "host": answer.address, "port": str(answer.disk_port)}
@@ -181,31 +141,23 @@ class HistorySender:
         async with contextlib.AsyncExitStack() as stack:
             states = {}
             for role, name in names.items():
-                states[role] = await stack.enter_async_context(self._open(volume, name))
+                states[role] = await stack.enter_async_context(
+                    open_state(self._storages, volume, name, _USER)
+                )
                 nodes[role] = await durable.in_thread(states[role].node, folder / role)
-            thread = ThreadPoolExecutor(1, "migration")  # a copy can take hours
-            stack.push_async_callback(durable.in_thread, thread.shutdown)
             listening = stack.enter_context(storage_daemon.listening(socket))
             objects = [secret.option(folder, "client")]
             await stack.enter_async_context(storage_daemon.serving(listening, nodes, objects=objects))
-            stack.callback(progress.stop.set)
             new, old = live or Export(socket, "new"), Export(socket, "old") if "old" in states else None
-            arguments = (new, old, Export(socket, "target"), step.size, _known_changes(states))
-            work = asyncio.wrap_future(thread.submit(differences.copy, *arguments, self._limiter, progress))
-            stack.callback(work.cancel)
+            known = known_changes(states.get("old"), states.get("new"))
+            work, progress = await stack.enter_async_context(
+                differences.copying(new, old, Export(socket, "target"), step.size, known, self._limiter)
+            )
             while not (await asyncio.wait([work], timeout=_REPORT_S))[0]:
                 self._log.line(f"{what}: sent {progress.sent_bytes / (1 << 20):.1f} MiB")
                 self._log.progress(progress.compared_bytes / step.size)
             work.result()
         self._sent_bytes += progress.sent_bytes
-
-
-def _known_changes(states: Mapping[str, _State]) -> Iterable[tuple[int, int]] | None:
-    """Returns the ranges in which two states may differ, if their storage can tell."""
-    old, new = (states[role].inner if role in states else None for role in ("old", "new"))
-    if old is None or new is None:
-        return None
-    return itertools.chain(qcow2_snapshots.changed_ranges(old, new), [(old.size, new.size - old.size)])
 
 
 @contextlib.asynccontextmanager

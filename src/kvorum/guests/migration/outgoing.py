@@ -252,6 +252,7 @@ class Outgoing:
     def volumes_to_remove(self, request: Request) -> list[VolumeId]:
         """Returns the guest's own volumes that must be removed from this node after the migration."""
         volumes = [VolumeId.parse(disk.volid) for disk in request.disks if not disk.shared]
+        volumes += map(VolumeId.parse, request.arrived)
         return [volume for volume in volumes if owner(volume) == self._options.vmid]
 
     async def with_processor(self, request: Request) -> Request:

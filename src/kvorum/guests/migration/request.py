@@ -12,6 +12,7 @@ from dataclasses import replace
 import msgspec
 
 from kvorum.guests.config import Disk, GuestConfig
+from kvorum.guests.config.devices import STATE_DISKS
 from kvorum.guests.config.drives import migrates_without_copy
 from kvorum.guests.config.references import renamed, volume_references
 from kvorum.guests.fit import Guest, Node, Run, Way, judge
@@ -96,6 +97,8 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
     """The number of additional channels for the memory (multifd)."""
     copies: dict[str, str] = {}
     """Maps each replicated disk's key to its volume on the target. For these disks, only changes are sent."""
+    arrived: dict[str, str] = {}
+    """Maps each replicated volume that only snapshots name to its copy. ``disks`` leaves it out."""
     cpu: str = ""
     """The running guest's ``-cpu`` argument. An older source omits it, and an older target ignores it."""
     processor: Processor | None = None
@@ -133,9 +136,28 @@ def moved_text(request: Request, text: str, new_volumes: Mapping[str, str]) -> s
     return config.edit({}, frozenset({"lock"})).document.render()
 
 
+def using_replica(request: Request, copies: Mapping[str, str], whole: Mapping[str, str]) -> Request:
+    """Returns the request that leaves out what the target's replica has.
+
+    ``copies`` has the replica's volume for each disk's key. ``whole`` is the result of ``with_snapshots``.
+    """
+    local = [disk for disk in request.disks if not disk.shared]
+    copies = {d.key: copies[d.key] for d in local if d.key in copies and (not d.history or d.volid in whole)}
+    arrived = {d.volid: whole[d.volid] for d in local if d.key.startswith(KEPT) and d.volid in whole}
+    disks = [
+        msgspec.structs.replace(disk, history=False) if disk.key in copies else disk
+        for disk in request.disks
+        if disk.volid not in arrived
+    ]
+    if request.online and any(disk.history and disk.key not in STATE_DISKS for disk in disks):
+        return request  # the guest would be paused for all that it writes while the snapshots move
+    return msgspec.structs.replace(request, disks=disks, copies=copies, arrived=arrived)
+
+
 def new_names(request: Request, new_volumes: Mapping[str, str]) -> dict[str, str]:
     """Maps each copied disk's volume on the source to its volume on the target."""
-    return {disk.volid: new_volumes[disk.key] for disk in request.disks if disk.key in new_volumes}
+    copies = {disk.volid: new_volumes[disk.key] for disk in request.disks if disk.key in new_volumes}
+    return request.arrived | copies
 
 
 def copied(request: Request) -> list[str]:

@@ -14,7 +14,7 @@ import asyncio
 import contextlib
 import secrets
 import time
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
@@ -46,6 +46,7 @@ from kvorum.guests.migration.request import (
     copied_unused,
     moved_text,
     new_names,
+    using_replica,
 )
 from kvorum.guests.migration.sequence import Do, Outcome, State, begin, step
 from kvorum.guests.migration.transfer import (
@@ -61,7 +62,6 @@ from kvorum.guests.migration.transfer import (
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.registry import config_path
 from kvorum.guests.snapshots import tree
-from kvorum.guests.snapshots.disks import Disks
 from kvorum.guests.snapshots.quiesce import resume_or_retry, thaw
 from kvorum.guests.volumes.unfinished import Unfinished, VolumeOperation
 from kvorum.interface import Peers, TaskLog
@@ -133,13 +133,15 @@ class Migration:
                     await thaw(self._manager, self._guest, self._log)  # an older target would not do it
                 self._request = self._outgoing.request(self._guest, self._token)  # settings may have changed
             has_local_disks = any(not disk.shared for disk in self._request.disks)
-            has_snapshots = any(disk.history for disk in self._request.disks)
-            state = begin(online=self._request.online, local_disks=has_local_disks, snapshots=has_snapshots)
             old_volumes = self._outgoing.volumes_to_remove(self._request)
             async with self._services.unfinished.operation(
                 vmid, "migration", volumes=old_volumes, commit=target_path, log=self._log
             ) as self._operation:
                 await self._use_replica()
+                has_snapshots = any(disk.history for disk in self._request.disks)
+                state = begin(
+                    online=self._request.online, local_disks=has_local_disks, snapshots=has_snapshots
+                )
                 while (current := state.current) is not None:
                     outcome, reason, was_cancelled = await self._attempt(state, current)
                     cancelled = cancelled or was_cancelled
@@ -170,15 +172,18 @@ class Migration:
             self._log.line("the disks were used after the last replication, so they are copied completely")
             self._replica = None
             return
-        local_keys = {disk.key for disk in self._request.disks if not (disk.shared or disk.history)}
-        if self._request.online and any(disk.history for disk in self._request.disks):
-            local_keys = set()  # the guest would be paused for all that it writes while the snapshots move
-        replicas = {key: volume for key, volume in self._replica.volumes.items() if key in local_keys}
-        self._request = msgspec.structs.replace(self._request, copies=replicas)
-        if replicas:
+        whole = {}
+        if any(disk.history for disk in self._request.disks):
+            with contextlib.suppress(KvorumError):
+                config = self._manager.registry.config(self._options.vmid)
+                whole = await self._services.copies.with_snapshots(config, self._replica)
+        self._request = using_replica(self._request, self._replica.volumes, whole)
+        if replicas := self._request.copies:
             self._log.line(f"the target already has a copy of {', '.join(replicas)}; only changes are sent")
         if others := [key for key in self._replica.volumes if key not in replicas]:
-            self._log.line(f"the replica of {', '.join(others)} is not used, because it has no snapshots")
+            self._log.line(
+                f"the replica of {', '.join(others)} is not used, because the replica lacks snapshots"
+            )
 
     async def _attempt(self, state: State, current: Do) -> tuple[Outcome, str, bool]:
         """Carry out one step. Returns its outcome, the error message, and whether the user has cancelled."""
@@ -418,7 +423,6 @@ class Migration:
         if self._replica is not None:
             left = Departure(config, moved, self._options.target, self._left_at)
             try:
-                await self._delete_moved_snapshots(config, dropped)
                 kept = await self._services.copies.keep(self._replica, left)
             except KvorumError as error:
                 self._log.warn(f"no copy of the disks is kept on this node: {error}")
@@ -433,15 +437,6 @@ class Migration:
         for volume in self._outgoing.volumes_to_remove(self._request):
             with contextlib.suppress(VolumeNeeded):  # the operation's clean-up reports who needs the volume
                 await self._services.storages.volumes.remove(volume, releasing=self._operation.holder)
-
-    async def _delete_moved_snapshots(self, config: GuestConfig, dropped: Collection[str]) -> None:
-        """Delete the snapshots that the target has got from the old disks, which become a replica."""
-        old = {disk.volid for disk in self._request.disks if disk.history}
-        disks = Disks(self._services.storages, config.vmid, None)
-        for name, snapshot in tree.snapshots(config).items():
-            if name not in dropped:
-                own = {key: disk for key, disk in snapshot.disks.items() if disk.file in old}
-                await disks.delete(own, name, self._log)
 
     async def _undo(self, action: Do) -> None:
         guest = self._guest

@@ -9,10 +9,10 @@ import os
 import secrets
 import socket
 import time
-from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Coroutine, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import IO
+from typing import IO, Any, TypeVar
 
 from kvorum.core.errors import KvorumError
 from kvorum.guests import storage_daemon
@@ -31,6 +31,7 @@ from kvorum.storage import Storages
 
 log = logging.getLogger(__name__)
 
+T = TypeVar("T")
 _USER = "a backup or a replication"
 SOCKET = "nbd"
 QEMU_EXIT_WAIT_S = 0.5
@@ -101,6 +102,22 @@ class PointInTime:
 
     These files keep the old content of the blocks that the guest overwrites.
     """
+    tasks: set[asyncio.Task[Any]] = field(default_factory=set)
+
+    async def run(self, work: Coroutine[Any, Any, T]) -> T:
+        """Carry out work that reads the guest's snapshots. It ends before an operation may change them."""
+        task = asyncio.create_task(work, name=f"{self.purpose} of VM {self.vmid}")
+        self.tasks.add(task)
+        if self.ended.is_set():
+            task.cancel()
+        try:
+            await asyncio.wait({task})
+        finally:
+            task.cancel()
+            await asyncio.wait({task})
+        if task.cancelled():
+            raise NbdError(self.lost_reason)
+        return task.result()
 
 
 class _ActivePoint:
@@ -124,6 +141,8 @@ class _ActivePoint:
             if not self.point.ended.is_set():
                 self.point.lost_reason = reason
                 self.point.ended.set()
+                if tasks := {task for task in self.point.tasks if task.cancel()}:
+                    await asyncio.wait(tasks)
                 await self.cleanup.aclose()
 
 

@@ -51,6 +51,8 @@ class Snapshots:
         self._registry = manager.registry
         self._storages = storages
         self._unfinished = unfinished
+        self._deleted_at: dict[int, dict[str, int]] = {}
+        """The times of each guest's snapshots that were deleted in the second in which they were taken."""
 
     # Taking
 
@@ -88,7 +90,9 @@ class Snapshots:
         ):
             config = self.check_taking(vmid, name)
             await self._disks(vmid).check_name(tree.disks(config), name)
-            locked = tree.begun(config, name, int(time.time()), description)
+            # Replicas tell a snapshot from an earlier one of the same name by its time.
+            taken_at = max(int(time.time()), self._deleted_at.get(vmid, {}).pop(name, 0) + 1)
+            locked = tree.begun(config, name, taken_at, description)
             guest = self._manager.running(vmid)
             for key, disk in tree.left_out(config).items():
                 log.line(f"{key} is not part of the snapshot: '{disk.file}' does not belong to VM {vmid}")
@@ -298,6 +302,8 @@ class Snapshots:
         self, config: GuestConfig, snapshot: Snapshot, log: TaskLog, *, force: bool = False
     ) -> None:
         volumes = [snapshot.memory] if snapshot.memory is not None else []
+        if snapshot.taken_at >= int(time.time()):
+            self._deleted_at.setdefault(config.vmid, {})[snapshot.name] = snapshot.taken_at
         async with self._unfinished.operation(
             config.vmid, f"deletion of snapshot '{snapshot.name}'", volumes=volumes, log=log
         ):

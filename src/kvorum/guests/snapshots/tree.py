@@ -256,6 +256,15 @@ def marked(config: GuestConfig, name: str, step: Step) -> GuestConfig:
     )
 
 
+def unmarked(config: GuestConfig, name: str) -> GuestConfig:
+    """Returns the configuration in which no operation on a snapshot has begun."""
+    target = snapshot(config, name)
+    settings = {key: value for key, value in target.settings.items() if key != "snapstate"}
+    return (
+        config if settings == target.settings else _with_section(config, name, settings, target.description)
+    )
+
+
 def unlocked(config: GuestConfig) -> GuestConfig:
     """Returns the configuration without the lock of a snapshot operation. ``snapstate`` is kept."""
     return config.edit({}, _lock_keys(config, *Step))

@@ -11,7 +11,7 @@ from collections.abc import Callable, Hashable, Iterable, Mapping
 from dataclasses import replace
 from typing import NamedTuple
 
-from kvorum.core.features import MOVED_SNAPSHOTS
+from kvorum.core.features import MOVED_SNAPSHOTS, REPLICATED_SNAPSHOTS
 from kvorum.core.memo import Memo, MemoEach
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.fit import Code, Demands, Guest, Node, Offer, ReplicaDisk, Run, Verdict, Way, judge, offers
@@ -19,7 +19,7 @@ from kvorum.guests.fit.model import ON_EVERY_NODE
 from kvorum.guests.qemu.cpu import follows_host
 from kvorum.ha.daemons.replicas import STORAGES, ReplicaFacts
 from kvorum.ha.model import Fit
-from kvorum.replication import failover
+from kvorum.replication import carried, failover
 from kvorum.store import File, Store
 from kvorum.store.node_versions import node_versions
 
@@ -122,10 +122,15 @@ class FitFacts:
         cluster = self.cluster()
         guest = self._guest.of((vmid, file, cluster))
         replica = self._replicas.disks(vmid, file).get(node, {})
+        snapshots = self._replicas.snapshots(guest.config, file, node)
+        are_sent = node_versions(self._store).all_have(REPLICATED_SNAPSHOTS)
         if replicated is not None:
+            shared = {id for id in cluster.storages if guest.is_shared(id)}
+            snapshots = carried.sendable(guest.config, shared) if replicated and are_sent else frozenset()
             disks = guest.local_disks.items() if replicated else ()
             replica = {key: ReplicaDisk(disk.file) for key, disk in disks if disk.flag("replicate", True)}
-        return judge(guest, Node(node, cluster.offer(node), replica), Way.FAILOVER)
+        target = Node(node, cluster.offer(node), replica, snapshots, takes_snapshots=are_sent)
+        return judge(guest, target, Way.FAILOVER)
 
     def move_obstacle(self, vmid: int, file: File, node: str, *, live: bool) -> str:
         """Returns a sentence that says why a migration to ``node`` would certainly be refused, or ""."""

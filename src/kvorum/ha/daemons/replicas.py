@@ -21,7 +21,7 @@ from kvorum.guests.fit import ReplicaDisk
 from kvorum.guests.registry import config_path, lock_of
 from kvorum.ha.model import Event, sid_of, vmid_of
 from kvorum.ha.round import Lock, Takeover
-from kvorum.replication import failover
+from kvorum.replication import carried, failover
 from kvorum.replication.failover import Copy, Failover, Needs
 from kvorum.replication.freshness_reader import FreshnessReader
 from kvorum.replication.replica import same_guest
@@ -102,6 +102,12 @@ class ReplicaFacts:
             )
             by_node[node] = max(contents, key=len, default={})
         return by_node
+
+    def snapshots(self, config: GuestConfig, file: File, node: str) -> frozenset[str]:
+        """Returns the snapshots that a guest would keep in a failover to a node's replica."""
+        needs = self.needs(config.vmid, file)
+        copy = self._complete(config.vmid, needs).get(node) if needs is not None else None
+        return carried.announced(config, copy.snapshots if copy is not None else b"")
 
     def needs(self, vmid: int, file: File) -> Needs | None:
         """Returns what a replica of the guest must contain, or ``None`` if all nodes can access its disks."""

@@ -10,7 +10,7 @@ from pydantic import Field
 from kvorum.interface import Boolean, Context, NodeName, NodeOnly, Parameters, Where, method
 from kvorum.replication.methods.jobs import JobId
 from kvorum.replication.replica import Replica, space
-from kvorum.replication.replicas import ReplicationError
+from kvorum.replication.replicas import Change, ReplicationError
 from kvorum.replication.target import Receiver, Request
 
 _PATH = "/kvorum/nodes/{node}/replica/{id}"
@@ -23,6 +23,10 @@ class ReplicaPath(Parameters):
 
 class BeginParameters(ReplicaPath):
     request: str = Field(description="The source node's description of the replication run, as JSON.")
+
+
+class ChangeParameters(ReplicaPath):
+    change: str = Field(description="What the node does to a volume between two of its states, as JSON.")
 
 
 class DigestsParameters(ReplicaPath):
@@ -109,6 +113,17 @@ async def begin(ctx: Context, p: BeginParameters) -> dict[str, object]:
         raise ReplicationError(f"replication job {p.id}: the request names a different job, {request.job}")
     answer: dict[str, object] = msgspec.to_builtins(await ctx.service(Receiver).begin(request))
     return answer
+
+
+@method("POST", f"{_PATH}/change", permission=NodeOnly(), where=Where.NODE, protected=True)
+async def change(ctx: Context, p: ChangeParameters) -> dict[str, object] | None:
+    """Take a snapshot of a replica's volume, or serve the volume for its next snapshot."""
+    try:
+        wanted = msgspec.json.decode(p.change, type=Change)
+    except msgspec.MsgspecError as error:
+        raise ReplicationError(f"replication job {p.id}: the request is invalid: {error}") from error
+    endpoint = await ctx.service(Receiver).change(p.id, wanted)
+    return None if endpoint is None else dict(msgspec.to_builtins(endpoint))
 
 
 @method("POST", f"{_PATH}/digests", permission=NodeOnly(), where=Where.NODE, protected=True)
