@@ -52,6 +52,12 @@ class FakeVolumes(Volumes):
     async def exists(self, volume: str) -> bool:
         return volume in self.blocks
 
+    async def size(self, volume: str) -> int:
+        raise NotImplementedError
+
+    def rolls_back_freely(self, volume: str) -> bool:
+        return True
+
     async def grow(self, volume: str, size_bytes: int) -> None:
         self.step()
         blocks = self.blocks[volume]

@@ -14,12 +14,13 @@ import msgspec
 
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.drives import is_cloudinit
+from kvorum.guests.config.references import volume_references
 from kvorum.guests.migration.history import Step
 from kvorum.guests.snapshots import tree
 from kvorum.replication.replica import Labels, Replica
 from kvorum.storage.names import owner
 
-MEMORY = "vmstate"
+MEMORY, TPM = "vmstate", "tpmstate0"
 START = "(start)"
 """Stands for what the target's volume contains before the first step."""
 _ID_BYTES = 4
@@ -93,18 +94,30 @@ def best_volume(replica: Replica, labels: Labels, volumes: Collection[str]) -> s
 def pruned(replica: Replica, wanted: Mapping[str, Labels], keys: Collection[str]) -> Replica:
     """Returns the record in which each snapshot that must be deleted has an empty label.
 
-    ``wanted`` is the result of ``wanted`` for the disks ``keys``. ``Replica.kept`` gets the volumes that only
-    snapshots still need.
+    ``wanted`` is the result of ``wanted`` for the disks ``keys``. A volume with the snapshots of another disk
+    leaves ``Replica.volumes``. ``Replica.kept`` gets the volumes that only snapshots still need.
     """
-    current = {volume: key for key, (volume, _) in replica.volumes.items()}
-    others = [volume for volume in replica.snapshots if volume not in current]
-    kept = {best_volume(replica, labels, others) for key, labels in wanted.items() if key not in keys} - {""}
     everywhere = {item for labels in wanted.values() for item in labels.items()}
-    snapshots = {}
-    for volume, labels in replica.snapshots.items():
-        good = wanted.get(current[volume], {}).items() if volume in current else everywhere
-        snapshots[volume] = {name: label if (name, label) in good else "" for name, label in labels.items()}
-    return msgspec.structs.replace(replica, snapshots=snapshots, kept=tuple(sorted(kept)))
+    snapshots = {
+        volume: {name: label if (name, label) in everywhere else "" for name, label in labels.items()}
+        for volume, labels in replica.snapshots.items()
+    }
+    volumes = {
+        key: entry
+        for key, entry in replica.volumes.items()
+        if key in keys and everywhere & snapshots.get(entry[0], {}).items() <= wanted.get(key, {}).items()
+    }
+    current = {key: volume for key, (volume, _) in volumes.items()}
+    others = [name for name in snapshots if name not in current.values() and _can_stand_alone(replica, name)]
+    lacking = (labels for key, labels in wanted.items() if missing(replica, current.get(key, ""), labels))
+    kept = {best_volume(replica, labels, others) for labels in lacking} - {""}
+    return msgspec.structs.replace(replica, volumes=volumes, snapshots=snapshots, kept=tuple(sorted(kept)))
+
+
+def _can_stand_alone(replica: Replica, volume: str) -> bool:
+    """Returns whether a guest can use a volume as it is. swtpm needs a raw one."""
+    is_tpm = any(label.endswith(f"/{TPM}") for label in replica.snapshots.get(volume, {}).values())
+    return not (is_tpm and volume.endswith(".qcow2"))
 
 
 def missing(replica: Replica, volume: str, labels: Labels) -> set[str]:
@@ -123,13 +136,25 @@ class Holding(msgspec.Struct, frozen=True):
 
 def holding(config: GuestConfig, shared: Collection[str], replica: Replica) -> Holding:
     """Returns which snapshots in ``config`` a replica has."""
-    candidates = [*(replica.newest.disks.values() if replica.newest else ()), *replica.kept]
+    disks = replica.newest.disks if replica.newest else {}
+    candidates = [name for name in (*disks.values(), *replica.kept) if _can_stand_alone(replica, name)]
     names, volumes, by_volume = set(_complete(config)), {}, labels_of(config, shared)
+    attached = {disk.file: key for key, disk in config.disks.items() if key in disks}
     for volume, labels in by_volume.items():
-        volumes[volume] = best_volume(replica, labels, candidates)
+        own = [disks[attached[volume]]] if volume in attached else []
+        volumes[volume] = best_volume(replica, labels, [*own, *candidates])
         names -= missing(replica, volumes[volume], labels)
+    # A read-only disk has no snapshots, so a snapshot uses its present copy.
+    read_only = {}
+    for ref in volume_references(config):
+        is_local = ref.is_owned and ref.volume.storage not in shared
+        if ref.snapshot and is_local and ref.disk.flag("ro") and not is_cloudinit(ref.disk):
+            if ref.disk.file in attached:
+                read_only[ref.disk.file] = disks[attached[ref.disk.file]]
+            else:
+                names.discard(ref.snapshot)
     needed = {volume: volumes[volume] for volume, labels in by_volume.items() if names & labels.keys()}
-    return Holding(frozenset(names), needed)
+    return Holding(frozenset(names), read_only | needed)
 
 
 def encode_ids(config: GuestConfig, names: Collection[str]) -> bytes:

@@ -223,10 +223,11 @@ def copy_of(replica: Replica, shared: Collection[str] = ()) -> Copy | None:
         return None
     config = GuestConfig.parse(replica.vmid, point.config)
     sources = {key: str(config.disks[key].volume) for key in point.disks if key in config.disks}
+    snapshots = carried.holding(config, shared, replica).names - {*replica.recent}
     return Copy(
         job=replica.job, vmid=replica.vmid, guest=replica.guest, at=point.at, disks=sources,
         uuid=uuid_of(config), ids=point.ids,
-        snapshots=carried.encode_ids(config, carried.holding(config, shared, replica).names),
+        snapshots=carried.encode_ids(config, snapshots),
     )  # fmt: skip
 
 

@@ -106,6 +106,8 @@ class Replica(msgspec.Struct, frozen=True, kw_only=True):
     """The guest's snapshots, by volume. One with an empty label may be incomplete, and gets deleted."""
     kept: tuple[str, ...] = ()
     """The volumes that only the guest's snapshots need: saved memory and detached disks."""
+    recent: tuple[str, ...] = ()
+    """The guest's snapshots that were taken here after the newest restore point."""
     detoured: tuple[str, ...] = ()
     """The disks whose volumes may differ from the newest restore point outside the dirty bitmap."""
 
@@ -181,7 +183,7 @@ def completed(replica: Replica, point: Point, keep: int, held: Collection[str] =
     regular = [each for each in points if not each.extra]
     newest = [*regular, points[-1]] if point.extra else regular[-max(1, keep) :]
     retained = tuple(candidate for candidate in points if candidate in newest or candidate.id in held)
-    return msgspec.structs.replace(replica, points=retained, detoured=())
+    return msgspec.structs.replace(replica, points=retained, recent=(), detoured=())
 
 
 def without_volumes(replica: Replica, gone: Collection[str]) -> Replica:

@@ -66,6 +66,14 @@ class Volumes(ABC):
         """Returns whether a volume exists. Raises ``KvorumError`` if its storage can't tell."""
 
     @abstractmethod
+    async def size(self, volume: str) -> int:
+        """Returns a volume's size in bytes."""
+
+    @abstractmethod
+    def rolls_back_freely(self, volume: str) -> bool:
+        """Returns whether a volume can return to a snapshot although it has newer ones."""
+
+    @abstractmethod
     async def grow(self, volume: str, size_bytes: int) -> None:
         """Enlarge a volume to this size if necessary. The new part reads as zeroes."""
 
@@ -153,6 +161,8 @@ class Change(msgspec.Struct, frozen=True, kw_only=True):
     run: str
     """The id of the restore point that the run will make."""
     key: str
+    give_up: bool = False
+    """Whether the source can't complete the volume ``KEPT``, which is then removed."""
     create: NewVolume | None = None
     detour: bool = False
     """Whether the volume is about to change outside the ranges of the dirty bitmap."""
@@ -182,6 +192,8 @@ class Replicas:
         """Set when a record was written."""
         self._receiving: dict[str, Mapping[str, Disk]] = {}
         """The disks that are being received, by job."""
+        self._wanted: dict[str, Mapping[str, Labels]] = {}
+        """The snapshots that the latest run of each job has asked for."""
         self._changed_jobs: set[str] = set()
         """The jobs whose run has sent snapshots, which may have left a helping snapshot."""
         self._vanished: dict[str, set[str]] = {}
@@ -281,18 +293,24 @@ class Replicas:
             replica = core.without_volumes(replica, gone)
             await self._write(replica)
             self._tidied.discard(job)
-        staying = {key: entry for key, entry in replica.volumes.items() if key in disks}
-        after = carried.pruned(msgspec.structs.replace(replica, volumes=staying), snapshots.wanted, disks)
-        if (after.snapshots, after.kept) != (replica.snapshots, replica.kept):
+        measured = {
+            key: (volume, size or await self._volumes.size(volume))  # see ``forget_sizes``
+            for key, (volume, size) in replica.volumes.items()
+        }
+        after = carried.pruned(msgspec.structs.replace(replica, volumes=measured), snapshots.wanted, disks)
+        if after != replica:
             await self._write(replica := after)
             self._tidied.discard(job)
         if job not in self._tidied:
             replica = await self._tidy(replica)
-        lacking = {key: names for key, names in _lacking(replica, snapshots).items() if key in disks}
+        lacking = _lacking(replica, snapshots)
         fresh = core.outdated(replica, sizes)
         for key, wanted in lacking.items():
+            volume = replica.volumes[key][0]
+            if VolumeId.parse(volume).storage != disks[key].storage:
+                fresh.add(key)  # the disk has moved, and its former storage may not hold all its states
             # A last state keeps the snapshots that the guest has lost, whose names may be used again.
-            if wanted & await self._volumes.snapshots(replica.volumes[key][0]):
+            elif wanted & await self._volumes.snapshots(volume):
                 fresh.add(key)
         volumes = {key: entry for key, entry in replica.volumes.items() if key in disks and key not in fresh}
         for key in core.grown(replica, sizes) - fresh - lacking.keys():
@@ -320,7 +338,7 @@ class Replicas:
         replica = msgspec.structs.replace(replica, volumes=volumes)
         if replica != stored:
             await self._write(replica)  # the record must be on disk before the volumes get any data
-        self._receiving[job] = disks
+        self._receiving[job], self._wanted[job] = disks, snapshots.wanted
         return replica, fresh
 
     async def change(self, job: str, change: Change) -> str:
@@ -341,6 +359,12 @@ class Replicas:
             if after != replica:
                 await self._write(replica := after)
 
+        if change.give_up:
+            await save(
+                msgspec.structs.replace(replica, kept=tuple(filter(replica.snapshots.get, replica.kept)))
+            )
+            await self._tidy(replica)
+            return ""
         if (new := change.create) is not None:
             made = await self._volumes.make(
                 replica.vmid, new.storage, name_suffix(job, KEPT), new.size, reserve, new.format
@@ -351,16 +375,17 @@ class Replicas:
             await save(msgspec.structs.replace(replica, detoured=tuple(sorted({*replica.detoured, key}))))
         labels = replica.snapshots.get(volume, {})
         if change.take:
-            await save(core.with_labels(replica, volume, {**labels, **dict.fromkeys(change.labels, "")}))
+            begun = core.with_labels(replica, volume, {**labels, **dict.fromkeys(change.labels, "")})
+            await save(msgspec.structs.replace(begun, recent=tuple(sorted({*begun.recent, *change.labels}))))
             await self._volumes.snapshot(volume, change.take)
         await save(core.with_labels(replica, volume, {**labels, **change.labels}))
         if change.roll_back:
             await self._volumes.roll_back(volume, change.roll_back)
         if change.size:
-            await self._volumes.grow(volume, change.size)
-            if key != KEPT:
+            if key != KEPT:  # first, because the next run must not take a larger volume for a smaller one
                 volumes = {**replica.volumes, key: (volume, change.size)}
                 await save(msgspec.structs.replace(replica, volumes=volumes))
+            await self._volumes.grow(volume, change.size)
         self._changed_jobs.add(job)
         return volume
 
@@ -406,6 +431,8 @@ class Replicas:
         ids = {key: disk.id for key, disk in self._receiving[job].items() if disk.id}
         stamps = {key: disk.stamp for key, disk in self._receiving[job].items() if disk.stamp is not None}
         after = core.completed(replica, msgspec.structs.replace(point, ids=ids, stamps=stamps), keep, held)
+        needed = carried.pruned(after, self._wanted[job], self._receiving[job]).kept
+        after = msgspec.structs.replace(after, kept=needed)
         assert after.newest is not None
         name = after.newest.snapshot
         volumes = after.newest.disks
@@ -500,12 +527,19 @@ class Replicas:
         # An interrupted run may have left a newer snapshot, and ZFS rolls back only to the newest one.
         for name in core.orphaned_snapshots(replica, volume, await self._volumes.snapshots(volume)):
             await self._volumes.delete_snapshot(volume, name)
+        labels = replica.snapshots.get(volume, {})
+        if (newer := labels.keys() & replica.recent) and not self._volumes.rolls_back_freely(volume):
+            stored = await self.current(replica.job) or replica
+            await self._write(core.with_labels(stored, volume, {**labels, **dict.fromkeys(newer, "")}))
+            self._tidied.discard(replica.job)
+            for name in sorted(newer):
+                await self._volumes.delete_snapshot(volume, name)
         await self._volumes.roll_back(volume, point.snapshot)
 
     async def forget_sizes(self, job: str) -> None:
         """Set the volume sizes in a job's record to 0, because a rollback may shrink the volumes.
 
-        The next run then enlarges the volumes where necessary, and records their sizes again.
+        The next run then measures the volumes.
         """
         replica = await self.current(job)
         if replica is not None:

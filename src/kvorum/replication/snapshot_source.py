@@ -18,6 +18,7 @@ from typing import Protocol
 import msgspec
 
 from kvorum.core import durable
+from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.guests import GuestConfig
 from kvorum.guests.migration import differences, history
@@ -101,7 +102,11 @@ class SnapshotSender:
             await self._carry_out(plan, await changes(self.ready, plan.key) if is_newer else None)
         for name in sorted(wanted.keys() - sizes.keys()):
             if (kept := await self._plan_kept(VolumeId.parse(name), wanted[name])) is not None:
-                await self._carry_out(kept, None)
+                try:
+                    await self._carry_out(kept, None)
+                except KvorumError as error:  # the present state matters more
+                    self._log.warn(f"snapshot '{min(kept.labels)}' is not replicated: {error}")
+                    await self._change(Change(run=self._point.id, key=KEPT, give_up=True))
         return {plan.key for plan in plans}
 
     def _are_older(self, plan: _Plan) -> bool:

@@ -79,6 +79,12 @@ class StorageVolumes(Volumes):
     async def exists(self, volume: str) -> bool:
         return await self._storage_of(volume).exists(VolumeId.parse(volume))
 
+    async def size(self, volume: str) -> int:
+        return await self._storage_of(volume).size(VolumeId.parse(volume))
+
+    def rolls_back_freely(self, volume: str) -> bool:
+        return self._storage_of(volume).capabilities.any_rollback
+
     async def grow(self, volume: str, size_bytes: int) -> None:
         kind, id = self._storage_of(volume), VolumeId.parse(volume)
         if await kind.size(id) < size_bytes:

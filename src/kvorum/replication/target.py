@@ -173,9 +173,10 @@ class Receiver:
             self._cancel_delayed_close(job)
             await self._stop_serving(job)
             await self._replica(job)
-            volume = VolumeId.parse(await self.replicas.change(job, change))
+            name = await self.replicas.change(job, change)
             if not change.serve:
                 return None
+            volume = VolumeId.parse(name)
             stack = self._server_stacks[job] = contextlib.AsyncExitStack()
             opened = await stack.enter_async_context(
                 self._storages.volumes.open(volume, f"replication job {job}")
