@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import subprocess
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -98,7 +99,8 @@ class Guest:
         """Give a snapshot saved memory, because this machine's QEMU may be unable to save any."""
         node, config = self.cluster.node_of(100), self.cluster.config(100)
         memory = self.cluster[node].paths.state / f"vz/images/100/vm-100-state-{name}.raw"
-        memory.write_bytes(content.ljust(MIB, b"\0"))
+        memory.write_bytes(content)
+        os.truncate(memory, 65 * MIB)  # too large for a directory's copied snapshots
         settings = {**tree.snapshot(config, name).settings, "vmstate": f"local:100/{memory.name}"}
         await self.cluster.store.write(
             config_path(node, 100), config.document.with_section(name, settings, "").render()

@@ -93,6 +93,7 @@ def test_errors_are_german_and_have_buttons_and_warnings_stay_in_sight(
     german.keyboard.press("Escape")
 
     # The warnings of a task and of an answer
+    nodes.pin_snapshots()
     cluster.run(nodes.replicate(100, "n2"))
     cluster.run(nodes.manage(100))
     visit(german, "100/snapshots")

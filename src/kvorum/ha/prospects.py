@@ -16,6 +16,7 @@ from dataclasses import dataclass, replace
 from kvorum.cluster.current import configuration_of
 from kvorum.cluster.quorum import Device, Shape, Voter
 from kvorum.guests import owners
+from kvorum.guests.fit import Code
 from kvorum.guests.status.statistics import read_records
 from kvorum.ha import changes, reports
 from kvorum.ha.admission import Cause, Outlook, Shortage, outlooks
@@ -164,12 +165,20 @@ class Prospects:
         return max(usable, key=lambda replica: replica.at, default=None)
 
     def left_behind(self, sid: str, target: str) -> list[str]:
-        """Returns a sentence for each thing that a resource would lose in a failover to ``target``."""
-        return [
-            found.sentence
-            for _, file in self._guests.configs([sid]).values()
-            for found in self._guests.fits.failover(vmid_of(sid), file, target).lost
-        ]
+        """Returns a sentence for each thing that a resource would lose in a failover to ``target``.
+
+        A snapshot that a working replication job is about to send does not count.
+        """
+        vmid, fits, sentences = vmid_of(sid), self._guests.fits, []
+        replica = self.replica_on(vmid, target)
+        for _, file in self._guests.configs([sid]).values():
+            now = later = fits.failover(vmid, file, target).lost
+            if replica is not None and replica.neglect is None:
+                later = fits.failover(vmid, file, target, replicated=True).lost
+            sentences += [
+                found.sentence for found in now if found.code is not Code.SNAPSHOT or found in later
+            ]
+        return sentences
 
     def remarks(self, situation: Situation, targets: Mapping[str, str]) -> dict[str, list[str]]:
         """Returns what each resource would lose on its node in ``targets``, and what is not certain there."""

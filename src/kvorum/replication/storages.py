@@ -112,7 +112,9 @@ class StorageVolumes(Volumes):
 
     async def snapshots(self, volume: str) -> frozenset[str]:
         kind, id = self._storage_of(volume), VolumeId.parse(volume)
-        if kind.capabilities.snapshots_of(kind.format(id), small=True) is None:
+        if kind.format(id) not in kind.capabilities.snapshots:
+            with contextlib.suppress(StorageError):  # only a small volume may have some, such as a TPM's
+                return await kind.snapshots(id)
             return frozenset()
         try:
             return await kind.snapshots(id)

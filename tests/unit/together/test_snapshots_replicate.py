@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import random
 import re
+import threading
 
 import depth
 import pytest
@@ -16,8 +17,10 @@ from three_nodes import Task, TaskFailed, ThreeNodes, until
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
+from kvorum.core.recovery import DaemonLog
 from kvorum.guests import config_path
 from kvorum.guests.migration import differences
+from kvorum.guests.point_in_time import PointsInTime, running
 from kvorum.guests.snapshots import tree
 from kvorum.replication.jobs import jobs
 from kvorum.replication.last_state import LastStates
@@ -45,6 +48,11 @@ def held(cluster: ThreeNodes, node: str = "n2") -> set[str]:
 
 def sent_bytes(task: Task) -> float:
     return sum(float(number) for number in re.findall(r"(?:sent|sending) ([\d.]+)", task.log)) * MIB
+
+
+async def lacks(cluster: ThreeNodes) -> str:
+    [row] = [row for row in await cluster.call("GET", "/kvorum/copies/100") if row["kind"] == "replica"]
+    return row["lacks"]
 
 
 async def losses(cluster: ThreeNodes) -> str:
@@ -107,15 +115,15 @@ async def test_a_failover_loses_only_what_the_replica_lacks_and_the_outlook_says
         await guest.snapshot(name)
     await cluster.replicate(100, "n2")
     await cluster.manage(100)
-    assert "napshot" not in await losses(cluster)
+    assert "napshot" not in await losses(cluster) and await lacks(cluster) == ""
     await guest.delete("deleted")
     await guest.delete("again")
-    await guest.snapshot("again")
+    assert "WARN" not in (await guest.run("POST", "snapshot", snapname="again")).log, "the job will send it"
     assert re.findall("Snapshot '(\\w+)' is not in the replica", await losses(cluster)) == ["again"]
+    assert await lacks(cluster) == "snapshots"
     await cluster["n1"].kill()
     await until(lambda: cluster.runs_on(100) == "n2" and cluster.ha_state(100) == "started")
     await cluster.call("DELETE", "/cluster/ha/resources/vm:100")
-    del guest.snapshots["again"]
     await guest.check()
 
 
@@ -157,13 +165,18 @@ async def test_a_deleted_snapshot_s_memory_leaves_the_replica(cluster: ThreeNode
     await guest.delete("one")
     await cluster.run_replication(100)
     assert len(cluster["n2"].images()) == 1 and not held(cluster)
+    await guest.snapshot("two")
+    await guest.add_memory("two", b"memory")
+    await cluster.run_replication(100)
+    await cluster.call("DELETE", "/cluster/replication/100-0")
+    await until(lambda: not cluster["n2"].images() and not jobs(cluster.store))
 
 
-@pytest.mark.parametrize("running", [False, True])
+@pytest.mark.parametrize("start", [False, True])
 async def test_a_migration_to_the_replica_and_back_sends_only_the_difference(
-    cluster: ThreeNodes, running: bool
+    cluster: ThreeNodes, start: bool
 ):
-    guest = await Guest(cluster).create("local", start=running)
+    guest = await Guest(cluster).create("local", start=start)
     for byte, name in enumerate(("one", "two"), 1):
         await guest.write(byte, 1, 32)
         await guest.snapshot(name)
@@ -267,6 +280,28 @@ async def test_a_snapshot_can_be_deleted_while_it_is_sent(cluster: ThreeNodes, m
     await cluster.run_replication(100)
     await guest.fail_over("n2")
     await guest.check()
+
+
+async def test_a_cancelled_run_closes_its_scratch_file(cluster: ThreeNodes, monkeypatch):
+    await Guest(cluster).create("local", start=1)
+    make, files, cancelled = running._scratch_file, [], threading.Event()
+
+    def slow(*arguments):
+        files.append(make(*arguments))
+        cancelled.wait()
+        return files[-1]
+
+    async def read() -> None:
+        async with cluster["n1"].service(PointsInTime).take(100, "a test", DaemonLog()):
+            pass
+
+    monkeypatch.setattr(running, "_scratch_file", slow)
+    reading = asyncio.create_task(read())
+    await until(lambda: files)
+    reading.cancel()
+    cancelled.set()
+    await asyncio.wait({reading})
+    assert files[0].closed
 
 
 async def test_a_snapshot_that_the_disk_lacks_does_not_stop_the_replication(cluster: ThreeNodes):

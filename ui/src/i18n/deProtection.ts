@@ -129,7 +129,7 @@ export const deProtection: ProtectionText = {
     },
     loses: (time, node) =>
       `Die VM startet mit dem Stand ${time}. Was sie danach geschrieben hat, bleibt als ihr letzter Stand auf ${node}.`,
-    losesSnapshots: "Die VM verliert ihre Snapshots.",
+    losesSnapshots: "Die VM verliert die Snapshots, die dieser Kopie fehlen.",
     lacks: (disks) => `Der Kopie fehlen diese Disks: ${disks}.`,
     notes: {
       "the VM's present disks": "Das sind die aktuellen Disks der VM.",

@@ -125,7 +125,7 @@ export const enProtection = {
     } as Labels,
     loses: (time: string, node: string) =>
       `The VM starts with its data as of ${time}. What it wrote later stays on ${node}, as the VM's last state there.`,
-    losesSnapshots: "The VM loses its snapshots.",
+    losesSnapshots: "The VM loses the snapshots that this copy lacks.",
     lacks: (disks: string) => `The copy lacks these disks: ${disks}.`,
     /** The server's notes about a copy, as sentences. */
     notes: {

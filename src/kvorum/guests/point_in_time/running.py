@@ -18,7 +18,7 @@ import os
 import shutil
 import tempfile
 import time
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from pathlib import Path
 from typing import IO, Any
 
@@ -76,7 +76,7 @@ async def begin(
     nodes = {key: str(disk["node-name"]) for key, disk in disks.items()}
     for key, disk in disks.items():
         size = int(disk["image"]["virtual-size"])
-        files.append(await asyncio.to_thread(_scratch_file, scratch, size))
+        await _add_file(files, _scratch_file, scratch, size)
         filter_node = {
             "driver": "copy-before-write",
             "node-name": FILTER + key,
@@ -101,7 +101,7 @@ async def begin(
         commands.append(("cont", None))
     await _execute(monitor, commands)  # sent as one batch, to keep the guest's pause short
     if tpm is not None:
-        files.append(await asyncio.to_thread(_copy, tpm, scratch))
+        await _add_file(files, _copy, tpm, scratch)
         await _open(monitor, "tpmstate0", files[-1].fileno(), VIEW)
 
 
@@ -272,6 +272,11 @@ async def _open(monitor: Monitor, key: str, descriptor: int, prefix: str, *comma
     add: Command = ("blockdev-add", {**node, "discard": "unmap", "cache": cache})
     remove: Command = ("remove-fd", {"fdset-id": number})  # the node has its own descriptor
     await _execute(monitor, [add, remove, *commands])
+
+
+async def _add_file(files: list[IO[bytes]], make: Callable[..., IO[bytes]], *arguments: object) -> None:
+    """Make a file in a thread. It gets into ``files`` even after a cancellation, so that it is closed."""
+    await durable.in_thread(lambda: files.append(make(*arguments)))
 
 
 def _scratch_file(folder: Path, size_bytes: int) -> IO[bytes]:

@@ -28,7 +28,8 @@ from kvorum.interface import (
     Work,
     method,
 )
-from kvorum.replication import rights
+from kvorum.replication import carried, rights
+from kvorum.replication.freshness_reader import FreshnessReader
 from kvorum.replication.inventory import Inventory
 from kvorum.replication.survey import KeptCopy
 from kvorum.replication.takeover import Takeovers
@@ -90,13 +91,17 @@ async def copies(ctx: Context, p: CopiesParameters) -> list[CopyRow]:
     """
     inventory = ctx.service(Inventory)
     survey, config = await inventory.survey(p.vmid), inventory.config(p.vmid)
-    snapshots = ["snapshots"] if config is not None and tree.snapshots(config) else []
+    announced = FreshnessReader(ctx.store).copies().get(p.vmid, {})
     targets = {(job.id, job.target) for job in survey.jobs}
     rows: list[CopyRow] = []
     for copy in survey.copies:
         if not rights.may_use(ctx, p.vmid, copy, "VM.Audit"):
             continue
         row: CopyRow = {"copy": copy.id, "kind": copy.kind, "node": copy.node, "time": int(copy.at)}
+        same = (each for each in announced.get(copy.node, ()) if (each.job, each.at) == (copy.job, copy.at))
+        ids = b"".join(each.snapshots for each in same if copy.kind == "replica")
+        loses = config is not None and tree.snapshots(config).keys() - carried.announced(config, ids)
+        snapshots = ["snapshots"] if loses else []
         row |= {"disks": " ".join(copy.volumes), "lacks": " ".join(survey.lacks(copy) + snapshots)}
         if survey.is_original(copy):
             row |= {"lacks": "", "note": "the VM's present disks"}
