@@ -192,6 +192,17 @@ def test_a_link_to_the_device_of_another_volume_is_not_used(
     zvols.await_device(link)
 
 
+@pytest.mark.parametrize("has_udevadm", [True, False])
+def test_a_new_link_is_trusted_only_after_udev_has_settled(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_udevadm: bool
+) -> None:
+    settled, seen = tmp_path / "settled", []
+    monkeypatch.setattr(zvols, "_SETTLE", ("touch" if has_udevadm else tmp_path / "missing", settled))
+    monkeypatch.setattr(zvols, "await_device", lambda path: seen.append(settled.exists()))
+    zvols.await_new_device(tmp_path / "clone")
+    assert seen == [has_udevadm]
+
+
 def test_a_device_of_no_volume_has_no_name(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
     assert [zvols._zvol_name(path) for path in (tmp_path / "file", tmp_path / "none")] == ["", ""]

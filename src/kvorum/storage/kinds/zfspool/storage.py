@@ -293,7 +293,7 @@ class ZfsPoolStorage(DiskStorage):
             except zfs.DatasetExists as error:
                 raise FileExistsError(str(error)) from error
             if self.zvols:
-                zvols.await_device(self.path(new_volume))
+                zvols.await_new_device(self.path(new_volume))
 
         return await self._reserve(vmid, "raw", 0, None, on_reserve, base=match["name"], claim=claim)
 
@@ -314,7 +314,7 @@ class ZfsPoolStorage(DiskStorage):
             arguments = ("clone", *self._new_disk_options, origin, f"{self.pool}/{name}")
             await durable.in_thread(zfs.run, *arguments)
             if self.zvols:
-                await asyncio.to_thread(zvols.await_device, self._disk_path(name))
+                await asyncio.to_thread(zvols.await_new_device, self._disk_path(name))
             yield Source(self._disk_path(name), "raw")
         finally:
             await durable.in_thread(destroy_read_clone, self.pool, name)
@@ -406,7 +406,7 @@ class ZfsPoolStorage(DiskStorage):
                 options = [*(["-s"] if self.sparse else []), *(["-b", block_size] if block_size else [])]
                 options += self._new_disk_options
                 zfs.run("create", *options, "-V", str(_round_up_to_mib(size_bytes)), dataset)
-                zvols.await_device(self.path(volume))
+                zvols.await_new_device(self.path(volume))
                 return
             options = ["-o", f"recordsize={block_size}"] if block_size else []
             options += [] if self.sparse else ["-o", f"refreservation={size_bytes}"]

@@ -7,8 +7,10 @@ this module opens the device and asks it, with an ioctl, which volume it belongs
 
 from __future__ import annotations
 
+import contextlib
 import fcntl
 import os
+import subprocess
 import time
 from pathlib import Path
 
@@ -17,6 +19,7 @@ from kvorum.storage.errors import StorageError
 DEVICES = Path("/dev/zvol")
 DEADLINE_S = 10.0
 _PAUSE_S = 0.02
+_SETTLE = ("udevadm", "settle")
 _GET_NAME = 0x8100127D
 """The ioctl that returns the name of a zvol: ``BLKZNAME`` in OpenZFS's sys/fs/zfs.h."""
 _NAME_BYTES = 256
@@ -36,6 +39,18 @@ def await_device(path: Path) -> None:
                 f"'{path}' did not appear within {DEADLINE_S:g} s; check whether udev is running"
             )
         time.sleep(_PAUSE_S)
+
+
+def await_new_device(path: Path) -> None:
+    """Like ``await_device``, for a volume that was just created or cloned.
+
+    Its link can appear, vanish and appear again. So this first lets udev handle its pending events.
+    """
+    with contextlib.suppress(OSError, subprocess.TimeoutExpired):  # udev may be busy with other devices
+        subprocess.run(
+            _SETTLE, stdin=subprocess.DEVNULL, capture_output=True, timeout=DEADLINE_S, check=False
+        )
+    await_device(path)
 
 
 def await_removal(path: Path) -> None:
