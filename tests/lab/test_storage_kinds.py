@@ -6,9 +6,11 @@ tests/unit/storage/test_kinds.py tests the contract of every kind; these tests u
 from __future__ import annotations
 
 import re
+import time
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
+import counting_guest
 import pytest
 from test_migration import GUEST_OS, boot, wait_count
 from test_move_disk import path_of
@@ -281,3 +283,63 @@ def test_a_running_guest_takes_its_snapshots_memory_and_tpm_through_all_kinds(
     kinds.run_ok("n1", "qm", "rollback", number, "at1", "--start", "1")
     use_disk("n1", "read -P 1 1M 1M")
     use_disk("n1", "read -P 0 2M 1M")
+
+
+def count_beyond(cluster: Cluster, node: str, vmid: int, number: int) -> counting_guest.Report:
+    """Waits until a counting guest with a disk of each kind has written more than ``number``."""
+    command, deadline = counting_guest.dump_command(len(KINDS)), time.monotonic() + 60
+    while True:  # the guest has no event for this
+        report = counting_guest.parse_dump(cluster.run_ok(node, "qm", "monitor", str(vmid), command))
+        if report is not None and report.flushed > number:
+            return report
+        assert time.monotonic() < deadline, f"the guest did not count beyond {number}: {report}"
+
+
+@pytest.mark.timeout(300)
+def test_after_a_failover_a_guest_with_a_tpm_runs_on_from_a_snapshot_s_memory(
+    kinds: Cluster, guest: GuestFactory
+) -> None:
+    image, size = kinds.lab.places.shared / "counting.raw", counting_guest.DISK_BYTES / (1 << 30)
+    counting_guest.write_image(image, len(KINDS))
+    disks = (f"local:0,import-from=/mnt/shared/{image.name},format=qcow2", f"bt:{size}", f"zp:{size}")
+    drives = [word for n, disk in enumerate(disks) for word in (f"--scsi{n}", f"{disk},cache=writethrough")]
+    devices = ("--scsihw", "virtio-scsi-pci", "--tpmstate0", "bt:1,version=v2.0")
+    number = str(vmid := guest("n1", *drives, *devices, "--boot", "order=scsi0;scsi1;scsi2"))
+    job = f"{vmid}-0"
+    image.unlink()
+
+    def tpm_state(node: str) -> bytes:
+        volume = re.findall(r"tpmstate0: ([^,]+)", kinds.run_ok(node, "qm", "config", number))[0]
+        content = (kinds.lab.root_of(node) / path_of(volume).lstrip("/")).read_bytes()
+        return content.rstrip(b"\0")  # swtpm truncates its file, and a copy is filled up with zeroes
+
+    blank = tpm_state("n1")
+    kinds.run_ok("n1", "qm", "start", number)
+    kinds.run_ok("n1", "qm", "stop", number)
+    kinds.run_ok("n1", "qm", "snapshot", number, "cold")
+    assert (tpm := tpm_state("n1")) != blank
+    kinds.run_ok("n1", "qm", "start", number)
+    before = count_beyond(kinds, "n1", vmid, 3)
+    kinds.run_ok("n1", "qm", "snapshot", number, "warm", "--vmstate", "1")
+    after = count_beyond(kinds, "n1", vmid, before.flushed)
+    kinds.run_ok("n1", "pvesr", "create-local-job", job, "n2", "--schedule", "2037-1-1")
+    assert "WARN" not in kinds.run_ok("n1", "pvesr", "run", job)
+
+    kinds.lab.cut("n1")
+    kinds.settled(("n2", "n3"))
+    kinds.run_ok("n2", "pvesr", "take-over", job, "--source-is-off", "1")
+    assert "is running again" in kinds.run_ok("n2", "qm", "rollback", number, "warm")
+    resumed = count_beyond(kinds, "n2", vmid, after.flushed + 3)
+    assert (resumed.boot, resumed.damaged, resumed.errors) == (before.boot, 0, 0), "it has not booted again"
+    assert "type=emulator" in kinds.run_ok("n2", "qm", "monitor", number, "info tpm")
+
+    kinds.lab.power("n1")
+    kinds.settled()
+    assert "WARN" not in kinds.run_ok("n2", "pvesr", "run", job)
+    kinds.run_ok("n2", "qm", "delsnapshot", number, "warm")
+    kinds.run_ok("n2", "qm", "rollback", number, "cold")
+    assert tpm_state("n2") == tpm
+    kinds.run_ok("n2", "qm", "destroy", number, "--purge", "1")
+    kinds.until("n1", f"! grep -q {job} /etc/pve/replication.cfg", timeout_s=90)
+    kinds.run_ok("n1", "qm", "disk", "cleanup", "--last-state", number)
+    assert disk_traces(kinds, "n1", vmid) == disk_traces(kinds, "n2", vmid) == []

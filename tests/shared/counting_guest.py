@@ -98,14 +98,20 @@ async def watch(
             while True:
                 asked = time.time()
                 if (await execute("query-status"))["running"]:
-                    answered, dump = time.time(), {"command-line": f"xp /{5 + disks}wx {_REPORT}"}
-                    report = _parse(await execute("human-monitor-command", dump))
+                    answered, dump = time.time(), {"command-line": dump_command(disks)}
+                    report = parse_dump(await execute("human-monitor-command", dump))
                     see(Sighting(vmid, node, process, asked, answered, report))
                 await asyncio.sleep(interval_s)
         finally:
             writer.transport.abort()
 
 
-def _parse(dump: str) -> Report | None:
+def dump_command(disks: int) -> str:
+    """Returns the monitor command that prints the report of a guest with ``disks`` disks."""
+    return f"xp /{5 + disks}wx {_REPORT}"
+
+
+def parse_dump(dump: str) -> Report | None:
+    """Returns the report in the output of ``dump_command``, or ``None`` while the guest boots."""
     ready, boot, flushed, damaged, errors, *found = (int(word, 16) for word in re.findall(r" 0x(\w+)", dump))
     return Report(boot, tuple(found), flushed, damaged, errors) if ready == _MAGIC else None
