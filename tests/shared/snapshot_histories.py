@@ -10,10 +10,11 @@ from pathlib import Path
 
 import fake_subvolumes
 import fake_zfs
-from three_nodes import Task, ThreeNodes
+from three_nodes import Task, ThreeNodes, until
 
 from kvorum.guests import GuestManager, config_path
 from kvorum.guests.snapshots import tree
+from kvorum.replication.jobs import jobs
 from kvorum.storage import Storages
 from kvorum.storage.kinds.zfspool import storage as zfspool
 
@@ -89,6 +90,11 @@ class Guest:
             "POST", "migrate", target=target, online=1, **{"with-local-disks": 1}, **options
         )
 
+    async def arrived(self) -> None:
+        """Wait until the guest's node has cleaned up its former replica, and has reversed the job."""
+        cluster = self.cluster
+        await until(lambda: all(job.target != cluster.node_of(100) for job in jobs(cluster.store).values()))
+
     async def fail_over(self, target: str) -> Task:
         """Cut the power of the guest's node, and switch the guest to its replica on ``target``."""
         await self.cluster[self.cluster.node_of(100)].kill()
@@ -119,6 +125,7 @@ class Guest:
 
     async def check(self) -> None:
         """Compare the present state and each snapshot, newest first, by rolling back to it. Deletes them."""
+        await self.arrived()
         await self.run("POST", "status/stop")
         assert tree.snapshots(self.cluster.config(100)).keys() == self.snapshots.keys()
         storages = self.cluster[self.cluster.node_of(100)].service(Storages)

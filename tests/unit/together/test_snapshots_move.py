@@ -218,6 +218,7 @@ async def test_ha_empties_a_node_and_the_old_disks_become_the_replica(cluster: T
     [migration] = await cluster.tasks("n1", "qmigrate")
     assert migration.status == "OK" and "now the VM's replica" in migration.log
     assert [*tree.snapshots(cluster.config(100))] == ["one"]
+    await guest.arrived()
     await cluster.call("POST", "/kvorum/cluster/ha/maintenance", {"node": "n1", "enable": 0})
     await until(lambda: cluster.runs_on(100) == "n1")
     assert (await cluster.tasks("n2", "qmigrate"))[-1].status == "OK"

@@ -190,7 +190,7 @@ async def test_a_migration_to_the_replica_and_back_sends_only_the_difference(
         )
         assert sent_bytes(task) <= 2 * BLOCK
         assert held(cluster, source) == {"one", "two"} and len(cluster[source].images()) == 2
-        await until(lambda source=source: jobs(cluster.store)["100-0"].target == source)
+        await guest.arrived()
     await guest.fail_over("n2")
     assert await guest.take_memory("one") == b"memory"
     await guest.check()

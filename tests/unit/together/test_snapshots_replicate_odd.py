@@ -148,6 +148,7 @@ async def test_a_migration_to_the_replica_with_an_unused_disk_and_back(cluster: 
     await cluster.replicate(100, "n2")
     await cluster.call("PUT", f"{cluster.vm(100)}/config", {"delete": "scsi1"})
     await guest.migrate("n2")
+    await guest.arrived()
     await cluster.run_replication(100)
     assert len(cluster["n2"].images()) == 2 and len(cluster["n1"].images()) == 2
     await guest.fail_over("n1")
