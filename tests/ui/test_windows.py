@@ -122,8 +122,10 @@ def test_every_window_reconnects_when_the_server_returns(page: Page, windows: Wi
     server.world.events = "cut"
     until(page, lambda: server.world.streams == 0)
     assert_all_update(server, pages, "running")
+    told = len(server.world.known_states)
     server.world.events = "told"
-    until(page, lambda: server.world.streams == 1)
+    # The fake streams differences, so it must have told "running" before the status changes back.
+    until(page, lambda: server.world.streams == 1 and len(server.world.known_states) > told)
     assert_all_update(server, pages, "stopped")
 
 
