@@ -18,6 +18,7 @@ import three_nodes
 from snapshot_histories import Guest, volumes
 from three_nodes import ThreeNodes, running_cluster
 
+from kvorum.storage import Storages
 from kvorum.storage.kinds.lvm.thin import LvmThinStorage
 from kvorum.storage.kinds.zfspool.storage import ZfsPoolStorage
 
@@ -106,6 +107,7 @@ async def failover(cluster: ThreeNodes) -> None:
 
 async def main():
     three_nodes.DEADLINE_S = 600.0  # the processor is emulated
+    Storages.state.__defaults__ = (60.0,)
     STORAGE_CLASS.open = classmethod(open_own_pool)
     settings = {"pool": "own", "sparse": 1} if IS_ZFS else {"vgname": "own", "thinpool": "data"}
     with contextlib.ExitStack() as stack:
