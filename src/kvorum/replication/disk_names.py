@@ -19,13 +19,12 @@ from kvorum.guests import GuestConfig, config_path, disk_ids
 from kvorum.guests.migration.arrival import LOCK
 from kvorum.guests.registry import lock_of
 from kvorum.guests.volumes.names import claim_name
+from kvorum.replication.carried import TPM
 from kvorum.replication.replica import Replica
 from kvorum.replication.replicas import Replicas, ReplicationError, name_suffix
 from kvorum.storage import Storages, names
 from kvorum.storage.renames import Renames
 from kvorum.store import Store
-
-TPM = "tpmstate0"
 
 
 class DiskNames:

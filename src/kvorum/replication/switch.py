@@ -37,7 +37,7 @@ from kvorum.guests.snapshots.disks import Disks
 from kvorum.guests.volumes.unfinished import Unfinished, VolumeOperation
 from kvorum.interface import TaskLog
 from kvorum.replication import carried, failover
-from kvorum.replication.disk_names import TPM
+from kvorum.replication.carried import TPM
 from kvorum.replication.failover import Failover
 from kvorum.replication.jobs import FILE, changed, jobs
 from kvorum.replication.replica import Point, Replica, with_labels
@@ -97,10 +97,10 @@ class Switch:
         earlier = _earlier_disks(store, before, copy, log)
         # A guest that has no other node still has its disks here, and they keep their names.
         named = copy.disks.keys() - earlier if record.source != store.node else set()
-        named &= local_disks(before, failover.read_shared_storages(store)).keys()
+        shared = failover.read_shared_storages(store)
+        named &= local_disks(before, shared).keys()
         copy = await self._prepare(copy, before, named, log)
         replica = copy.replica
-        shared = failover.read_shared_storages(store)
         held = carried.Holding() if replica is None else await self._holding(before, shared, replica)
         disks = {key: disk for key, disk in copy.disks.items() if key not in earlier}
         verdict = judge.verdict(before, disks, held.names)
