@@ -22,6 +22,7 @@ POOL_BYTES = 1 << 30
 def install(folder: Path, monkeypatch: pytest.MonkeyPatch, *pools: str) -> Path:
     """Installs the fake with these pools. Returns the directory below which they are mounted."""
     folder.mkdir()
+    (folder / "lock").touch()  # a late call must not create it while a test removes the folder
     state = {pool: {"mounted": True, "mountpoint": str(folder / pool), "created": 1000} for pool in pools}
     (folder / "state.json").write_text(json.dumps(state))
     for pool in pools:
@@ -81,7 +82,7 @@ class _Pools:
 
 
 def main(folder: str, arguments: list[str]) -> int:
-    with (Path(folder) / "lock").open("w") as lock:
+    with (Path(folder) / "lock").open() as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         return _run_command(_Pools(Path(folder)), arguments)
 
