@@ -100,7 +100,7 @@ class Freshness:
     neglect_text: str = ""
     """The reason as a clause, such as ``job 100-0 is disabled``."""
     error: str = ""
-    """The last error of a failing job."""
+    """The last error of a failing job, or why the target can't remove the replica of a deleted job."""
     excluded: tuple[str, ...] = ()
     """The guest's local disks with ``replicate=0``. They don't count here, but HA needs every disk."""
 
@@ -113,6 +113,11 @@ class Freshness:
     def state(self) -> str:
         """``complete``, ``behind`` or ``unusable``."""
         return "complete" if self.has_everything else "behind" if self.usable else "unusable"
+
+    @property
+    def removal_fails(self) -> bool:
+        """Whether the job was deleted, and its target can't remove the replica."""
+        return self.neglect is Neglect.REMOVING and bool(self.error)
 
     def behind_s(self, until: float) -> float:
         """Returns how many seconds of writes a usable replica may lack.
@@ -219,6 +224,9 @@ def _unusable(guest: Guest, job: str, node: str, copy: Copy | None) -> tuple[Unu
 
 
 def _neglect(job: Job, state: Freshness, now: float) -> tuple[Neglect | None, str]:
+    if job.removing and state.error:
+        reason = state.error.rstrip(".")
+        return Neglect.REMOVING, f"node {job.target} can't remove the replica of job {job.id}: {reason}"
     if job.removing:
         return Neglect.REMOVING, f"job {job.id} is being removed"
     if job.disabled:

@@ -67,7 +67,12 @@ class FreshnessReader:
             shared = self._shared.of(storages.text if storages else "")
             disks = self._disks.of(vmid, (file, shared, store.read(disk_ids.path(vmid))))
             node = record.source if record is not None else path.split("/")[1]
-        errors = self._errors.of(self._published(ERRORS_KEY)).get(node, {})
+        by_node = self._errors.of(self._published(ERRORS_KEY))
+        # The guest's node runs a job, and the target removes it.
+        errors = {
+            job.id: by_node.get(job.target if job.removing else node, {}).get(job.id, "")
+            for job in guest_jobs
+        }
         guest = Guest(
             vmid, node, disks.needs, disks.excluded, guest_jobs, copies, read_mark(store, vmid), errors,
             store.membership.online, failover.refusals(store, vmid),

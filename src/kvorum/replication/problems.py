@@ -23,9 +23,14 @@ async def find_problems(
     """Returns a problem for each enabled job of this node that fails, is overdue or has no usable replica.
 
     ``is_due`` tells whether a job runs or is about to. Such a job is already mending an unusable replica.
-    ``left_out`` are this node's replicas that it can't announce.
+    ``left_out`` are this node's replicas that it can't announce. They are problems too, as are the replicas
+    that it can't remove.
     """
     problems = unannounced(store.node, left_out)
+    removed = (
+        reader.of_job(job) for job in jobs(store).values() if job.removing and job.target == store.node
+    )
+    problems += [_not_removed(state) for state in removed if state and state.removal_fails]
     for state in _enabled(store, reader, [store.node]):
         if state.neglect is Neglect.FAILING:
             problems.append(_failed(state))
@@ -105,6 +110,18 @@ def _failed(state: Freshness) -> Problem:
         object=Object.guest(vmid),
         message=f"The replication of VM {vmid} to node {target} failed: {reason}.",
         remedy=f"Mend the cause. The job tries again by itself, or at once with 'pvesr schedule-now {job}'.",
+        values={"vmid": vmid, "job": job, "target": target, "reason": reason},
+    )
+
+
+def _not_removed(state: Freshness) -> Problem:
+    job, vmid, target, reason = state.job, state.vmid, state.node, state.error.rstrip(".")
+    return Problem(
+        code="replica-not-removed",
+        severity=Severity.WARNING,
+        object=Object.node(target),
+        message=f"Node {target} can't remove the replica of job {job}: {reason}.",
+        remedy="Mend the cause. The node then tries again by itself.",
         values={"vmid": vmid, "job": job, "target": target, "reason": reason},
     )
 

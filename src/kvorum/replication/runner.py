@@ -113,6 +113,8 @@ class Runner:
         """The nodes that were reachable at the last call of ``_retry_returned_targets``."""
         self._bitmap_jobs = set[str]()
         """The jobs for which a guest on this node may have dirty bitmaps."""
+        self._unsettled: dict[str, str] = {}
+        """Why this node could not remove or reverse each of these jobs at its last try."""
         self._published: tuple[dict[str, str], float] = ({}, 0.0)
         """The errors that this node has last published, and the monotonic time of that."""
 
@@ -247,8 +249,13 @@ class Runner:
             self._handle_event(Changed(ids))
 
     async def _publish_errors(self) -> None:
-        """Tell all nodes which jobs fail. Nothing is sent while all jobs work."""
+        """Tell all nodes which jobs fail, and which replicas can't be removed.
+
+        Nothing is sent while all jobs work.
+        """
         errors = {id: job.error for id, job in self._state.jobs.items() if job.failures and job.error}
+        removed = (id for id, job in jobs(self._store).items() if job.removing and id in self._unsettled)
+        errors |= {id: self._unsettled[id] for id in removed}
         (before, at), now = self._published, time.monotonic()
         if errors != before or (errors and now - at > ERRORS_TTL_S / 3):
             await self._store.publish(ERRORS_KEY, encode_errors(errors), ERRORS_TTL_S)
@@ -352,14 +359,17 @@ class Runner:
 
     async def _reconcile(self) -> None:
         """Remove the replicas of removed jobs, and update jobs whose guests have moved to another node."""
-        all_jobs = jobs(self._store)
+        all_jobs, unsettled = jobs(self._store), {}
         for job in all_jobs.values():
             try:
                 await self._reconcile_job(job)
             except DisksElsewhere:
                 continue
             except KvorumError as error:
-                log.info("replication job %s: %s", job.id, error)
+                unsettled[job.id] = str(error)
+                if self._unsettled.get(job.id) != str(error):
+                    log.info("replication job %s: %s", job.id, error)
+        self._unsettled = unsettled
         self._bitmap_jobs.update(all_jobs, self._state.jobs)
         for id in self._bitmap_jobs - all_jobs.keys() - self._runs.keys():
             try:

@@ -159,6 +159,8 @@ export const deProblems: Shape<typeof enProblems> = {
       "Die Replikation von VM {vmid} nach {target} ist fehlgeschlagen: {reason}.|Beheben Sie die Ursache. Der Job versucht es dann von selbst erneut.",
     "replica-outdated":
       "VM {vmid} hat auf {target} kein aktuelles Replikat.|Starten Sie den Job {job} jetzt, und lesen Sie sein Protokoll.",
+    "replica-not-removed":
+      "Knoten {target} kann das Replikat des Jobs {job} nicht entfernen: {reason}.|Beheben Sie die Ursache. Der Knoten versucht es dann von selbst erneut.",
     "replica-unannounced":
       "HA kann das Replikat von VM {vmid} nicht verwenden, weil {target} mehr Replikate hat, als er melden kann.|Replizieren Sie einige VMs stattdessen auf einen anderen Knoten.",
     "notification-undelivered":

@@ -276,6 +276,8 @@ def _status(ctx: Context, row: Row) -> Row:
     id = str(row["id"])
     state = ctx.service(FreshnessReader).on_node(id, str(row.get("target", "")))
     runs = ctx.service(Runner).status(id)
+    if state is not None and state.removal_fails:
+        runs |= {"error": state.neglect_text, "kvorum-trouble": state.neglect_text}
     # Clients take a job without an error for a good one.
     if "pid" not in runs and state is not None and (not state.usable or state.neglect in NO_RUNS):
         runs.setdefault("error", state.text())
