@@ -84,6 +84,16 @@ def last_nodes(store: Store, vmid: int) -> dict[str, str]:
     return {volume: id.node for volume, id in (read(store, vmid) or {}).items() if id.node}
 
 
+def migrated_to(store: Store, vmid: int, volumes: Collection[str]) -> str:
+    """Returns the node to which these volumes have migrated, or "" if they have not, or have moved since.
+
+    That node has the newest data, even if somebody has moved the guest's configuration elsewhere.
+    """
+    ids = read(store, vmid)
+    nodes = {id.node for volume in volumes if (id := of(ids, volume)).left} & {*store.membership.nodes}
+    return nodes.pop() if len(nodes) == 1 else ""
+
+
 def were_elsewhere(store: Store, vmid: int) -> bool:
     """Returns whether a disk of a guest was last seen on another node than this one."""
     return bool({*last_nodes(store, vmid).values()} - {store.node})

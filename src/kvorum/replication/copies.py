@@ -13,7 +13,7 @@ import msgspec
 
 from kvorum.core import plain_text
 from kvorum.core.errors import KvorumError
-from kvorum.guests import GuestConfig, GuestManager
+from kvorum.guests import GuestConfig, GuestManager, disk_ids
 from kvorum.guests.config.devices import STATE_DISKS
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.migration.copies import Copies, Copy, Departure
@@ -50,7 +50,7 @@ It is used to estimate how much the guest will write to its disks during the mig
 """
 
 REVERSAL_S = 5.0
-"""How long a migration waits until the job of the guest's last migration points away from this node."""
+"""How long a migration waits until the jobs have followed the guest's last migration."""
 STATE_S = 0.5
 """The assumed time in which a migration copies one snapshot of an EFI disk or a TPM."""
 
@@ -69,6 +69,7 @@ class ReplicaCopies(Copies):
         sender: Sender,
         receiver: Receiver,
         run: Run,
+        check_disks_are_here: Callable[[int], Awaitable[None]],
     ) -> None:
         self._manager = manager
         self._storages = storages
@@ -76,8 +77,11 @@ class ReplicaCopies(Copies):
         self._sender = sender
         self._receiver = receiver
         self._run = run
+        self._check_disks_are_here = check_disks_are_here
 
     async def renew(self, vmid: int, target: str, log: TaskLog) -> Copy | None:
+        if disk_ids.were_elsewhere(self._manager.store, vmid):
+            await self._check_disks_are_here(vmid)  # or the commit would give an old volume the disk's id
         await self._until_reversed(vmid)
         all_jobs = jobs(self._manager.store).values()
         job = next((job for job in all_jobs if (job.vmid, job.target) == (vmid, target)), None)
@@ -90,9 +94,9 @@ class ReplicaCopies(Copies):
             return None
 
     async def _until_reversed(self, vmid: int) -> None:
-        """Wait for the reversal of the job with which a guest has just arrived. It may be going back."""
+        """Wait until the jobs of a guest that has just arrived start at this node. It may be going back."""
         store, deadline = self._manager.store, time.monotonic() + REVERSAL_S
-        while any((job.vmid, job.target) == (vmid, store.node) for job in jobs(store).values()):
+        while any(job.vmid == vmid and job.source not in ("", store.node) for job in jobs(store).values()):
             if time.monotonic() > deadline:
                 return
             await asyncio.sleep(0.05)

@@ -7,6 +7,7 @@ Before the switch to the replica's disks:
 
     the guest no longer exists                      any node     FORGET
     the guest was moved, changed or started by hand  its node    ABANDON
+    its node has the present disks after all         its node    ABANDON
     the switch has not failed ``ATTEMPTS`` times     its node    SWITCH
     the source is still part of the cluster          its node    UNDO
     otherwise                                        its node    ABANDON
@@ -61,6 +62,8 @@ class Situation:
     """The node that has the guest. It is empty if the guest is gone, or if another guest has its id."""
     untouched: bool = True
     """Whether the guest is off, and still has the identity and the disks that it had on the source."""
+    has_disks: bool = False
+    """Whether the guest has migrated to this node, and only its configuration was moved to the source."""
     failures: int = 0
     """How often in a row the switch has failed on this node."""
     has_replica: bool = False
@@ -85,7 +88,7 @@ def _before_switch(record: Failover, now: Situation) -> Step:
         return Step.FORGET
     if now.owner != now.node:
         return Step.NOTHING
-    if now.owner != record.target or not now.untouched:
+    if now.owner != record.target or not now.untouched or now.has_disks:
         return Step.ABANDON
     if now.failures < ATTEMPTS:
         return Step.SWITCH

@@ -295,7 +295,7 @@ class Runner:
                 raise KvorumError(f"replication job '{id}' was removed")
             if job.source not in ("", self._store.node) or disk_ids.were_elsewhere(self._store, job.vmid):
                 await self._on_arrived(job)  # older disks with the same names must not overwrite a replica
-            await self._reverse_others(job)
+            await self._reconcile_guest(job.vmid)
             sent = await self._send(job, job_log)
             if sent.id:
                 self._warnings[id] = job_log.warnings
@@ -398,15 +398,15 @@ class Runner:
             await self._on_arrived(job)
             await self._edit(id, lambda text: changed(text, id, settings))
 
-    async def _reverse_others(self, job: Job) -> None:
-        """Reverse the job with which a guest has arrived, because a migration may follow this run.
+    async def _reconcile_guest(self, vmid: int) -> None:
+        """Update the jobs of a guest that has just arrived, because a migration may follow this run.
 
-        That migration would give its own job the same target.
+        The next node reverses a job towards its ``source``. An outdated one gives two jobs the same target.
         """
-        for other in jobs(self._store).values():
-            if (other.vmid, other.target) == (job.vmid, self._store.node):
+        for job in jobs(self._store).values():
+            if job.vmid == vmid and job.source != self._store.node:
                 with contextlib.suppress(KvorumError):  # ``_reconcile`` tries again
-                    await self._reconcile_job(other)
+                    await self._reconcile_job(job)
 
     def _may_be_last_copy(self, job: Job) -> bool:
         """Returns whether a job's guest exists, but its node is offline or is not known to have its disks."""

@@ -404,8 +404,10 @@ class Receiver:
     async def _give_up_if_left(self, replica: Replica) -> None:
         if failover.left_disks(self._store, replica):
             async with self.exclusive(replica.job):
-                if await self.replicas.current(replica.job) == replica:
-                    await self._release_names(replica)
+                is_same = await self.replicas.current(replica.job) == replica
+                # The configuration may have come back while this call waited.
+                if is_same and (disks := failover.left_disks(self._store, replica)):
+                    await self.replicas.remove(replica.job, keeping=disks)
 
     async def _release_names(self, replica: Replica) -> Replica | None:
         """Make sure that a replica has no volume with a disk's name. Returns the replica, if it remains.

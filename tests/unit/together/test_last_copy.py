@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -13,6 +14,8 @@ from kvorum.guests import config_path
 from kvorum.ha import reports
 from kvorum.replication import clone, failover, off_nodes
 from kvorum.replication.copies import ReplicaCopies
+from kvorum.replication.freshness_reader import ERRORS_KEY
+from kvorum.replication.inventory import Inventory
 from kvorum.replication.jobs import FILE, jobs
 from kvorum.replication.last_state import LastStates
 from kvorum.replication.runner import Runner
@@ -541,6 +544,63 @@ async def test_a_returned_node_does_not_roll_back_the_disks_that_it_still_lists_
     assert three_nodes.read(100) == 9
 
 
+async def start_when_lost(cluster: ThreeNodes, node: str) -> None:
+    """Let HA start VM 100 after ``node``, which has the configuration, has failed."""
+    await cluster.manage(100, "stopped")
+    await cluster[node].kill()
+    await cluster.call("PUT", "/cluster/ha/resources/vm:100", {"state": "started"})
+
+
+async def test_ha_keeps_the_newest_disks_that_a_returned_node_still_announces_as_a_replica(
+    three_nodes: ThreeNodes,
+) -> None:
+    three_nodes.patch.setattr(Receiver, "watch_volumes", lambda self: asyncio.Event().wait())
+    await lost_after_arrival(three_nodes, "n2")
+    await mv(three_nodes, "n1")
+    await three_nodes["n2"].boot()
+    await start_when_lost(three_nodes, "n1")
+    await until(lambda: three_nodes.runs_on(100) == "n2")
+    assert three_nodes.read(100) == 9
+    await until(lambda: jobs(three_nodes.store)["100-0"].target == "n1")
+
+
+async def test_a_failover_from_a_node_without_the_disks_keeps_them_as_a_last_state(
+    three_nodes: ThreeNodes,
+) -> None:
+    three_nodes.patch.setattr(Receiver, "watch_volumes", lambda self: asyncio.Event().wait())
+    await lost_after_arrival(three_nodes, "n2")
+    await mv(three_nodes, "n3")
+    survey = await three_nodes["n1"].service(Inventory).survey(100)
+    assert replace(survey, offline={"n2", "n3"}).old_node(survey.copies[0]) == "n2", "for a switch by hand"
+    await three_nodes["n2"].boot()
+    await start_when_lost(three_nodes, "n3")
+    await until(lambda: three_nodes.runs_on(100) == "n1")
+    await three_nodes.run_replication(100)
+    assert (three_nodes.read(100), await last_state_on_n2(three_nodes)) == (8, 9)
+
+
+async def test_disks_keep_their_names_if_their_configuration_returns_while_their_node_looks_at_them(
+    three_nodes: ThreeNodes,
+) -> None:
+    async def never(*arguments: object) -> None:
+        await asyncio.Event().wait()
+
+    three_nodes.patch.setattr(Receiver, "watch_volumes", never)
+    three_nodes.patch.setattr(Runner, "_reconcile", never)
+    await lost_after_arrival(three_nodes, "n2")
+    store, away, back = three_nodes.store, config_path("n3", 100), config_path("n2", 100)
+    await store.transact([Rename(back, away)])
+    await three_nodes["n2"].boot()
+    receiver = three_nodes["n2"].service(Receiver)
+    (replica,) = receiver.replicas.all()
+    async with receiver.exclusive("100-0"):
+        looking = asyncio.create_task(receiver._give_up_if_left(replica))
+        await asyncio.sleep(0)
+        await store.transact([Rename(away, back)])
+    await looking
+    assert three_nodes["n2"].images() == ["vm-100-disk-0.qcow2"]
+
+
 async def test_the_disks_that_a_migration_has_left_behind_are_used_only_on_request(
     three_nodes: ThreeNodes,
 ) -> None:
@@ -550,6 +610,8 @@ async def test_the_disks_that_a_migration_has_left_behind_are_used_only_on_reque
     await three_nodes.call("POST", "/nodes/n1/storage/local/content", old_disk)  # as if it had stayed
     with pytest.raises(KvorumError, match="without its present disks"):
         await three_nodes.run_replication(100)
+    with pytest.raises(KvorumError, match="without its present disks"):
+        await migrate(three_nodes, "n3")
     with pytest.raises(KvorumError, match="pvesr update 100-0 --source n1"):
         await power(three_nodes, "start")
     await three_nodes.call("PUT", "/cluster/replication/100-0", {"source": "n1"})
@@ -574,7 +636,6 @@ async def test_two_jobs_keep_two_targets_if_a_guest_leaves_just_after_its_arriva
         await three_nodes.run("POST", "/kvorum/nodes/n3/replicas/100-1/take-over", OFF)
         await three_nodes["n2"].boot()
     else:
-        await three_nodes.call("PUT", "/cluster/replication/100-1", {"source": "n2"})
         await migrate(three_nodes, "n3")
     await until(lambda: {job.source for job in jobs(three_nodes.store).values()} == {"n3"})
     assert {id: job.target for id, job in jobs(three_nodes.store).items()} == {"100-0": "n1", "100-1": "n2"}
@@ -635,3 +696,26 @@ async def test_the_saving_of_a_last_state_ends_with_its_daemon_and_is_done_again
         "POST", "/kvorum/nodes/n1/replicas/100-0/clone", {"newid": 900, "point": state["copy"]}
     )
     assert three_nodes.read(900) == 8
+
+
+async def test_a_replica_that_can_not_be_removed_is_reported_with_the_reason(
+    three_nodes: ThreeNodes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def refuse(volume: str, job: str) -> None:
+        raise KvorumError("the file system is read-only")
+
+    async def problems() -> list[str]:
+        rows = await three_nodes.call("POST", "/cluster/problems", on="n2")
+        return [row["message"] for row in rows if row["code"] == "replica-not-removed"]
+
+    await replicated(three_nodes)
+    with monkeypatch.context() as patch:
+        patch.setattr(three_nodes["n2"].service(Receiver).replicas._volumes, "free", refuse)
+        await three_nodes.call("DELETE", "/cluster/replication/100-0")
+        await until(lambda: three_nodes["n1"].store.published(ERRORS_KEY))
+        [row] = await three_nodes.call("GET", "/nodes/n1/replication")
+        reason = "node n2 can't remove the replica of job 100-0: the file system is read-only"
+        assert row["error"] == row["kvorum-trouble"] == reason
+        assert await problems() == [f"N{reason[1:]}."]
+    await until(lambda: not jobs(three_nodes.store))
+    assert not three_nodes["n2"].images()
