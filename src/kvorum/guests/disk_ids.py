@@ -43,7 +43,7 @@ class DiskId(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     name: str = ""
     """The volume id in the disk's copies from before the ids. It is empty for a newer disk."""
     node: str = ""
-    """The node on which the disk was last copied, or to which it has migrated since. Empty if unknown."""
+    """The node on which the disk was last copied, or to which it has migrated or failed over since."""
     left: str = ""
     """The source of the disk's last migration. A volume there with the disk's name has older data."""
 
@@ -82,16 +82,6 @@ def of(ids: Ids | None, volume: str) -> DiskId:
 def last_nodes(store: Store, vmid: int) -> dict[str, str]:
     """Returns each known ``DiskId.node``, by volume. A migration updates it earlier than the jobs."""
     return {volume: id.node for volume, id in (read(store, vmid) or {}).items() if id.node}
-
-
-def migrated_to(store: Store, vmid: int, volumes: Collection[str]) -> str:
-    """Returns the node to which these volumes have migrated, or "" if they have not, or have moved since.
-
-    That node has the newest data, even if somebody has moved the guest's configuration elsewhere.
-    """
-    ids = read(store, vmid)
-    nodes = {id.node for volume in volumes if (id := of(ids, volume)).left} & {*store.membership.nodes}
-    return nodes.pop() if len(nodes) == 1 else ""
 
 
 def were_elsewhere(store: Store, vmid: int) -> bool:
@@ -171,17 +161,20 @@ def following(
 
 
 def accept_node(edit: Edit, vmid: int, node: str) -> None:
-    """Note the administrator's word that ``node`` has a guest's present disks, although they once left it."""
+    """Note the administrator's word that ``node`` has a guest's present disks, wherever they migrated."""
     ids = parse(edit.original(path(vmid))) or {}
-    if back := {
-        volume: msgspec.structs.replace(id, left="") for volume, id in ids.items() if id.left == node
-    }:
+    overruled = {volume: id for volume, id in ids.items() if id.left and id.node != node}
+    if back := {volume: msgspec.structs.replace(id, left="") for volume, id in overruled.items()}:
         edit.write(path(vmid), _encode({**ids, **back}))
 
 
-def renewed(store: Store, vmid: int) -> list[Write]:
-    """Returns the operations that end the ids of all disks of a guest. No copy counts for them any more."""
-    return [Write(path(vmid), _encode({}))] if store.read(path(vmid)) is not None or are_used(store) else []
+def renewed(store: Store, vmid: int, here: Collection[str] = ()) -> list[Write]:
+    """Returns the operations that end the ids of all disks of a guest. No copy counts for them any more.
+
+    The volumes in ``here`` are noted as being on this node.
+    """
+    ids = dict.fromkeys(here, DiskId(node=store.node))
+    return [Write(path(vmid), _encode(ids))] if store.read(path(vmid)) is not None or are_used(store) else []
 
 
 async def follow_hand_edits(store: Store) -> None:

@@ -28,6 +28,7 @@ from kvorum.guests.config.document import Document
 from kvorum.guests.fit.model import local_disks
 from kvorum.guests.registry import config_path, lock_of
 from kvorum.replication import carried
+from kvorum.replication.jobs import jobs
 from kvorum.replication.replica import Labels, Replica, same_guest
 from kvorum.storage.entry import StorageEntry
 from kvorum.store import Delete, File, Operation, Rename, Store, Write
@@ -280,12 +281,26 @@ def read_chains(store: Store) -> list[Failover]:
     return [record for latest in read_all(store) for record in chain(latest)]
 
 
+def home(store: Store, vmid: int, volumes: Collection[str]) -> str:
+    """Returns the node that has a guest's present ``volumes``, wherever its configuration is, or "".
+
+    A disk that was on a shared storage may name an earlier node. So a migration or a job must confirm it.
+    """
+    ids, sources = (
+        disk_ids.read(store, vmid),
+        {job.source for job in jobs(store).values() if job.vmid == vmid},
+    )
+    known = (disk_ids.of(ids, volume) for volume in volumes)
+    nodes = {id.node for id in known if id.left or id.node in sources} & {*store.membership.nodes}
+    return nodes.pop() if len(nodes) == 1 else ""
+
+
 def left_disks(store: Store, replica: Replica) -> set[str]:
     """Returns the volumes of a replica on this node that its guest was using as disks when this node failed.
 
-    That happens if a node fails right after a guest has migrated to its replica. A later replica may have
-    the same names for a moment, but its restore point is newer than the failure. If somebody has only moved
-    the configuration away, there is no failover, but the disks' ids still name this node.
+    That happens if a node fails right after a guest has migrated or failed over to its replica. A later
+    replica may have the same names for a moment, but its restore point is newer than the failure. If somebody
+    has only moved the configuration away, no failover names this node, but the disks' ids still do.
     """
     latest = read(store, replica.vmid)
     return _arrived_volumes(store, replica) | {
@@ -298,7 +313,7 @@ def left_disks(store: Store, replica: Replica) -> set[str]:
 
 
 def _arrived_volumes(store: Store, replica: Replica) -> set[str]:
-    """Returns what a guest has got of a replica by a migration, if its configuration has been moved away."""
+    """Returns the volumes that a guest has got from a replica, if its configuration has been moved away."""
     nodes = disk_ids.last_nodes(store, replica.vmid)
     if not any(nodes.get(volume) == store.node for volume in replica.all_volumes):
         return set()

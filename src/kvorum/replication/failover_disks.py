@@ -20,7 +20,7 @@ from kvorum.core.errors import Conflict, Failure, KvorumError, NoQuorum, Outcome
 from kvorum.core.features import FAILOVER_HANDOVER
 from kvorum.core.memo import Memo, MemoEach
 from kvorum.core.recovery import DaemonLog, Finisher, Pending
-from kvorum.guests import GuestLocked, GuestManager, config_path, disk_ids
+from kvorum.guests import GuestLocked, GuestManager, config_path
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.registry import missing_folders
 from kvorum.guests.volumes.unfinished import Unfinished
@@ -172,7 +172,7 @@ class Failovers:
                 store.node,
                 file.path.split("/")[1],
                 untouched=failover.is_untouched(record, config) and (guest is None or guest.record.incoming),
-                has_disks=disk_ids.migrated_to(store, vmid, record.volumes.values()) == store.node,
+                has_disks=failover.home(store, vmid, record.volumes.values()) == store.node,
                 failures=failures,
                 has_replica=is_target
                 and failover.is_replica_of(record, await self._receiver.replicas.current(record.job)),

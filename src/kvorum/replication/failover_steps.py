@@ -63,7 +63,7 @@ class Situation:
     untouched: bool = True
     """Whether the guest is off, and still has the identity and the disks that it had on the source."""
     has_disks: bool = False
-    """Whether the guest has migrated to this node, and only its configuration was moved to the source."""
+    """Whether the guest's present disks are on this node, and the source had only its configuration."""
     failures: int = 0
     """How often in a row the switch has failed on this node."""
     has_replica: bool = False

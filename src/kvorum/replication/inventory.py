@@ -111,7 +111,7 @@ class Inventory:
             vmid, self._manager.registry.owner(vmid) or "", disks.keys(),
             self._jobs(vmid), holdings, set(membership.nodes) - set(membership.online),
             set(others) - holdings.keys(), off_nodes.may_run(store, vmid), homes, time.time(),
-            disk_ids.migrated_to(store, vmid, disks.values()),
+            failover.home(store, vmid, disks.values()),
         )  # fmt: skip
 
     async def doubt(self, vmid: int) -> str:

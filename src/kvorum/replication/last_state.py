@@ -222,6 +222,11 @@ class LastStates(Keeper):
             replica = await self._receiver.replicas.current(job)
             if replica is not None and (replica.volumes or replica.points):
                 return
+            if self._manager.running(request.vmid) is not None:
+                raise ReplicationError(
+                    f"VM {request.vmid} still runs on node '{record.source}', from its old disks; stop it "
+                    f"there (qm stop {request.vmid})"
+                )
             self._conversions[job] = asyncio.create_task(
                 self._convert_to_replica(record, request), name=f"last state {job}"
             )

@@ -87,8 +87,8 @@ class Survey:
     homes: Collection[str]
     """The nodes that last had the guest's disks, according to its jobs or its unfinished failover."""
     now: float
-    migrated_to: str = ""
-    """The node to which the guest's present disks have migrated, if they have."""
+    home: str = ""
+    """The node that has the guest's present disks according to their ids, if they tell."""
 
     @property
     def copies(self) -> list[KeptCopy]:
@@ -125,7 +125,7 @@ class Survey:
         """Returns the other node that has the disks which ``copy`` replaces, or "" if none is known."""
         originals = [each.node for each in self.copies if self.is_original(each)]
         owner = [self.owner] if self.owner in self.offline else []
-        candidates = (*originals, self.migrated_to, *owner, *sorted(self.homes), copy.source, self.owner)
+        candidates = (*originals, self.home, *owner, *sorted(self.homes), copy.source, self.owner)
         return next((node for node in candidates if node not in ("", copy.node)), "")
 
     def doubt(self) -> str:

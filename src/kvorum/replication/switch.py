@@ -247,6 +247,7 @@ async def commit(
 ) -> None:
     """Write the transaction that completes a switch. For ``file`` and ``offline``, see ``Switch.run``."""
     path, text = config_path(store.node, record.vmid), after.document.render()
+    here = [disk.file for disk in local_disks(after, failover.read_shared_storages(store)).values()]
 
     def change(edit: Edit) -> None:
         edit.check_unchanged(file)
@@ -256,7 +257,7 @@ async def commit(
             )
         if file.path != path:
             edit.add(*missing_folders(store, store.node), Rename(file.path, path))
-        edit.add(Write.of(path, text), *disk_ids.renewed(store, record.vmid))
+        edit.add(Write.of(path, text), *disk_ids.renewed(store, record.vmid, here))
         edit.original(failover.path(record.vmid))
         edit.add(failover.added(store, record))
         if (job := jobs(store).get(record.job)) is not None and job.target == store.node:

@@ -10,7 +10,7 @@ import pytest
 from three_nodes import DEADLINE_S, Task, ThreeNodes, until
 
 from kvorum.core.errors import KvorumError, PermissionDenied
-from kvorum.guests import config_path
+from kvorum.guests import GuestManager, config_path
 from kvorum.ha import reports
 from kvorum.replication import clone, failover, off_nodes
 from kvorum.replication.copies import ReplicaCopies
@@ -19,6 +19,7 @@ from kvorum.replication.inventory import Inventory
 from kvorum.replication.jobs import FILE, jobs
 from kvorum.replication.last_state import LastStates
 from kvorum.replication.runner import Runner
+from kvorum.replication.survey import Survey
 from kvorum.replication.switch import Switch
 from kvorum.replication.target import Receiver
 from kvorum.storage import Storages
@@ -577,6 +578,84 @@ async def test_a_failover_from_a_node_without_the_disks_keeps_them_as_a_last_sta
     await until(lambda: three_nodes.runs_on(100) == "n1")
     await three_nodes.run_replication(100)
     assert (three_nodes.read(100), await last_state_on_n2(three_nodes)) == (8, 9)
+
+
+async def test_a_failover_keeps_the_disks_of_a_node_that_still_runs_the_guest_until_it_has_stopped(
+    three_nodes: ThreeNodes,
+) -> None:
+    """The guest has never migrated. Its configuration is moved from its live node to one that fails."""
+
+    async def overlooked(*arguments: object) -> None:
+        """The node's QEMU is not found, as if its daemon had not answered in time."""
+
+    await replicated(three_nodes)
+    await three_nodes.call("PUT", "/cluster/replication/100-0", {"disable": 1})
+    await mv(three_nodes, "n3")
+    await three_nodes["n3"].kill()
+    survey = await three_nodes["n2"].service(Inventory).survey(100)
+    assert survey.home == "n1"
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(Survey, "refusal", lambda *arguments, confirmed: "")
+        patch.setattr(GuestManager, "check_not_elsewhere", overlooked)
+        await three_nodes.run("POST", "/kvorum/nodes/n2/replicas/100-0/take-over", OFF)
+    await three_nodes.call("PUT", "/cluster/replication/100-0", {"disable": 0})
+    with pytest.raises(KvorumError, match="VM 100 still runs on node 'n1'"):
+        await three_nodes.run_replication(100)
+    assert three_nodes["n1"].images() == ["vm-100-disk-0.qcow2"]
+
+
+async def test_ha_keeps_the_disks_of_a_guest_that_never_migrated_if_a_node_with_its_configuration_fails(
+    three_nodes: ThreeNodes,
+) -> None:
+    await replicated(three_nodes)
+    await three_nodes["n1"].kill()
+    await mv(three_nodes, "n3")
+    await three_nodes["n1"].boot()
+    await start_when_lost(three_nodes, "n3")
+    await until(lambda: three_nodes.runs_on(100) == "n2")
+    assert jobs(three_nodes.store)["100-0"].target == "n1"
+    await three_nodes.run_replication(100)
+    await copies(three_nodes, ("replica", "n1"), ("last-state", "n1"))
+
+
+async def test_a_guest_keeps_the_disks_of_its_failover_if_its_node_fails_before_it_has_released_the_replica(
+    three_nodes: ThreeNodes,
+) -> None:
+    async def too_late(*arguments: object) -> None:
+        raise KvorumError("the power fails before the clean-up")
+
+    three_nodes.patch.setattr("kvorum.replication.target.WATCH_S", 0.2)
+    await replicated(three_nodes)
+    await three_nodes.call("PUT", "/cluster/replication/100-0", {"disable": 1})
+    await three_nodes["n1"].kill()
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(Switch, "release_replica", too_late)
+        with pytest.raises(KvorumError, match="the power fails"):
+            await three_nodes.run("POST", "/kvorum/nodes/n2/replicas/100-0/take-over", OFF)
+        await three_nodes["n1"].boot()
+        await three_nodes["n2"].kill()
+    await mv(three_nodes, "n3")
+    await three_nodes["n2"].boot()
+    await until(lambda: not any(each.lent for each in three_nodes["n2"].service(Receiver).replicas.all()))
+    await mv(three_nodes, "n2")
+    await until(lambda: not any(record.untidy for record in failover.read_all(three_nodes.store)))
+    assert three_nodes["n2"].images() == ["vm-100-disk-0.qcow2"]
+    await power(three_nodes, "start")
+    assert three_nodes.read(100) == 7
+
+
+async def test_the_source_that_an_administrator_sets_counts_more_than_an_earlier_migration(
+    three_nodes: ThreeNodes,
+) -> None:
+    await replicated(three_nodes)
+    await migrate(three_nodes, "n2")
+    await until(lambda: jobs(three_nodes.store)["100-0"].source == "n2")
+    await three_nodes.call("PUT", "/cluster/replication/100-0", {"disable": 1})
+    await mv(three_nodes, "n3")
+    volumes = [three_nodes.config(100).disks["scsi0"].file]
+    assert failover.home(three_nodes.store, 100, volumes) == "n2"
+    await three_nodes.call("PUT", "/cluster/replication/100-0", {"source": "n3"})
+    assert failover.home(three_nodes.store, 100, volumes) == ""
 
 
 async def test_disks_keep_their_names_if_their_configuration_returns_while_their_node_looks_at_them(

@@ -146,7 +146,7 @@ class ReplicaFacts:
             last_heartbeat = record.last_heartbeat
         copy = self._complete(vmid, needs).get(decision.target) if needs is not None else None
         assert needs is not None and copy is not None, "the decision was based on this restore point"
-        if (home := disk_ids.migrated_to(store, vmid, needs.disks.values())) not in ("", decision.target):
+        if (home := failover.home(store, vmid, needs.disks.values())) not in ("", decision.target):
             decision = replace(decision, source=home)  # that node's disks become the last state
         state = self._freshness.on_node(copy.job, decision.target)
         lost_s = state.behind_s(last_heartbeat) if state is not None else max(0.0, last_heartbeat - copy.at)
