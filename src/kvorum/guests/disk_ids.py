@@ -45,7 +45,7 @@ class DiskId(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     node: str = ""
     """The node on which the disk was last copied, or to which it has migrated or failed over since."""
     left: str = ""
-    """The source of the disk's last migration. A volume there with the disk's name has older data."""
+    """The source of the disk's last migration or failover. A volume of that name there has older data."""
 
     def matches(self, id: str, name: str) -> bool:
         """Returns whether a copy is of this disk. ``id`` is empty if the copy has only a ``name``."""
@@ -161,19 +161,19 @@ def following(
 
 
 def accept_node(edit: Edit, vmid: int, node: str) -> None:
-    """Note the administrator's word that ``node`` has a guest's present disks, wherever they migrated."""
+    """Note the administrator's word that ``node`` has a guest's present disks, wherever they went."""
     ids = parse(edit.original(path(vmid))) or {}
     overruled = {volume: id for volume, id in ids.items() if id.left and id.node != node}
     if back := {volume: msgspec.structs.replace(id, left="") for volume, id in overruled.items()}:
         edit.write(path(vmid), _encode({**ids, **back}))
 
 
-def renewed(store: Store, vmid: int, here: Collection[str] = ()) -> list[Write]:
+def renewed(store: Store, vmid: int, here: Collection[str] = (), left: str = "") -> list[Write]:
     """Returns the operations that end the ids of all disks of a guest. No copy counts for them any more.
 
-    The volumes in ``here`` are noted as being on this node.
+    The volumes in ``here`` are noted as having come to this node from the node ``left``.
     """
-    ids = dict.fromkeys(here, DiskId(node=store.node))
+    ids = dict.fromkeys(here, DiskId(node=store.node, left="" if left == store.node else left))
     return [Write(path(vmid), _encode(ids))] if store.read(path(vmid)) is not None or are_used(store) else []
 
 

@@ -13,7 +13,7 @@ import msgspec
 
 from kvorum.core import plain_text
 from kvorum.core.errors import KvorumError
-from kvorum.guests import GuestConfig, GuestManager, disk_ids
+from kvorum.guests import GuestConfig, GuestManager
 from kvorum.guests.config.devices import STATE_DISKS
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.migration.copies import Copies, Copy, Departure
@@ -69,7 +69,6 @@ class ReplicaCopies(Copies):
         sender: Sender,
         receiver: Receiver,
         run: Run,
-        check_disks_are_here: Callable[[int], Awaitable[None]],
     ) -> None:
         self._manager = manager
         self._storages = storages
@@ -77,11 +76,8 @@ class ReplicaCopies(Copies):
         self._sender = sender
         self._receiver = receiver
         self._run = run
-        self._check_disks_are_here = check_disks_are_here
 
     async def renew(self, vmid: int, target: str, log: TaskLog) -> Copy | None:
-        if disk_ids.were_elsewhere(self._manager.store, vmid):
-            await self._check_disks_are_here(vmid)  # or the commit would give an old volume the disk's id
         await self._until_reversed(vmid)
         all_jobs = jobs(self._manager.store).values()
         job = next((job for job in all_jobs if (job.vmid, job.target) == (vmid, target)), None)

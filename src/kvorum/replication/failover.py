@@ -284,7 +284,7 @@ def read_chains(store: Store) -> list[Failover]:
 def home(store: Store, vmid: int, volumes: Collection[str]) -> str:
     """Returns the node that has a guest's present ``volumes``, wherever its configuration is, or "".
 
-    A disk that was on a shared storage may name an earlier node. So a migration or a job must confirm it.
+    A disk that was on a shared storage may name an earlier node. So ``left`` or a job must confirm it.
     """
     ids, sources = (
         disk_ids.read(store, vmid),

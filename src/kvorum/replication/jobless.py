@@ -43,7 +43,7 @@ class JoblessReplicas(Keeper):
         await self._check(job, force=force)  # before ``exclusive`` interrupts a run
         async with self._receiver.exclusive(job):
             await self._check(job, force=force)
-            await self._receiver.replicas.remove(job)
+            await self._receiver.discard(job)
 
     async def _check(self, job: str, *, force: bool) -> None:
         replica = await self._receiver.replicas.current(job)

@@ -140,6 +140,12 @@ class Switch:
             return copy
         replica = await self._names.settled(copy.replica.job)
         assert replica.newest is not None
+        nodes = disk_ids.last_nodes(self._store, replica.vmid)
+        if any(nodes.get(volume) == self._store.node for volume in replica.newest.disks.values()):
+            raise ReplicationError(
+                f"this restore point is inside the present disks of VM {replica.vmid}, and would overwrite "
+                f"them; make a new VM from it instead: pvesr clone {replica.job} NEWID"
+            )
         # The rollback comes first, so that no half-written volume has the name of a disk.
         for volume in replica.newest.disks.values():
             await self._replicas.roll_back_volume(replica, volume, replica.newest)
@@ -257,7 +263,7 @@ async def commit(
             )
         if file.path != path:
             edit.add(*missing_folders(store, store.node), Rename(file.path, path))
-        edit.add(Write.of(path, text), *disk_ids.renewed(store, record.vmid, here))
+        edit.add(Write.of(path, text), *disk_ids.renewed(store, record.vmid, here, record.source))
         edit.original(failover.path(record.vmid))
         edit.add(failover.added(store, record))
         if (job := jobs(store).get(record.job)) is not None and job.target == store.node:

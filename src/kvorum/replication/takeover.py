@@ -46,6 +46,13 @@ from kvorum.replication.target import Receiver
 from kvorum.storage import StorageError, Storages, names
 from kvorum.store import Edit, Expect, File, Rename, edit_files
 
+_NEED_PRESENT_DISKS = frozenset(
+    {
+        Kind.MIGRATE, Kind.CLONE, Kind.BACKUP, Kind.TEMPLATE, Kind.RESIZE, Kind.MOVE_DISK, Kind.REASSIGN_DISK,
+        Kind.SNAPSHOT, Kind.ROLLBACK, Kind.ROLLBACK_TO_POINT,
+    }
+)  # fmt: skip
+
 
 class Takeovers(Participant):
     """Gives guests the copies on this node. In the gate, it handles the start of a guest without disks."""
@@ -277,11 +284,25 @@ class Takeovers(Participant):
             await self.use(vmid, copy, confirmed=False, who=operation.who, log=log)
 
     async def prepare(self, operation: Operation) -> None:
-        """Before a start, end the record that this node is off. Before a new guest, protect old replicas."""
+        """Before a start, end the record that this node is off. Before a new guest, protect old replicas.
+
+        Refuses an operation that would take an old volume on this node for one of the guest's disks.
+        """
         if operation.kind is Kind.START:
             await off_nodes.forget(self._store, [self._store.node])
         elif operation.kind in (Kind.CREATE, Kind.RESTORE):
             await self._disable_inherited_jobs(operation.vmid, operation.who)
+        elif (
+            operation.kind in _NEED_PRESENT_DISKS
+            and self._manager.running(operation.vmid) is None
+            and disk_ids.were_elsewhere(self._store, operation.vmid)
+        ):
+            try:
+                await self._inventory.check_disks_are_here(operation.vmid)
+            except StorageError:
+                return  # the operation reports it, if it needs that storage
+            except DisksElsewhere as error:
+                raise DisksElsewhere(f"{error}; see 'pvesr copies {operation.vmid}'") from None
 
     async def _disable_inherited_jobs(self, vmid: int, who: str) -> None:
         """Disable the jobs of a guest whose configuration was removed by hand, before its id is reused."""

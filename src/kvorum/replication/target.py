@@ -369,8 +369,16 @@ class Receiver:
             replica = await self.replicas.current(job)
             if replica is not None and (replica.abandoned or self.is_earlier(replica)):
                 await self.replicas.set_aside(job)
-            await self.replicas.remove(job)
+            await self.discard(job)
             self._removed.add(job)
+
+    async def discard(self, job: str) -> None:
+        """Remove a replica, except for the volumes that have become its guest's disks.
+
+        The caller has exclusive access. Raises ``KvorumError``.
+        """
+        if (replica := await self.replicas.current(job)) is not None:
+            await self.replicas.remove(job, keeping=failover.left_disks(self._store, replica))
 
     async def watch_volumes(self) -> None:
         """Look for vanished volumes and for disks that a guest has left, and take back unused names.

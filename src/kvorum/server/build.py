@@ -507,8 +507,7 @@ def _replication(
     reader = add(FreshnessReader, FreshnessReader(store))
     follower = Follower(manager, storages, sender, marks, reader)
     runner = add(Runner, Runner(store, follower, receiver, points, arrived, notify))
-    check = inventory.check_disks_are_here
-    copies = add(Copies, ReplicaCopies(manager, storages, points, sender, receiver, runner.run, check))
+    copies = add(Copies, ReplicaCopies(manager, storages, points, sender, receiver, runner.run))
     tests = BootTests(manager, storages, guests.unfinished, replicas, state / "boot-tests", notify)
     add(BootTests, tests)
     rollback = add(Rollback, Rollback(manager, storages, sender, state / "unsaved-rollbacks"))

@@ -32,10 +32,10 @@ class BothWays(Replication):
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
-        source, check = self.source, self.source.services.get(Inventory).check_disks_are_here
+        source = self.source
         self.at_source = source.services.get(Receiver)
         self.copies = ReplicaCopies(
-            source.manager, source.storages, self.points, self.sender, self.at_source, self.run_job, check
+            source.manager, source.storages, self.points, self.sender, self.at_source, self.run_job
         )
 
     async def run_job(self, id: str, log: Callable[[str], None]) -> None:

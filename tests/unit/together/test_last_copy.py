@@ -10,7 +10,7 @@ import pytest
 from three_nodes import DEADLINE_S, Task, ThreeNodes, until
 
 from kvorum.core.errors import KvorumError, PermissionDenied
-from kvorum.guests import GuestManager, config_path
+from kvorum.guests import GuestManager, config_path, disk_ids
 from kvorum.ha import reports
 from kvorum.replication import clone, failover, off_nodes
 from kvorum.replication.copies import ReplicaCopies
@@ -642,6 +642,69 @@ async def test_a_guest_keeps_the_disks_of_its_failover_if_its_node_fails_before_
     assert three_nodes["n2"].images() == ["vm-100-disk-0.qcow2"]
     await power(three_nodes, "start")
     assert three_nodes.read(100) == 7
+
+
+async def test_no_operation_takes_the_old_disks_of_a_failover_for_the_present_ones(
+    three_nodes: ThreeNodes,
+) -> None:
+    """The second job still has the old node as its source."""
+
+    async def too_late(*arguments: object) -> None:
+        """The node fails before it has updated the job."""
+
+    await replicated(three_nodes)
+    await three_nodes.replicate(100, "n3", 1)
+    (point,) = await three_nodes.call("GET", "/kvorum/replication/100-1/points")
+    for number in (0, 1):
+        await three_nodes.call("PUT", f"/cluster/replication/100-{number}", {"disable": 1})
+    three_nodes["n2"].service(Runner)._reconcile = too_late
+    await three_nodes["n1"].kill()
+    await three_nodes.run("POST", "/kvorum/nodes/n2/replicas/100-0/take-over", OFF)
+    await three_nodes["n1"].boot()
+    await three_nodes["n2"].kill()
+    await mv(three_nodes, "n1")
+    for path, options in (
+        ("/kvorum/nodes/n1/replication/100-1/rollback", {"point": point["point"]}),
+        ("/nodes/n1/qemu/100/status/start", {}),
+        ("/nodes/n1/qemu/100/migrate", {"target": "n3"}),
+        ("/nodes/n1/qemu/100/move_disk", {"disk": "scsi0", "storage": "shared"}),
+        ("/nodes/n1/qemu/100/clone", {"newid": 900}),
+        ("/nodes/n1/qemu/100/snapshot", {"snapname": "old"}),
+        ("/nodes/n1/vzdump", {"vmid": 100, "storage": "local"}),
+    ):
+        with pytest.raises(KvorumError, match="without its present disks"):
+            await three_nodes.run("POST", path, options)
+    assert not three_nodes.config(100).lock
+    assert set(disk_ids.last_nodes(three_nodes.store, 100).values()) == {"n2"}
+
+
+@pytest.mark.parametrize("way", ["delete", "remove-replica"])
+async def test_the_removal_of_a_replica_spares_the_disks_that_it_still_lists(
+    three_nodes: ThreeNodes, way: str
+) -> None:
+    three_nodes.patch.setattr(Receiver, "watch_volumes", lambda self: asyncio.Event().wait())
+    await lost_after_arrival(three_nodes, "n2")
+    await mv(three_nodes, "n1")
+    removal = "local: 100-0\n\ttarget n2\n\tsource n1\n\tremove_job full\n"
+    await three_nodes.store.write(FILE, removal if way == "delete" else "")
+    await three_nodes["n2"].boot()
+    if way == "remove-replica":
+        await three_nodes.call("DELETE", "/kvorum/nodes/n2/replicas/100-0", {"force": 1})
+    await until(lambda: not jobs(three_nodes.store))
+    await mv(three_nodes, "n2")
+    assert three_nodes["n2"].images() == ["vm-100-disk-0.qcow2"] and three_nodes.read(100) == 9
+
+
+async def test_a_guest_does_not_switch_to_a_restore_point_inside_its_own_disks(
+    three_nodes: ThreeNodes,
+) -> None:
+    await lost_after_arrival(three_nodes, "n2")
+    await three_nodes.call("DELETE", "/cluster/replication/100-0", {"keep": 1})
+    await three_nodes["n2"].boot()
+    (replica,) = three_nodes["n2"].service(Receiver).replicas.all()
+    with pytest.raises(KvorumError, match="pvesr clone 100-0 NEWID"):
+        await recover(three_nodes, {"node": "n2", "copy": replica.newest.id})
+    assert three_nodes.read(100) == 9
 
 
 async def test_the_source_that_an_administrator_sets_counts_more_than_an_earlier_migration(

@@ -54,8 +54,7 @@ class Copies(ABC):
     async def renew(self, vmid: int, target: str, log: TaskLog) -> Copy | None:
         """Replicate the guest's latest changes to the node ``target``, and return the updated copy.
 
-        Returns ``None`` if that node has no copy of the guest, or if the update fails. Raises
-        ``KvorumError`` if this node has only the guest's configuration, and not its present disks.
+        Returns ``None`` if that node has no copy of the guest, or if the update fails.
         """
 
     @abstractmethod
