@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from dataclasses import replace
 from typing import Any
 
@@ -11,6 +12,7 @@ from three_nodes import DEADLINE_S, Task, ThreeNodes, until
 
 from kvorum.core.errors import KvorumError, PermissionDenied
 from kvorum.guests import GuestManager, config_path, disk_ids
+from kvorum.guests.migration.source import Migration
 from kvorum.ha import reports
 from kvorum.replication import clone, failover, off_nodes
 from kvorum.replication.copies import ReplicaCopies
@@ -693,6 +695,29 @@ async def test_the_removal_of_a_replica_spares_the_disks_that_it_still_lists(
     await until(lambda: not jobs(three_nodes.store))
     await mv(three_nodes, "n2")
     assert three_nodes["n2"].images() == ["vm-100-disk-0.qcow2"] and three_nodes.read(100) == 9
+
+
+@pytest.mark.parametrize("way", ["delete", "remove-replica"])
+@pytest.mark.parametrize("runs", [False, True])
+async def test_a_replica_is_not_removed_while_its_guest_migrates_to_it(
+    three_nodes: ThreeNodes, runs: bool, way: str
+) -> None:
+    async def remove_first(migration: Migration) -> None:
+        await three_nodes.call("DELETE", "/cluster/replication/100-0", {"keep": int(way != "delete")})
+        await reconcile(three_nodes)
+        if way == "remove-replica":
+            with contextlib.suppress(KvorumError):
+                await three_nodes.call("DELETE", "/kvorum/nodes/n2/replicas/100-0")
+        await commit(migration)
+
+    commit = Migration._commit
+    await replicated(three_nodes)
+    if not runs:
+        await power(three_nodes, "stop")
+    three_nodes.patch.setattr(Migration, "_commit", remove_first)
+    await migrate(three_nodes, "n2")
+    await until(lambda: not jobs(three_nodes.store))
+    assert three_nodes["n2"].images() == ["vm-100-disk-0.qcow2"] and three_nodes.read(100) == 8
 
 
 async def test_a_guest_does_not_switch_to_a_restore_point_inside_its_own_disks(
