@@ -172,7 +172,6 @@ class Failovers:
                 store.node,
                 file.path.split("/")[1],
                 untouched=failover.is_untouched(record, config) and (guest is None or guest.record.incoming),
-                has_disks=failover.home(store, vmid, record.volumes.values()) == store.node,
                 failures=failures,
                 has_replica=is_target
                 and failover.is_replica_of(record, await self._receiver.replicas.current(record.job)),

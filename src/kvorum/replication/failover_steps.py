@@ -7,7 +7,6 @@ Before the switch to the replica's disks:
 
     the guest no longer exists                      any node     FORGET
     the guest was moved, changed or started by hand  its node    ABANDON
-    its node has the present disks after all         its node    ABANDON
     the switch has not failed ``ATTEMPTS`` times     its node    SWITCH
     the source is still part of the cluster          its node    UNDO
     otherwise                                        its node    ABANDON
@@ -62,8 +61,6 @@ class Situation:
     """The node that has the guest. It is empty if the guest is gone, or if another guest has its id."""
     untouched: bool = True
     """Whether the guest is off, and still has the identity and the disks that it had on the source."""
-    has_disks: bool = False
-    """Whether the guest's present disks are on this node, and the source had only its configuration."""
     failures: int = 0
     """How often in a row the switch has failed on this node."""
     has_replica: bool = False
@@ -88,7 +85,7 @@ def _before_switch(record: Failover, now: Situation) -> Step:
         return Step.FORGET
     if now.owner != now.node:
         return Step.NOTHING
-    if now.owner != record.target or not now.untouched or now.has_disks:
+    if now.owner != record.target or not now.untouched:
         return Step.ABANDON
     if now.failures < ATTEMPTS:
         return Step.SWITCH

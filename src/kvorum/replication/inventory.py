@@ -176,7 +176,8 @@ class Inventory:
         disks, states = self._local_disks(self.config(vmid)), await self._last_states.of(vmid)
         if missing := [key for key, name in disks.items() if not await self._has(vmid, name, states)]:
             raise DisksElsewhere(
-                f"VM {vmid} is on node '{self._store.node}' without its present disks ({', '.join(missing)})"
+                f"VM {vmid} is on node '{self._store.node}' without its present disks "
+                f"({', '.join(missing)}); see 'pvesr copies {vmid}'"
             )
 
     async def strays(self, vmid: int) -> list[str]:

@@ -408,8 +408,8 @@ class LastStates(Keeper):
             )
             if doubt := await self._doubt(state.vmid):
                 remedy = (
-                    f"it may be the last copy, because {doubt}; to start the VM from it, run: pvesr recover "
-                    f"{state.vmid} {state.snapshot}"
+                    f"it may be the last copy, because {doubt}; unless 'pvesr copies {state.vmid}' lists a "
+                    f"newer one, start the VM from it: pvesr recover {state.vmid} {state.snapshot}"
                 )
             gone = await self.vanished(state)
             if gone >= {*state.volumes.values(), *state.unchanged_volumes.values()}:

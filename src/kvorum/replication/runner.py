@@ -226,8 +226,8 @@ class Runner:
 
     def _not_enabled(self, id: str) -> KvorumError:
         return KvorumError(
-            f"replication job '{id}' does not run on node '{self._store.node}': it is disabled, or its "
-            "VM is on another node"
+            f"replication job '{id}' does not run on node '{self._store.node}': it is disabled or being "
+            "removed, or its VM is on another node"
         )
 
     def _is_local(self, job: Job) -> bool:

@@ -297,12 +297,8 @@ class Takeovers(Participant):
             and self._manager.running(operation.vmid) is None
             and disk_ids.were_elsewhere(self._store, operation.vmid)
         ):
-            try:
+            with contextlib.suppress(StorageError):  # the operation reports it, if it needs that storage
                 await self._inventory.check_disks_are_here(operation.vmid)
-            except StorageError:
-                return  # the operation reports it, if it needs that storage
-            except DisksElsewhere as error:
-                raise DisksElsewhere(f"{error}; see 'pvesr copies {operation.vmid}'") from None
 
     async def _disable_inherited_jobs(self, vmid: int, who: str) -> None:
         """Disable the jobs of a guest whose configuration was removed by hand, before its id is reused."""

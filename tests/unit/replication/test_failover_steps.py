@@ -19,9 +19,9 @@ SWITCHED = msgspec.structs.replace(BEGUN, settled=True)
 
 
 def situations() -> Iterator[Situation]:
-    flags = [(False, True)] * 7
+    flags = [(False, True)] * 6
     for owner, failures, *values in itertools.product(("", *NODES), (0, ATTEMPTS), *flags):
-        yield Situation("", owner, *values[:2], failures, *values[2:])
+        yield Situation("", owner, values[0], failures, *values[1:])
 
 
 def steps(record: Failover, now: Situation) -> dict[str, Step]:
@@ -33,7 +33,7 @@ def test_a_pending_failover_always_has_a_next_step_and_only_the_chosen_node_uses
     for now in situations():
         taken = steps(BEGUN, now)
         assert taken.keys() == ({now.owner} if now.owner else {*NODES}), now
-        may_switch = now.owner == "n2" and now.untouched and not now.has_disks and now.failures < ATTEMPTS
+        may_switch = now.owner == "n2" and now.untouched and now.failures < ATTEMPTS
         assert (Step.SWITCH in taken.values()) == may_switch, now
         assert Step.UNDO not in taken.values() or (now.source_exists and now.untouched), now
 

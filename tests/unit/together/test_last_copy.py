@@ -549,37 +549,68 @@ async def test_a_returned_node_does_not_roll_back_the_disks_that_it_still_lists_
 
 async def start_when_lost(cluster: ThreeNodes, node: str) -> None:
     """Let HA start VM 100 after ``node``, which has the configuration, has failed."""
-    await cluster.manage(100, "stopped")
     await cluster[node].kill()
     await cluster.call("PUT", "/cluster/ha/resources/vm:100", {"state": "started"})
 
 
-async def test_ha_keeps_the_newest_disks_that_a_returned_node_still_announces_as_a_replica(
-    three_nodes: ThreeNodes,
-) -> None:
-    three_nodes.patch.setattr(Receiver, "watch_volumes", lambda self: asyncio.Event().wait())
-    await lost_after_arrival(three_nodes, "n2")
-    await mv(three_nodes, "n1")
-    await three_nodes["n2"].boot()
-    await start_when_lost(three_nodes, "n1")
-    await until(lambda: three_nodes.runs_on(100) == "n2")
-    assert three_nodes.read(100) == 9
-    await until(lambda: jobs(three_nodes.store)["100-0"].target == "n1")
+async def moved_from_its_disks(cluster: ThreeNodes, way: str) -> tuple[str, str, int]:
+    """The node with the disks of VM 100 fails and returns, and n3 gets the configuration.
+
+    Returns that node, the node with the replica, and what the guest wrote last.
+    """
+    cluster.patch.setattr(Receiver, "watch_volumes", lambda self: asyncio.Event().wait())
+    if way == "migrated":
+        await lost_after_arrival(cluster, "n2")
+        home, other, newest = "n2", "n1", 9
+    else:
+        await replicated(cluster)
+        await cluster["n1"].kill()
+        home, other, newest = "n1", "n2", 8
+    await mv(cluster, "n3")
+    await cluster[home].boot()
+    return home, other, newest
 
 
-async def test_a_failover_from_a_node_without_the_disks_keeps_them_as_a_last_state(
-    three_nodes: ThreeNodes,
+@pytest.mark.parametrize("way", ["migrated", "created"])
+async def test_ha_returns_a_guest_to_its_disks_if_the_node_with_its_configuration_fails(
+    three_nodes: ThreeNodes, way: str
 ) -> None:
-    three_nodes.patch.setattr(Receiver, "watch_volumes", lambda self: asyncio.Event().wait())
-    await lost_after_arrival(three_nodes, "n2")
-    await mv(three_nodes, "n3")
-    survey = await three_nodes["n1"].service(Inventory).survey(100)
-    assert replace(survey, offline={"n2", "n3"}).old_node(survey.copies[0]) == "n2", "for a switch by hand"
-    await three_nodes["n2"].boot()
+    home, other, newest = await moved_from_its_disks(three_nodes, way)
+    await three_nodes.manage(100, "stopped")
+    (outlook,) = [
+        row for row in await three_nodes.call("GET", "/kvorum/cluster/ha/outlook") if row["node"] == "n3"
+    ]
+    assert [fate["target"] for fate in outlook["stopped"]] == [home]
     await start_when_lost(three_nodes, "n3")
-    await until(lambda: three_nodes.runs_on(100) == "n1")
+    await until(lambda: three_nodes.runs_on(100))
+    assert (three_nodes.runs_on(100), three_nodes.read(100)) == (home, newest)
+    await until(lambda: jobs(three_nodes.store)["100-0"].target == other)
+
+
+@pytest.mark.parametrize("way", ["migrated", "created"])
+async def test_a_failover_from_a_node_without_the_disks_keeps_them_as_a_last_state(
+    three_nodes: ThreeNodes, way: str
+) -> None:
+    home, other, newest = await moved_from_its_disks(three_nodes, way)
+    survey = await three_nodes[other].service(Inventory).survey(100)
+    unanswered = replace(survey, offline={home, "n3"}, holdings={other: survey.holdings[other]})
+    assert unanswered.old_node(unanswered.copies[0]) == home, "for a switch by hand"
+    await three_nodes.manage(100, "stopped")
+    rule = {
+        "rule": "away",
+        "type": "node-affinity",
+        "resources": "vm:100",
+        "nodes": f"n3,{other}",
+        "strict": 1,
+    }
+    await three_nodes.call("POST", "/cluster/ha/rules", rule)
+    await start_when_lost(three_nodes, "n3")
+    await until(lambda: three_nodes.runs_on(100) == other)
     await three_nodes.run_replication(100)
-    assert (three_nodes.read(100), await last_state_on_n2(three_nodes)) == (8, 9)
+    (state,) = [row for row in await three_nodes.call("GET", "/kvorum/copies/100") if "last" in row["kind"]]
+    options = {"newid": 900, "point": state["copy"]}
+    await three_nodes.run("POST", f"/kvorum/nodes/{home}/replicas/100-0/clone", options)
+    assert (three_nodes.read(100), three_nodes.read(900)) == (newest - 1, newest)
 
 
 async def test_a_failover_keeps_the_disks_of_a_node_that_still_runs_the_guest_until_it_has_stopped(
@@ -604,20 +635,6 @@ async def test_a_failover_keeps_the_disks_of_a_node_that_still_runs_the_guest_un
     with pytest.raises(KvorumError, match="VM 100 still runs on node 'n1'"):
         await three_nodes.run_replication(100)
     assert three_nodes["n1"].images() == ["vm-100-disk-0.qcow2"]
-
-
-async def test_ha_keeps_the_disks_of_a_guest_that_never_migrated_if_a_node_with_its_configuration_fails(
-    three_nodes: ThreeNodes,
-) -> None:
-    await replicated(three_nodes)
-    await three_nodes["n1"].kill()
-    await mv(three_nodes, "n3")
-    await three_nodes["n1"].boot()
-    await start_when_lost(three_nodes, "n3")
-    await until(lambda: three_nodes.runs_on(100) == "n2")
-    assert jobs(three_nodes.store)["100-0"].target == "n1"
-    await three_nodes.run_replication(100)
-    await copies(three_nodes, ("replica", "n1"), ("last-state", "n1"))
 
 
 async def test_a_guest_keeps_the_disks_of_its_failover_if_its_node_fails_before_it_has_released_the_replica(

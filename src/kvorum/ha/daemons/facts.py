@@ -73,7 +73,7 @@ class GuestFacts:
                 size=size,
                 copies=copies,
                 max_replica_age=default_age if own_age is None else own_age,
-                lags=self.replicas.lags(vmid_of(sid), node, lost_at) if copies and minds_age else {},
+                lags=self.replicas.lags(vmid_of(sid), file, lost_at) if copies and minds_age else {},
                 is_intact=is_intact,
                 fit=fit,
                 revision=file.version,

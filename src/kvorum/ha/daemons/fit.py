@@ -109,8 +109,7 @@ class FitFacts:
 
     def fit(self, vmid: int, file: File, cluster: Cluster) -> Fit:
         """Returns the value for ``Resource.fit``. ``file`` is the guest's configuration."""
-        record = failover.unfinished(self._store, vmid)
-        origin = record.source if record is not None else ""
+        origin = self._replicas.origin(vmid, file)
         fit = self._fits.of(vmid, _Inputs(cluster, file, self._replicas.disks(vmid, file), origin))
         refusals = failover.refusals(self._store, vmid).items()
         refused = {node: f"{text[0].upper()}{text[1:]}." for (node, _), text in refusals}

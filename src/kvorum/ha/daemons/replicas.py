@@ -58,8 +58,8 @@ class ReplicaFacts:
     def copies(self, vmid: int, file: File) -> dict[str, float] | None:
         """Returns the nodes that have a complete replica of a guest, as the value for ``Resource.copies``.
 
-        Each node is mapped to the time of its newest restore point. During an unfinished failover, the node
-        with the original disks is included too, with the time ``math.inf``.
+        Each node is mapped to the time of its newest restore point. The guest's ``origin`` is included too,
+        with the time ``math.inf``.
 
         ``file`` is the guest's configuration. Returns ``None`` if every node can access the guest's disks.
         """
@@ -69,19 +69,32 @@ class ReplicaFacts:
         times = {node: copy.at for node, copy in self._complete(vmid, needs).items()}
         if (record := failover.unfinished(self._store, vmid)) is not None:
             times.setdefault(record.target, record.at)
-            times[record.source] = math.inf  # the source still has the disks that the configuration names
         else:
             times.pop(file.path.split("/")[1], None)  # the guest's own node has the disks, not a replica
-        return times
+        return times | ({origin: math.inf} if (origin := self.origin(vmid, file)) else {})
 
-    def lags(self, vmid: int, node: str, lost_at: Callable[[str], float]) -> dict[str, float]:
-        """Returns the value for ``Resource.lags`` of a guest on ``node``.
+    def origin(self, vmid: int, file: File) -> str:
+        """Returns the node with the disks that a configuration names, or "" if that is the guest's own node.
+
+        They are on another node during a failover, and after somebody has moved the configuration.
+        """
+        if (record := failover.unfinished(self._store, vmid)) is not None:
+            return record.source
+        needs, node = self.needs(vmid, file), file.path.split("/")[1]
+        if needs is None or all(id.node in ("", node) for id in (needs.ids or {}).values()):
+            return ""
+        home = failover.home(self._store, vmid, needs.disks.values())
+        return "" if home == node else home
+
+    def lags(self, vmid: int, file: File, lost_at: Callable[[str], float]) -> dict[str, float]:
+        """Returns the value for ``Resource.lags``. ``file`` is the guest's configuration.
 
         ``lost_at`` returns the time up to which a node may have run guests, in Unix seconds.
         """
-        record = failover.unfinished(self._store, vmid)
+        record, node = failover.unfinished(self._store, vmid), file.path.split("/")[1]
+        with_disks = (node, self.origin(vmid, file))
         until = lost_at(node) if record is None else record.last_heartbeat
-        states = [state for state in self._freshness.of(vmid) if state.at and state.node != node]
+        states = [state for state in self._freshness.of(vmid) if state.at and state.node not in with_disks]
         complete = {state.node for state in states if state.has_everything}
         best_last = sorted(states, key=lambda state: (state.usable, state.at))
         return {state.node: state.behind_s(until) for state in best_last if state.node not in complete}
@@ -144,10 +157,12 @@ class ReplicaFacts:
             # The failover's target was lost before it ran the guest. The disks remain on ``record.source``.
             decision = replace(decision, source=record.source)
             last_heartbeat = record.last_heartbeat
+        elif origin := self.origin(vmid, file):
+            if decision.target == origin:
+                return _moved(file, origin, vmid, lock), None
+            decision = replace(decision, source=origin)  # its disks become the last state
         copy = self._complete(vmid, needs).get(decision.target) if needs is not None else None
         assert needs is not None and copy is not None, "the decision was based on this restore point"
-        if (home := failover.home(store, vmid, needs.disks.values())) not in ("", decision.target):
-            decision = replace(decision, source=home)  # that node's disks become the last state
         state = self._freshness.on_node(copy.job, decision.target)
         lost_s = state.behind_s(last_heartbeat) if state is not None else max(0.0, last_heartbeat - copy.at)
         operations, record = _from_replica(file, decision, needs, copy, (last_heartbeat, lost_s), lock)
@@ -199,9 +214,14 @@ def _from_replica(
         lost_at=loss[0], lost_s=round(loss[1], 1), lock=lock,
         guest=needs.guest, volumes=needs.disks, uuid=needs.uuid,
     )  # fmt: skip
-    target = config_path(decision.target, vmid)
-    locked = Document.parse(file.text).edit({"lock": failover.LOCK})
-    return [Rename(file.path, target), Write.of(target, locked.render())], record
+    return _moved(file, decision.target, vmid, failover.LOCK), record
+
+
+def _moved(file: File, node: str, vmid: int, lock: str) -> list[Operation]:
+    """Returns the store operations that move a configuration to a node, with this lock or with none."""
+    target, document = config_path(node, vmid), Document.parse(file.text)
+    document = document.edit({"lock": lock}) if lock else document.edit({}, frozenset({"lock"}))
+    return [Rename(file.path, target), Write.of(target, document.render())]
 
 
 def replica_used(record: Failover) -> Event:
