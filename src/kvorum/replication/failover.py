@@ -285,6 +285,8 @@ def home(store: Store, vmid: int, volumes: Collection[str]) -> str:
     """Returns the node that has a guest's present ``volumes``, wherever its configuration is, or "".
 
     A disk that was on a shared storage may name an earlier node. So ``left`` or a job must confirm it.
+    A guest without jobs has no known home: it may start from disks that were copied by hand, and no run
+    would correct its ids.
     """
     ids, sources = (
         disk_ids.read(store, vmid),
@@ -292,7 +294,7 @@ def home(store: Store, vmid: int, volumes: Collection[str]) -> str:
     )
     known = (disk_ids.of(ids, volume) for volume in volumes)
     nodes = {id.node for id in known if id.left or id.node in sources} & {*store.membership.nodes}
-    return nodes.pop() if len(nodes) == 1 else ""
+    return nodes.pop() if sources and len(nodes) == 1 else ""
 
 
 def left_disks(store: Store, replica: Replica) -> set[str]:

@@ -749,8 +749,9 @@ async def test_a_guest_does_not_switch_to_a_restore_point_inside_its_own_disks(
     assert three_nodes.read(100) == 9
 
 
-async def test_the_source_that_an_administrator_sets_counts_more_than_an_earlier_migration(
-    three_nodes: ThreeNodes,
+@pytest.mark.parametrize(("method", "options"), [("PUT", {"source": "n3"}), ("DELETE", {"keep": 1})])
+async def test_an_earlier_migration_does_not_count_where_disks_that_were_copied_by_hand_may_start(
+    three_nodes: ThreeNodes, method: str, options: dict[str, object]
 ) -> None:
     await replicated(three_nodes)
     await migrate(three_nodes, "n2")
@@ -759,7 +760,7 @@ async def test_the_source_that_an_administrator_sets_counts_more_than_an_earlier
     await mv(three_nodes, "n3")
     volumes = [three_nodes.config(100).disks["scsi0"].file]
     assert failover.home(three_nodes.store, 100, volumes) == "n2"
-    await three_nodes.call("PUT", "/cluster/replication/100-0", {"source": "n3"})
+    await three_nodes.call(method, "/cluster/replication/100-0", options)
     assert failover.home(three_nodes.store, 100, volumes) == ""
 
 
