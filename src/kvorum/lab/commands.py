@@ -105,7 +105,10 @@ def up(
         )
     if root and (servers or fresh):
         raise click.ClickException("Test servers can't boot from --root. Leave that option out.")
-    roots = {"node": root, "plain": root} if root else cached_roots(lab_plan, find_deb(deb))
+    package = None if root else find_deb(deb)
+    if package and deb == "auto" and (warning := outdated_warning(package)):
+        click.echo(warning, err=True)
+    roots = {"node": root, "plain": root} if root else cached_roots(lab_plan, package)
     if servers or fresh:
         click.echo("booting the test servers, which takes some minutes", err=True)
     client.up(lab_plan, roots, page_port or None)
@@ -127,6 +130,18 @@ def find_deb(choice: str) -> Path | None:
     if not path.is_file():
         raise ValueError(f"there is no package '{path}'; build it with `make deb`, or use --deb none")
     return path
+
+
+def outdated_warning(package: Path) -> str | None:
+    """Returns a warning if a source file in the current folder has changed since ``package`` was built."""
+    built = package.stat().st_mtime
+    for path in (*Path("src/kvorum").rglob("*"), *Path("packaging").rglob("*")):
+        if "__pycache__" not in path.parts and path.is_file() and path.stat().st_mtime > built:
+            return (
+                f"Warning: {package} is older than {path}, so the nodes won't have your latest changes. "
+                "To get them, run `kvorum lab down` and `make deb`, and start the lab again."
+            )
+    return None
 
 
 def cached_roots(lab_plan: plan.Plan, deb: Path | None) -> dict[str, Path]:

@@ -1,10 +1,12 @@
+import os
+from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 from click.testing import CliRunner
 
 from kvorum.lab import Lab
-from kvorum.lab.commands import find_deb
+from kvorum.lab.commands import find_deb, outdated_warning
 from kvorum.lab.main import main
 from kvorum.lab.plan import Places
 
@@ -66,3 +68,17 @@ def test_the_environment_names_another_lab(tmp_path, monkeypatch):
     assert Lab(tmp_path / "third").places.state == tmp_path / "third" / "run"
     monkeypatch.delenv("KVORUM_LAB_DIR")
     assert Lab().places.state == Places().state
+
+
+def test_a_package_that_is_older_than_a_source_file_causes_a_warning(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    package, source = Path("dist/kvorum_1_amd64.deb"), Path("src/kvorum/a.py")
+    for path, modified in ((source, 1), (package, 2), (Path("src/kvorum/__pycache__/a.pyc"), 3)):
+        path.parent.mkdir(parents=True)
+        path.touch()
+        os.utime(path, (modified, modified))
+    assert outdated_warning(package) is None
+    os.utime(source, (3, 3))
+    assert f"{package} is older than {source}" in (outdated_warning(package) or "")
