@@ -6,7 +6,6 @@ import asyncio
 import shutil
 import subprocess
 from collections.abc import AsyncIterator
-from pathlib import Path
 
 import guests_world
 import pytest
@@ -61,10 +60,11 @@ def test_a_clone_reaches_nothing_outside() -> None:
 
 
 @pytest.fixture
-async def replication(tmp_path: Path) -> AsyncIterator[Replication]:
+async def replication(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Replication]:
     if not shutil.which(QEMU):
         pytest.skip("no QEMU here")
-    world = World(tmp_path, await guests_world.qemu_facts())
+    root = tmp_path_factory.mktemp("r")  # a socket's path has at most 107 bytes
+    world = World(root, await guests_world.qemu_facts())
     await world.setup()
     replication = Replication(world)
     await replication.setup()
