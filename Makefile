@@ -4,6 +4,7 @@
 ## make lint       ruff, mypy, the order of the packages; Prettier, tsc and eslint for the page
 ## make unit       the quick tests, without root
 ## make test       the tests (more with CI=1); its three parts are test-unit, test-page and test-lab
+## make test-area AREA=store   one area of the lab's tests, of which `make test` runs only a sample
 ## make bench      measurements, each with its baseline
 ## make generate   commands, API description and their pages, from the declarations
 ## make screenshots  the pictures in docs/images, from a small cluster in one process
@@ -32,7 +33,7 @@ LAB := $(BIN)/kvorum lab$(if $(LAB_DIR), --dir $(LAB_DIR))
 BENCHES := migration migration_snapshots commands memory guests store cluster ha rights backup incremental pbs replication replication_age storage ceph esxi metrics ui
 export KVORUM_LAB_DIR := $(LAB_DIR)
 
-.PHONY: help lab cluster one-node test test-unit test-page test-lab unit lint ci generate deb page screenshots bench soak soak-store soak-ha clean packages requirements
+.PHONY: help lab cluster one-node test test-unit test-page test-lab test-area unit lint ci generate deb page screenshots bench soak soak-store soak-ha clean packages requirements
 .DEFAULT_GOAL := help
 
 help:
@@ -81,6 +82,9 @@ test-page: build/venv $(PAGE)
 
 test-lab:
 	@$(MAKE) --no-print-directory test TESTS=tests/lab
+
+test-area: build/packages build/venv $(PAGE) $(DEB)
+	files=$$($(BIN)/python tests/shared/soak_areas.py $(AREA)); CI=1 $(BIN)/pytest $$files
 
 unit: build/venv
 	env -u PYTHONDONTWRITEBYTECODE $(BIN)/pytest tests/unit -m "not slow" --numprocesses auto --dist loadfile

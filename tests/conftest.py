@@ -1,8 +1,8 @@
 """Configures all tests.
 
 Hypothesis has no deadline, because a busy machine must not make a test fail. Tests that use the shared lab
-get the marker ``shared_lab``, and slow tests get ``slow`` (see ``lanes.py`` and ``make unit``). Temporary
-files are kept in memory if possible.
+get the marker ``shared_lab``, and slow tests get ``slow`` (see ``lanes.py`` and ``make unit``). The tests in
+``shared/soak_areas.py`` are skipped. Temporary files are kept in memory if possible.
 """
 
 import datetime
@@ -14,6 +14,8 @@ from pathlib import Path
 
 import memory_folder
 import pytest
+import soak_areas
+from depth import SOAK
 from hypothesis import settings
 
 settings.register_profile("kvorum", deadline=None)
@@ -68,13 +70,29 @@ def pytest_collection() -> Generator[None, object, object]:
 
 
 @pytest.hookimpl(tryfirst=True)
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Adds the markers before ``-m`` selects tests."""
     for item in items:
         if "session_lab" in getattr(item, "fixturenames", ()):
             item.add_marker("shared_lab")
         if item.path in _SLOW:
             item.add_marker("slow")
+    if not SOAK:
+        _skip_soak_areas(config, items)
+
+
+def _skip_soak_areas(config: pytest.Config, items: list[pytest.Item]) -> None:
+    """Skips the tests that are left to ``make soak``, except in the files that the command line names."""
+    named = {(config.invocation_params.dir / word.partition("::")[0]).resolve() for word in config.args}
+    seen: set[str] = set()
+    for item in items:
+        if item.path in named or any(mark.args[:1] == (True,) for mark in item.iter_markers("skipif")):
+            continue
+        test = item.nodeid.partition("[")[0]
+        path, *_, function = test.split("::")
+        if reason := soak_areas.reason_to_skip(path, function, is_first_case=test not in seen):
+            item.add_marker(pytest.mark.skip(reason=reason))
+        seen.add(test)
 
 
 @pytest.fixture

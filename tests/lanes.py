@@ -1,17 +1,18 @@
-"""Runs the tests for ``make test`` in three parallel pytest processes, called lanes.
+"""Runs the tests for ``make test`` in four parallel pytest processes, called lanes.
 
 This saves time, because most tests wait for nodes and need little CPU. The lanes are:
 
 - tests that need no nodes (unit, sim, and the page on a test server);
+- tests of a cluster in one process (``tests/unit/together``);
 - tests that share one lab of three nodes;
 - tests with their own lab, a Corosync ring, or guests without a node.
 
 A marker from tests/conftest.py splits ``tests/lab`` between the last two lanes, so no test is left out.
 
 The first lane's report is shown live. The report of a later lane is shown once all lanes before it have
-ended. Until then, you can read it in build/shared-lab.log or build/own-labs.log. Failed lab and page tests
-run once more at the end, alone and on a fresh lab (``second_chance.py``). The last line is a summary in
-pytest's format.
+ended. Until then, you can read it in build/LANE.log. Failed lab and page tests run once more at the end,
+alone and on a fresh lab (``second_chance.py``). The last line is a summary in pytest's format. Each run
+leaves the duration of every test in a new file in build/durations.
 
 The exit status is 0 only if all lanes passed, or if every failure was a lab or page test that passed the
 second time. SIGTERM is forwarded to the lanes, which take their labs down before they exit.
@@ -26,7 +27,7 @@ import sys
 import time
 from collections import Counter
 from collections.abc import Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from types import FrameType
 from typing import IO
@@ -35,9 +36,10 @@ from xml.etree import ElementTree
 import second_chance
 
 NODES = "tests/lab"
-"""The folder of the tests that need nodes; all others run in the first lane."""
-LANES = {"no-nodes": "", "shared-lab": "shared_lab", "own-labs": "not shared_lab"}
-"""Maps each lane's name to the marker expression that selects its tests (see tests/conftest.py)."""
+"""The folder of the tests that need nodes."""
+UNIT = "tests/unit"
+TOGETHER = "tests/unit/together"
+LANES = ("no-nodes", "together", "shared-lab", "own-labs")
 
 
 def main(folders: Sequence[str], build: Path) -> int:
@@ -70,6 +72,7 @@ def main(folders: Sequence[str], build: Path) -> int:
             if report:
                 print(f"\n--- lane {run.name}:\n", flush=True)
             statuses.append(_show(report, lane) if report else lane.wait())
+    _keep_durations(runs, build / "durations")
     failed = [] if terminated else second_chance.tests_to_repeat(runs, statuses)
     if failed:
         print(f"\n--- {len(failed)} failed; once more, alone:\n", flush=True)
@@ -88,9 +91,25 @@ def main(folders: Sequence[str], build: Path) -> int:
 
 def _selection(lane: str, folders: Sequence[str]) -> list[str]:
     """Returns the pytest arguments that select a lane's tests in ``folders``, or an empty list."""
-    if marker := LANES[lane]:
-        return [f"-m={marker}", NODES] if NODES in folders else []
-    return [folder for folder in folders if folder != NODES]
+    if lane == "no-nodes":
+        others = [folder for folder in folders if folder != NODES]
+        return [f"--ignore={TOGETHER}", *others] if others else []
+    if lane == "together":
+        return [TOGETHER] if UNIT in folders else []
+    marker = "shared_lab" if lane == "shared-lab" else "not shared_lab"
+    return [f"-m={marker}", NODES] if NODES in folders else []
+
+
+def _keep_durations(runs: Sequence[second_chance.Run], folder: Path) -> None:
+    """Writes a table of all tests with their seconds, slowest first, to a new file in ``folder``."""
+    rows = []
+    for run in runs:
+        with suppress(OSError, ElementTree.ParseError):  # the lane did not finish
+            for case in ElementTree.parse(run.result).iter("testcase"):
+                rows.append((float(case.get("time", "0")), run.name, case.get("classname"), case.get("name")))
+    lines = ["\t".join(map(str, row)) + "\n" for row in sorted(rows, reverse=True)]
+    folder.mkdir(exist_ok=True)
+    (folder / time.strftime("%Y-%m-%dT%H%M%SZ.tsv", time.gmtime())).write_text("".join(lines))
 
 
 def _counts(result: Path) -> Counter[str]:

@@ -2,6 +2,7 @@
 
 CI adds samples of faults and the crossing walk on the lab. Only ``make soak`` runs the tests at large scale,
 the repetitions of similar faults, and most tests of the lab and of the simulations themselves.
+``soak_areas.py`` lists whole areas that CI only samples.
 """
 
 from __future__ import annotations

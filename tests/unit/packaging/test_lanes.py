@@ -22,12 +22,12 @@ sys.path.insert(0, sys.argv[1])
 import lanes
 shells = iter(sys.argv[3:])
 lanes._start = lambda arguments, report: subprocess.Popen(["sh", "-c", next(shells)], stdout=report)
-sys.exit(lanes.main(["tests/unit", "tests/lab"], Path(sys.argv[2])))
+sys.exit(lanes.main(["tests/sim", "tests/lab"], Path(sys.argv[2])))
 """
 
 
 def run(folder: Path, *shells: str) -> subprocess.Popen[str]:
-    """Starts the three lanes, each with a shell script instead of pytest."""
+    """Starts three lanes, each with a shell script instead of pytest."""
     argv = [sys.executable, "-c", _RUN, str(HERE), str(folder), *shells]
     return subprocess.Popen(argv, stdout=subprocess.PIPE, text=True)
 
@@ -92,12 +92,16 @@ def test_meets_a_busy_machine_at_first():
         raise AssertionError("the node answered late")
 """
 _SHARED = "@__import__('pytest').mark.shared_lab"
-_FINE = {"tests/unit": "", "tests/lab": f"def test_own():\n    pass\n\n{_SHARED}\n"}
+_FINE = {
+    "tests/unit": "",
+    "tests/unit/together": "",
+    "tests/lab": f"def test_own():\n    pass\n\n{_SHARED}\n",
+}
 
 
 def flaky(root: Path, folder: str, failures: int = 1, marker: str = "", name: str = "x") -> None:
     """Creates a test tree in which one test fails ``failures`` times before it passes."""
-    for suite in ("tests/unit", "tests/sim", "tests/ui", "tests/lab"):
+    for suite in ("tests/unit/together", "tests/sim", "tests/ui", "tests/lab"):
         (root / suite).mkdir(parents=True, exist_ok=True)
     (root / "pytest.ini").write_text("[pytest]\nmarkers = shared_lab: as in the real tree\n")
     for passing, more in _FINE.items():
@@ -131,15 +135,17 @@ def test_a_lab_test_that_passes_alone_leaves_the_run_green_and_is_named(tmp_path
     *_, unstable, _, last = output.splitlines()
     assert unstable.startswith("UNSTABLE tests/lab/test_x.py::test_meets_a_busy_machine_at_first - ")
     assert unstable.endswith("AssertionError: the node answered late")
-    assert " 4 passed, 1 rerun in " in last
+    assert " 5 passed, 1 rerun in " in last
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("part", "passed"), [("tests/unit", 1), ("tests/lab", 2)])
+@pytest.mark.parametrize(("part", "passed"), [("tests/unit", 2), ("tests/lab", 2)])
 def test_a_part_runs_alone(tmp_path: Path, part: str, passed: int) -> None:
     flaky(tmp_path, "tests/ui", failures=2)
     status, output = whole_run(tmp_path, part)
     assert status == 0 and f" {passed} passed in " in output.splitlines()[-1], output
+    (durations,) = (tmp_path / "build/durations").iterdir()
+    assert len({line.split("\t")[1] for line in durations.read_text().splitlines()}) == passed
 
 
 @pytest.mark.slow
@@ -148,7 +154,7 @@ def test_a_lab_test_that_fails_again_leaves_the_run_red(tmp_path: Path) -> None:
     status, output = whole_run(tmp_path)
     assert status == 1
     assert "UNSTABLE" not in output
-    assert " 1 failed, 3 passed in " in output.splitlines()[-1]
+    assert " 1 failed, 4 passed in " in output.splitlines()[-1]
 
 
 @pytest.mark.slow
@@ -159,7 +165,7 @@ def test_unit_tests_and_many_failures_have_no_second_chance(tmp_path: Path, fold
     status, output = whole_run(tmp_path)
     assert status == 1
     assert "once more" not in output
-    assert f" {len(folders)} failed, 3 passed in " in output.splitlines()[-1]
+    assert f" {len(folders)} failed, 4 passed in " in output.splitlines()[-1]
 
 
 @pytest.mark.slow
